@@ -27,6 +27,7 @@ from consensus.proposing import (
     settled_answer,
 )
 from mesh.clock import reader
+from mesh.dataclass import dataclass
 from mesh.driver import Driver
 from mesh.errors import (
     ExhaustedError,
@@ -58,6 +59,14 @@ NEVER_ARRIVED = (UnreachableError, RefusedError, MissingError, ExhaustedError)
 Certainly: its number in the session is given to the next request, which a leader that has applied this one would answer
 with this one's result.
 """
+
+
+@dataclass(frozen=True, slots=True)
+class ProposalStatistics:
+    """Of this node's own requests, since it started."""
+
+    proposals: int
+    retries: int
 
 
 def parcels(attempts: Sequence[Attempt]) -> Iterator[list[Attempt]]:
@@ -158,6 +167,9 @@ class Proposals:
             self._finished[token] = finish
             self._driver.look()
 
+    def statistics(self) -> ProposalStatistics:
+        return ProposalStatistics(self._proposer.proposals, self._proposer.retries)
+
     def take_output(self, output: GroupOutput) -> None:
         """The group has decided about what was appended here."""
         for settled in output.settled:
@@ -177,15 +189,16 @@ class Proposals:
         for finished in output.finished:
             if finished.token in self._finished:
                 self._finished[finished.token](finished.outcome)
-        elsewhere: dict[NodeId, list[Attempt]] = {}
+        by_node: dict[NodeId, list[Attempt]] = {}
         for attempt in output.attempts:
-            if attempt.to == self._me:
-                self._take(self._me, [attempt.request], partial(self._answered, (attempt.number,)))
-            else:
-                elsewhere.setdefault(attempt.to, []).append(attempt)
-        for to, attempts in elsewhere.items():
+            by_node.setdefault(attempt.to, []).append(attempt)
+        for to, attempts in by_node.items():
             for together in parcels(attempts):
-                self._nursery.start_soon(self._try, to, together)
+                if to == self._me:
+                    numbers = [attempt.number for attempt in together]
+                    self._take(to, [attempt.request for attempt in together], partial(self._answered, numbers))
+                else:
+                    self._nursery.start_soon(self._try, to, together)
 
     def _answered(self, numbers: Sequence[int], answers: Sequence[Answer]) -> None:
         now = trio.current_time()

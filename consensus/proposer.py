@@ -14,12 +14,11 @@ A machine: attempts go out, answers come in, time is an argument.
 from __future__ import annotations
 
 import random
-from collections import deque
 from collections.abc import Sequence
-from dataclasses import field
 
 from consensus.ledger_entries import CreateMesh, Done, Entry, Noop, OpenSession, Refused, Result
 from consensus.proposing import NO_SESSION, Answer, Applied, Lost, NotTaken, ProposeRequest, written
+from consensus.request_queue import OwnSession, Request, RequestQueue
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError
 from mesh.machine import ASLEEP
@@ -97,30 +96,6 @@ class ProposerOutput:
     finished: tuple[Finished, ...]
 
 
-@dataclass(slots=True)
-class _Session:
-    session_id: bytes
-    sequence: int = 0  # of the last request
-
-
-@dataclass(slots=True, eq=False)
-class _Job:
-    """One request on its way; `token` None: it opens a session."""
-
-    token: int | None
-    entry: bytes
-    needs_session: bool
-    deadline: float
-    session: _Session | None = None
-    attempt: int | None = None
-    asked: NodeId | None = None
-    attempt_until: float = ASLEEP
-    next_at: float = 0.0
-    tries: int = 0
-    may_have_arrived: bool = False
-    reason: str = field(default="no leader is known")
-
-
 class Proposer:
     """One node's requests.
 
@@ -132,9 +107,9 @@ class Proposer:
     def __init__(self, rng: random.Random, *, waiting_max: int = WAITING_MAX) -> None:
         self._rng = rng
         self._waiting_max = waiting_max
-        self._waiting: deque[_Job] = deque()  # for a session
-        self._jobs: list[_Job] = []  # that may be sent, or are
-        self._free: list[_Session] = []
+        self._waiting = RequestQueue()
+        self._jobs: list[Request] = []  # that may be sent, or are
+        self._free: list[OwnSession] = []
         self._sessions = 0
         self._opening = 0
         self._numbers = 0
@@ -144,6 +119,10 @@ class Proposer:
         self._turn = 0
         self._attempts: list[Attempt] = []
         self._finished: list[Finished] = []
+        self.proposals = 0
+        """Requests that were taken."""
+        self.retries = 0
+        """Attempts that were not the first of their request."""
 
     # --- inputs -----------------------------------------------------------------------------------------------
 
@@ -158,8 +137,12 @@ class Proposer:
             why = f"{self._waiting_max} on this node"
             raise ExhaustedError("too many changes are waiting for the ledger", why=why, code="limit.proposals")
         needs_session = not isinstance(entry, OpenSession | CreateMesh | Noop)
-        job = _Job(token, written(entry), needs_session, deadline, next_at=now)
-        (self._waiting if job.needs_session else self._jobs).append(job)
+        job = Request(token, written(entry), needs_session, deadline, next_at=now)
+        self.proposals += 1
+        if job.needs_session:
+            self._waiting.insert(len(self._waiting), job)
+        else:
+            self._jobs.append(job)
         self._pump(now)
 
     def set_leader(self, now: float, leader: NodeId | None) -> None:
@@ -228,8 +211,7 @@ class Proposer:
 
     def next_deadline(self) -> float:
         sent = (min(job.deadline, job.attempt_until if job.attempt is not None else job.next_at) for job in self._jobs)
-        waiting = (job.deadline for job in self._waiting)
-        return min(min(sent, default=ASLEEP), min(waiting, default=ASLEEP))
+        return min(min(sent, default=ASLEEP), self._waiting.first_deadline())
 
     def take_output(self) -> ProposerOutput:
         output = ProposerOutput(tuple(self._attempts), tuple(self._finished))
@@ -247,20 +229,20 @@ class Proposer:
     def _pump(self, now: float) -> None:
         """Give sessions to those that wait for one, open more if that is not enough, send what is due."""
         while self._waiting and self._free:
-            job = self._waiting.popleft()
+            job = self._waiting.take()
             job.session = self._free.pop()
             job.session.sequence += 1
             self._jobs.append(job)
         while self._opening < len(self._waiting) and self._sessions + self._opening < SESSIONS_MAX:
             # Its deadline is the last of those it is opened for: with none of them left nobody would use it.
             deadline = max(job.deadline for job in self._waiting)
-            self._jobs.append(_Job(None, written(OpenSession()), False, deadline, next_at=now))
+            self._jobs.append(Request(None, written(OpenSession()), False, deadline, next_at=now))
             self._opening += 1
         for job in self._jobs:
             if job.attempt is None and now >= job.next_at:
                 self._send(now, job)
 
-    def _send(self, now: float, job: _Job) -> None:
+    def _send(self, now: float, job: Request) -> None:
         until = min(job.deadline - MARGIN_S, now + ATTEMPT_S)
         if until <= now:
             job.next_at = ASLEEP  # too late for another
@@ -275,24 +257,25 @@ class Proposer:
             job.next_at = now + RETRY_S_MAX
             return
         self._numbers += 1
-        job.attempt, job.asked = self._numbers, to
+        self.retries += job.was_sent
+        job.attempt, job.asked, job.was_sent = self._numbers, to, True
         job.attempt_until = until + MARGIN_S
         session_id = job.session.session_id if job.session is not None else NO_SESSION
         sequence = job.session.sequence if job.session is not None else 0
         request = ProposeRequest(session_id, sequence, job.entry)
         self._attempts.append(Attempt(self._numbers, to, request, until))
 
-    def _give_up_attempt(self, job: _Job, *, arrived: bool) -> None:
+    def _give_up_attempt(self, job: Request, *, arrived: bool) -> None:
         job.may_have_arrived = job.may_have_arrived or arrived
         job.attempt, job.asked = None, None
         job.attempt_until = ASLEEP
 
-    def _retry_later(self, now: float, job: _Job) -> None:
+    def _retry_later(self, now: float, job: Request) -> None:
         pause_s = min(RETRY_S_MAX, RETRY_S_MIN * 2.0 ** min(job.tries, 10))
         job.tries += 1
         job.next_at = now + pause_s * (0.5 + self._rng.random())
 
-    def _pass_on(self, now: float, job: _Job, leader: NodeId | None, reason: str) -> None:
+    def _pass_on(self, now: float, job: Request, leader: NodeId | None, reason: str) -> None:
         """Whom we asked does not lead, or does and cannot now."""
         asked = job.asked
         self._give_up_attempt(job, arrived=False)
@@ -309,7 +292,7 @@ class Proposer:
 
     # --- ends -------------------------------------------------------------------------------------------------
 
-    def _take_result(self, now: float, job: _Job, index: int, result: Result) -> None:
+    def _take_result(self, now: float, job: Request, index: int, result: Result) -> None:
         if job.token is None:
             self._take_session(now, job, result)
             return
@@ -320,16 +303,16 @@ class Proposer:
                 return
             self._jobs.remove(job)
             self._give_up_attempt(job, arrived=False)
-            self._waiting.appendleft(job)
+            self._waiting.insert(0, job)
             return
         self._end(job, Decided(index, result))
 
-    def _take_session(self, now: float, job: _Job, result: Result) -> None:
+    def _take_session(self, now: float, job: Request, result: Result) -> None:
         if isinstance(result, Done):
             self._jobs.remove(job)
             self._opening -= 1
             self._sessions += 1
-            self._free.append(_Session(bytes.fromhex(result.detail)))
+            self._free.append(OwnSession(bytes.fromhex(result.detail)))
             return
         # Only a trusted member may propose; it may become one.
         self._give_up_attempt(job, arrived=False)
@@ -338,18 +321,18 @@ class Proposer:
             waiting.reason = result.what
         self._retry_later(now, job)
 
-    def _expire(self, job: _Job) -> None:
+    def _expire(self, job: Request) -> None:
         if job.may_have_arrived or job.attempt is not None:
             self._end(job, Unknown(job.reason if job.attempt is None else "the leader does not answer"))
         else:
             self._end(job, Expired(self._leader, self._reason_of(job)))
 
-    def _reason_of(self, job: _Job) -> str:
+    def _reason_of(self, job: Request) -> str:
         """Why it could not be sent; for one that waits for a session, why none was opened."""
         opening = next((other for other in self._jobs if other.token is None), None)
-        return opening.reason if job in self._waiting and opening is not None else job.reason
+        return opening.reason if job.is_queued and opening is not None else job.reason
 
-    def _end(self, job: _Job, outcome: Outcome) -> None:
+    def _end(self, job: Request, outcome: Outcome) -> None:
         if job in self._jobs:
             self._jobs.remove(job)
         else:
@@ -369,10 +352,10 @@ class Proposer:
                 self._drop_session(job)
         self._finished.append(Finished(job.token, outcome))
 
-    def _drop_session(self, job: _Job) -> None:
+    def _drop_session(self, job: Request) -> None:
         """Nobody knows which number comes next in it, or the ledger does not know it."""
         job.session = None
         self._sessions -= 1
 
-    def _job_of(self, number: int) -> _Job | None:
+    def _job_of(self, number: int) -> Request | None:
         return next((job for job in self._jobs if job.attempt == number), None)

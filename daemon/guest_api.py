@@ -105,6 +105,8 @@ class GuestApi:
                 "by_hearsay": False,
                 "term": 0,
                 "index": 0,
+                "proposals": 0,
+                "retries": 0,
                 "age_s": None,
             },
             "nodes": {

@@ -95,6 +95,7 @@ def quorum_document(services: Services) -> Quorum:
     ledger = services.ledger
     quorum = ledger.quorum()
     members = ledger.state.members
+    proposed = ledger.proposals.statistics()
 
     def name(node_id: NodeId) -> str:
         return members[node_id].name if node_id in members else node_id
@@ -108,6 +109,8 @@ def quorum_document(services: Services) -> Quorum:
         "by_hearsay": quorum.by_hearsay,
         "term": ledger.term,
         "index": ledger.state.applied,
+        "proposals": proposed.proposals,
+        "retries": proposed.retries,
         "age_s": None if ledger.age() == inf else round(ledger.age(), 3),
     }
 

@@ -68,6 +68,8 @@ class Quorum(TypedDict):
     by_hearsay: bool  # whether this node hears of the leader through others alone
     term: int  # Raft's; each leader has another one
     index: int  # of the ledger's last entry that this node knows
+    proposals: int  # changes that were asked for through this node since it started
+    retries: int  # how often it had to send one of them again
     age_s: float | None  # since it heard the leader; null: never
 
 

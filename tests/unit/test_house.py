@@ -28,6 +28,7 @@ MACHINES = (
     "consensus/ledger_*.py",
     "consensus/proposer.py",
     "consensus/records.py",
+    "consensus/request_queue.py",
     "consensus/segments.py",
     "scheduler/backoff.py",
     "scheduler/entitlement.py",

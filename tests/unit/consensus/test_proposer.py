@@ -82,6 +82,15 @@ def test_a_request_is_sent_in_a_session_and_its_result_told() -> None:
     assert desk.finished == {1: Decided(7, Done("x"))}
 
 
+def test_only_what_is_sent_again_counts_as_a_retry() -> None:
+    desk = Desk()
+    desk.submit(1)
+    assert (desk.proposer.proposals, desk.proposer.retries) == (1, 0)
+    desk.answer(desk.take(), NotTaken(B, "this node does not lead", for_good=False))
+    desk.answer(desk.take(), Applied(7, Done("x")))
+    assert (desk.proposer.proposals, desk.proposer.retries) == (1, 1)
+
+
 def test_a_session_is_used_again_with_the_next_number() -> None:
     desk = Desk()
     for token in (1, 2):

@@ -1,104 +1,168 @@
 """Claim: ten times the load, and then the death of all daemons at once, leave nothing behind: within ten seconds the
-mesh takes nine tenths of the writes that it took before.
+mesh answers nine tenths of the writes that it answered before, and retries stay few.
 
-Three daemons beside three members of etcd. 640 clients write for half a minute; then all are killed by kill -9 and
-started again, and 64 clients try until they get what they had.
+Three daemons beside three members of etcd, and the same clients for both (`bench.crowd`): by HTTP through all three
+nodes, ten writes a second each, a second of patience, three retries. 64 of them write all the while; for half a minute
+there are 640, who want more than either side can give. Then all nodes are killed by kill -9 and started again. It is
+over when the first of three good seconds in a row has ended. The worst round counts.
 """
 
 from __future__ import annotations
 
+import base64
+import json
 import subprocess
 import sys
-import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from pathlib import Path
+from dataclasses import dataclass
+from functools import partial
 
+import trio
+
+from bench.crowd import EVERY_S, Crowd
 from bench.etcd import EtcdCluster, missing_etcd
-from bench.harness import Claim, Run, alternate, main
-from bench.installed import missing_program
-from bench.ledger import Written, a_client_of, by_grpc, by_links
+from bench.harness import Claim, Figure, Peer, Run, alternate, main
+from bench.ledger import voters_of
 from bench.machine import ROOT
-from bench.meshes import mesh, scratch
+from bench.meshes import mesh, moment, scratch
 from bench.samples import NotMeasuredError
+from bench.writers import VALUE_BYTES
+from mesh.descriptors import raise_limit
+from mesh.transports.tcp import split_address
 from tests.e2e.cluster import Daemon
 
 CLIENTS, FLOOD = 64, 640
-FLOOD_S = 30
+WARM_S, CALM_S, FLOOD_S = 1.0, 3.0, 30.0
 SHARE = 0.9
+GOOD_SECONDS = 3
 WITHIN_S = 10.0
-GIVE_UP_S = 120.0
-TRY_S = 1
+GIVE_UP_S = 60.0
+ATTEMPTS_MAX = 1.2
+"""For each request, the first one included."""
+
+VALUE = "v" * VALUE_BYTES
+
+
+@dataclass(frozen=True, slots=True)
+class Round:
+    """One flood and what came after."""
+
+    calm: float  # writes a second that were answered in time
+    flooded: float
+    recovery_s: float  # `GIVE_UP_S` if it never did
+    attempts: float  # of the clients, for each request
+
+
+class Ours:
+    """The daemons, and what they have counted over all their lives."""
+
+    def __init__(self, nodes: Sequence[Daemon]) -> None:
+        self.nodes = nodes
+        self.proposals = self.retries = 0
+
+    def count(self) -> None:
+        """To be called once in a life, at its end."""
+        for node in self.nodes:
+            quorum = node.status()["quorum"]
+            self.proposals += quorum["proposals"]
+            self.retries += quorum["retries"]
+
+    def restart(self) -> None:
+        """All at once, as after a power cut."""
+        self.count()
+        for node in self.nodes:
+            node.kill_daemon()
+        up, quiet = [sys.executable, "-m", "cli.main", "up", "--detach", "--home"], subprocess.DEVNULL
+        starting = [subprocess.Popen([*up, node.home], cwd=ROOT, stdout=quiet, stderr=quiet) for node in self.nodes]
+        if any([process.wait() for process in starting]):  # noqa: C419 (each is waited for)
+            raise NotMeasuredError("a daemon did not start again")
 
 
 def measure(run: Run) -> None:
-    for missing in (missing_etcd(), missing_program("h2load", "nghttp2-client")):
-        if missing:
-            raise NotMeasuredError(missing)
+    if missing := missing_etcd():
+        raise NotMeasuredError(missing)
+    raise_limit()
     with ExitStack() as stack:
         folder = stack.enter_context(scratch())
-        ours = stack.enter_context(mesh(folder, 4))
-        client, nodes = a_client_of(ours)
+        cluster = stack.enter_context(mesh(folder, 3))
+        moment("three voters", lambda: len(voters_of(cluster)) == 3)
+        ours = Ours(cluster.nodes)
         etcd = stack.enter_context(EtcdCluster(folder / "etcd", secure=True))
-        sides = (lambda: overload_ours(client, nodes, run), lambda: overload_etcd(etcd, folder, run))
+        sides = (
+            lambda: trio.run(overload, crowd_of_ours(ours.nodes), ours.restart),
+            lambda: trio.run(overload, crowd_of_etcd(etcd), partial(restart_etcd, etcd)),
+        )
         mine, theirs = alternate(run.count, sides)
-    run.medians("back at nine tenths of the writes", mine, target=WITHIN_S, peer=("etcd", theirs))
+        ours.count()
+    basis = f"worst of {run.count}"
+    for name, field, unit, worst, target in (
+        (f"goodput, {CLIENTS / EVERY_S:.0f} wanted", "calm", "writes/s", min, None),
+        (f"goodput, {FLOOD / EVERY_S:.0f} wanted", "flooded", "writes/s", min, None),
+        ("back at nine tenths of the goodput", "recovery_s", "s", max, WITHIN_S),
+        ("attempts of clients for a request", "attempts", "×", max, ATTEMPTS_MAX),
+    ):
+        here, there = (worst([getattr(one, field) for one in side]) for side in (mine, theirs))
+        run.figure(Figure(name, here, unit, basis, target, Peer("etcd", there)))
+    attempts, basis = 1 + ours.retries / ours.proposals, f"of {ours.proposals}"
+    run.figure(Figure("attempts of daemons for a proposal", attempts, "×", basis, ATTEMPTS_MAX))
 
 
-def overload_ours(client: Daemon, nodes: list[Daemon], run: Run) -> float:
-    mesh_id = nodes[0].status()["mesh"]["id"]
-    to_us = [f"{node.home}@{node.addresses['mesh']}" for node in nodes]
-
-    def write() -> Written:
-        return by_links(client.home, mesh_id, CLIENTS, to_us, TRY_S)
-
-    before = write().writes
-    flood = by_links(client.home, mesh_id, FLOOD, to_us, FLOOD_S)
-    began = time.monotonic()
-    for node in nodes:
-        node.kill_daemon()
-    starting = [start(node) for node in nodes]
-    for process in starting:
-        process.wait()
-    took_s = until(write, SHARE * before, began)
-    run.note(f"{before:.0f} writes/s before, {flood.writes:.0f} in the flood, as before {took_s:.1f} s after it")
-    return took_s
+async def overload(crowd: Crowd, restart: Callable[[], None]) -> Round:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(crowd.run, CLIENTS)
+        await trio.sleep(WARM_S + CALM_S)
+        began = trio.current_time()
+        with trio.move_on_after(FLOOD_S):
+            await crowd.run(FLOOD - CLIENTS)
+        ended = trio.current_time()
+        nursery.start_soon(trio.to_thread.run_sync, restart)
+        calm = crowd.goodput(began - CALM_S, began)
+        recovery_s = await recovery(crowd, SHARE * calm, ended)
+        nursery.cancel_scope.cancel()
+    if not calm:
+        raise NotMeasuredError("no write was answered even before the flood")
+    return Round(calm, crowd.goodput(began, ended), recovery_s, crowd.attempts / crowd.requests)
 
 
-def start(node: Daemon) -> subprocess.Popen[bytes]:
-    """`freecloud up` in its old home; all at once, as after a power cut."""
-    command = [sys.executable, "-m", "cli.main", "up", "--home", str(node.home), "--detach"]
-    return subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+async def recovery(crowd: Crowd, wanted: float, since: float) -> float:
+    """How long after that moment the first of `GOOD_SECONDS` ended, in each of which so much was answered."""
+    await trio.sleep(GOOD_SECONDS)
+    while (now := trio.current_time()) < since + GIVE_UP_S:
+        if all(crowd.goodput(now - back - 1, now - back) >= wanted for back in range(GOOD_SECONDS)):
+            return now - (GOOD_SECONDS - 1) - since
+        await trio.sleep(EVERY_S)
+    return GIVE_UP_S
 
 
-def overload_etcd(etcd: EtcdCluster, folder: Path, run: Run) -> float:
-    def write() -> Written:
-        return by_grpc(folder, etcd.wait_for_leader(), CLIENTS, TRY_S)()
+def crowd_of_ours(nodes: Sequence[Daemon]) -> Crowd:
+    token = nodes[0].client.post("/v1/tokens", {"name": "crowd", "scopes": ["deploy"], "life_ms": 3_600_000})["token"]
+    request = json_request("PUT /v1/secrets/K", {"value": VALUE}, f"Authorization: Bearer {token}\r\n")
+    return Crowd([split_address(node.addresses["http"])[1] for node in nodes], request)
 
-    before = write().writes
-    flood = by_grpc(folder, etcd.wait_for_leader(), FLOOD, FLOOD_S)()
-    began = time.monotonic()
+
+def crowd_of_etcd(etcd: EtcdCluster) -> Crowd:
+    etcd.wait_for_leader()
+    key, value = (base64.b64encode(text.encode()).decode() for text in ("K", VALUE))
+    request = json_request("POST /v3/kv/put", {"key": key, "value": value})
+    return Crowd([member.client_port for member in etcd.members], request)
+
+
+def json_request(line: str, document: dict[str, str], fields: str = "") -> bytes:
+    body = json.dumps(document)
+    fields += f"Host: localhost\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+    return f"{line} HTTP/1.1\r\n{fields}\r\n{body}".encode()
+
+
+def restart_etcd(etcd: EtcdCluster) -> None:
     for member in etcd.members:
         etcd.kill(member)
     for member in etcd.members:
         etcd.restart(member)
-    took_s = until(write, SHARE * before, began)
-    run.note(f"etcd: {before:.0f} writes/s before, {flood.writes:.0f} in the flood, as before {took_s:.1f} s after it")
-    return took_s
 
 
-def until(write: Callable[[], Written], wanted: float, since: float) -> float:
-    """How long after that moment the first second began in which so much was written."""
-    while (now := time.monotonic()) < since + GIVE_UP_S:
-        try:
-            if write().writes >= wanted:
-                return now - since
-        except NotMeasuredError:
-            continue
-    raise NotMeasuredError(f"{wanted:.0f} writes/s were not reached again within {GIVE_UP_S:.0f} s")
-
-
-CLAIM = Claim("overload", __doc__ or "", measure, smoke=3, full=3)
+# At real-time priority each of four saturated processes keeps a core for 100 ms: that would measure the scheduler.
+CLAIM = Claim("overload", __doc__ or "", measure, smoke=1, full=3, realtime=False)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -12,7 +12,7 @@ from __future__ import annotations
 import ssl
 from collections.abc import Awaitable, Callable, MutableMapping, Sequence
 from typing import Any
-from urllib.parse import unquote_to_bytes
+from urllib.parse import unquote
 
 import trio
 
@@ -55,14 +55,16 @@ def asgi_handler(application: Application) -> Handler:
 
     async def handle(exchange: Exchange) -> None:
         scope = scope_of(exchange)
-        if asks_for_websocket(exchange.request):
+        if exchange.request.upgrade and asks_for_websocket(exchange.request):
             await serve_websocket(exchange, application, scope)
             return
         cycle = _Cycle(exchange)
         await application(scope, cycle.receive, cycle.send)
-        if cycle.told_gone and not exchange.finished:
+        if exchange.finished:
+            return
+        if cycle.told_gone:
             raise PeerGone("the client left before its answer was whole")
-        if exchange.started and not exchange.finished:
+        if exchange.started:
             raise BadAnswer("the application ended before its answer did")
 
     return handle
@@ -72,6 +74,7 @@ def scope_of(exchange: Exchange) -> Scope:
     """The connection scope of an HTTP request."""
     request, endpoints = exchange.request, exchange.endpoints
     peer = endpoints.peer
+    path = request.path.decode()  # the parser lets nothing but ASCII pass
     extensions = {} if peer is None else {"freecloud.peer": {"pid": peer.pid, "uid": peer.uid, "gid": peer.gid}}
     return {
         "type": "http",
@@ -79,7 +82,7 @@ def scope_of(exchange: Exchange) -> Scope:
         "http_version": "1.0" if request.http_1_0 else "1.1",
         "method": request.method,
         "scheme": endpoints.scheme,
-        "path": (unquote_to_bytes(request.path) if b"%" in request.path else request.path).decode("utf-8", "replace"),
+        "path": unquote(path) if "%" in path else path,
         "raw_path": request.path,
         "query_string": request.query,
         "root_path": "",
@@ -129,7 +132,9 @@ class _Cycle:
             return
         if kind != "http.response.body" or exchange.finished or not (self._head or exchange.started):
             raise BadAnswer(f"the application sent {kind!r} where none can be")
-        body, more = bytes(message.get("body", b"")), bool(message.get("more_body", False))
+        body, more = message.get("body", b""), message.get("more_body", False)
+        if type(body) is not bytes:
+            body = bytes(body)
         try:
             if self._head is not None and not more:
                 (status, headers), self._head = self._head, None

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from mesh import clock
 from mesh.failures import leaves_of
 from mesh.http.exchange import Exchange, Handler, Underway, date, linger, see_off, send_bounded
 from mesh.http.http1 import RequestReader
@@ -80,6 +81,7 @@ class HttpConnection:
         self._address = address
         self._ahead = 0  # requests in a row that had come before the last answer left
         self._reader = RequestReader(limits)
+        self._clock = clock.reader()
         self._idle: trio.CancelScope | None = None
         self._resting: ReactorStream | None = None
         self._shortcut = shortcut
@@ -217,7 +219,7 @@ class HttpConnection:
             False when the time was up or the server drains; and the request, if one came whole.
         """
         self._resting = stream
-        until = trio.current_time() + self.limits.keep_alive_s
+        until = self._clock() + self.limits.keep_alive_s
         piece: bytes | None = None
         if stream.readable:
             piece = await stream.receive_before(self.limits.read_bytes, until)

@@ -60,7 +60,8 @@ class Exchange:
         self._continue_due = request.expects_continue
         self._waited_s = 0.0
         self._received = 0
-        self._finished = False
+        self.finished = False
+        """Has all of the answer been sent?"""
         self.status = 0
         """Of the answer, once it has begun."""
         self.refused = False
@@ -72,11 +73,6 @@ class Exchange:
     def started(self) -> bool:
         """Has any of the answer been sent?"""
         return self._writer.started
-
-    @property
-    def finished(self) -> bool:
-        """Has all of the answer been sent?"""
-        return self._finished
 
     @property
     def client_gone(self) -> bool:
@@ -131,7 +127,7 @@ class Exchange:
         block = self._writer.whole(status, headers, body, date=date())
         if not (isinstance(self._stream, ReactorStream) and self._stream.send_soon(block)):
             await self._send(block)
-        self._finished = True
+        self.finished = True
 
     async def start(self, status: int, headers: AnswerHeaders, first: bytes = b"") -> None:
         """The answer's head, and its first piece with it; its end is told by its Content-Length or by chunks."""
@@ -155,7 +151,7 @@ class Exchange:
         framed = self._writer.data(last) + self._writer.end()
         if framed:
             await self._send(framed)
-        self._finished = True
+        self.finished = True
 
     async def upgrade(self, headers: Headers) -> ByteStream:
         """Switch protocols (101): the connection is the handler's from here on, its first bytes included."""
@@ -182,11 +178,11 @@ class Exchange:
     @property
     def settled(self) -> bool:
         """Is all said, and read, so that the connection may go on at once? Else `settle` sees to it."""
-        return self._finished and self._writer.keep_alive and self._reader.complete
+        return self.finished and self._writer.keep_alive and self._reader.complete
 
     async def settle(self) -> bool:
         """After the answer: may the connection go on? Reads what little is left of the body, or lets it end."""
-        if not self._finished or not self._writer.keep_alive or self._reader.failed:
+        if not self.finished or not self._writer.keep_alive or self._reader.failed:
             await self._end()
             return False
         if self._reader.complete:
@@ -208,10 +204,10 @@ class Exchange:
         writer = ResponseWriter(self.request, keep_alive=False)
         block = writer.head(status, headers, date=date(), whole=len(body)) + writer.data(body)
         await self._send(block)
-        self._finished = True
+        self.finished = True
 
     async def _end(self) -> None:
-        if self._finished:
+        if self.finished:
             await see_off(self._stream, self.limits)
             self.sent_on = await linger(self._stream, self.limits)
 
@@ -249,7 +245,7 @@ class Exchange:
         if self._connection.draining or (self._continue_due and not self._reader.complete):
             # A client that waits for 100 Continue and gets a final answer may or may not send its body (attack 26).
             self._writer.keep_alive = False
-        elif (self._reader.remaining or 0) > self.limits.drain_bytes_max:
+        elif not self._reader.complete and (self._reader.remaining or 0) > self.limits.drain_bytes_max:
             self._writer.keep_alive = False  # `settle` will not wait for so much: the client is told now
 
     async def _send(self, *blocks: bytes) -> None:

@@ -8,8 +8,8 @@ and those that Connection names, end here (RFC 9110 7.6.1). Of upgrades only a v
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import NamedTuple
 
+from mesh.dataclass import dataclass
 from mesh.http.messages import AnswerFields, Endpoints, Framing, Headers, RequestHead, ResponseHead, tokens_of
 from mesh.http.responses import HOP_BY_HOP, encode_lines, fields_of
 from mesh.http.wsframes import asks_for_websocket, handshake_fault
@@ -21,8 +21,9 @@ _TOLD_BY_RELAYS = (b"x-forwarded", b"x-freecloud-", b"x-original-", b"x-rewrite-
 _NOT_TAKEN_OVER = HOP_BY_HOP | {b"host", b"content-length", b"expect", b"forwarded", b"x-real-ip", b"via"}
 
 
-class Address(NamedTuple):
-    """Where a request goes on its upstream."""
+@dataclass(slots=True)
+class Address:
+    """Where a request goes on its upstream. Plain slots: there is one for each request."""
 
     target: bytes  # path and query there
     prefix: bytes = b""  # what was cut off the path, told to the upstream; b"" for nothing

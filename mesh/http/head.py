@@ -40,10 +40,16 @@ _HOST = re.compile(rb"([A-Za-z0-9._\-]{1,255}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{
 """A narrower reg-name than RFC 3986 has: sub-delims and percent-encoding are legal there and mean only mischief."""
 
 _ABSOLUTE = re.compile(rb"(?i:https?)://([^/?#]*)([^#]*)")
-_PATH = re.compile(rb"/(?:[A-Za-z0-9\-._~!$&'()*+,;=:@/|\[\]^]|%[0-9A-Fa-f]{2})*")
+_UNESCAPED = rb"[A-Za-z0-9\-._~!$&'()*+,;=:@/|\[\]^]*"
+_PATH = re.compile(rb"/%b(?:%%[0-9A-Fa-f]{2}%b)*" % (_UNESCAPED, _UNESCAPED))
 _QUERY = re.compile(rb"[!$-;=?-~]*")
 """What browsers leave unescaped is let through: brackets, bar and caret, in a query braces, too; quotes, <, > and #
 are not."""
+
+_USUAL_LINE = re.compile(
+    rb"(GET|HEAD|POST|PUT|DELETE) ((%b)(?:\?(%b))?) HTTP/1\.1\r\n" % (_PATH.pattern, _QUERY.pattern)
+)
+"""Nearly every request line: one match is all of its checks, and takes it apart."""
 
 _TELLING = frozenset((b"host", b"content-length", b"transfer-encoding", b"connection", b"expect", b"upgrade"))
 """Fields that say how the request is to be read; a browser sends a dozen others, which are looked at once."""
@@ -92,27 +98,27 @@ def parse_request_head(head: bytes, limits: HttpLimits) -> RequestHead:
     Raises:
         HttpRefused: With the status to answer; the connection cannot be used any further.
     """
-    _check_size(head, limits)
-    line = _REQUEST_LINE.match(head)
-    if line is None:
-        raise HttpRefused("the request line is malformed")
-    method, target, major, minor = line.groups()
-    if major != b"1" or minor not in (b"0", b"1"):
-        raise HttpRefused("this server speaks HTTP/1.1 and HTTP/1.0", status=505)
-    if method in (b"CONNECT", b"TRACE"):  # no proxy; and a page shall not read back what its browser keeps from it
-        raise HttpRefused("this method is not spoken here", status=501)
-    block = head[line.end() :]
+    if len(head) > limits.request_line_bytes_max:
+        _check_size(head, limits)
+    if usual := _USUAL_LINE.match(head):
+        method, target, path, query = usual.groups(b"")
+        http_1_0, block = False, head[usual.end() :]
+    else:
+        method, target, http_1_0, block = _request_line(head)
     read = _read_fields if len(block) <= REMEMBERED_BYTES_MAX else _read_fields.__wrapped__
-    fields = read(method, minor == b"0", block, limits.fields_max)
+    fields = read(method, http_1_0, block, limits.fields_max)
     if fields.content_length > limits.body_bytes_max:
         raise body_too_large(limits)
-    host, path, query = _target(method, target, fields.host)
+    host = fields.host
+    if not usual:
+        host, path, query = _target(method, target, host)
+        target = path + b"?" + query if b"?" in target else path
     return RequestHead(
         fields.method,
-        path + b"?" + query if b"?" in target else path,
+        target,
         path,
         query,
-        minor == b"0",
+        http_1_0,
         fields.headers,
         host,
         fields.keep_alive,
@@ -122,6 +128,19 @@ def parse_request_head(head: bytes, limits: HttpLimits) -> RequestHead:
         fields.upgrade,
         fields,
     )
+
+
+def _request_line(head: bytes) -> tuple[bytes, bytes, bool, bytes]:
+    """The method, the target as it was sent, whether it is HTTP/1.0, and the rest of the head."""
+    line = _REQUEST_LINE.match(head)
+    if line is None:
+        raise HttpRefused("the request line is malformed")
+    method, target, major, minor = line.groups()
+    if major != b"1" or minor not in (b"0", b"1"):
+        raise HttpRefused("this server speaks HTTP/1.1 and HTTP/1.0", status=505)
+    if method in (b"CONNECT", b"TRACE"):  # no proxy; and a page shall not read back what its browser keeps from it
+        raise HttpRefused("this method is not spoken here", status=501)
+    return method, target, minor == b"0", head[line.end() :]
 
 
 @lru_cache(maxsize=256)
@@ -158,7 +177,8 @@ def parse_response_head(head: bytes, method: str, limits: HttpLimits) -> Respons
     Raises:
         HttpRefused: The upstream's fault; nothing of it may be passed on.
     """
-    _check_size(head, limits)
+    if len(head) > limits.request_line_bytes_max:
+        _check_size(head, limits)
     read = _read_response if len(head) <= REMEMBERED_BYTES_MAX else _read_response.__wrapped__
     return read(head, method, limits.fields_max)
 

@@ -11,19 +11,10 @@ Source: RFC 9112; the pull shape is h11's `next_event`.
 
 from __future__ import annotations
 
-from enum import Enum
-
 from mesh.http.body import NO_BODY, Body, Inbox, LengthBody, body_of
 from mesh.http.head import LENGTH_MAX, check_partial_head, parse_request_head, parse_response_head
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import Framing, HttpRefused, PeerGone, RequestHead, ResponseHead, Signal
-
-
-class _State(Enum):
-    HEAD = "head"
-    BODY = "body"
-    DONE = "done"  # the message is complete; a server answers it before it asks for the next
-    FAILED = "failed"
 
 
 class _Reader:
@@ -32,7 +23,11 @@ class _Reader:
     def __init__(self, limits: HttpLimits) -> None:
         self._limits = limits
         self._inbox = Inbox()
-        self._state = _State.HEAD
+        self._in_body = False
+        self.complete = False
+        """Has the current message been read to its end? A server answers it before it asks for the next."""
+        self.failed = False
+        """Has something been refused? `failure` tells what."""
         self._body: Body = NO_BODY
         self._checked = 0
         self._passed_over = False  # the one empty line before a head
@@ -45,7 +40,7 @@ class _Reader:
     def receive_body(self, piece: bytes) -> bytes:
         """As `receive`; but returns what is a piece of the body and nothing else, which saves copying it twice."""
         body, count = self._body, len(piece)
-        if type(body) is not LengthBody or self._state is not _State.BODY or self._inbox.bytes_held:
+        if type(body) is not LengthBody or not self._in_body or self._inbox.bytes_held:
             self._inbox.feed(piece)
             return b""
         if not 0 < count <= body.remaining:
@@ -53,13 +48,8 @@ class _Reader:
             return b""
         body.remaining -= count
         if not body.remaining:
-            self._state = _State.DONE
+            self._in_body, self.complete = False, True
         return piece
-
-    @property
-    def complete(self) -> bool:
-        """Has the current message been read to its end?"""
-        return self._state is _State.DONE
 
     @property
     def remaining(self) -> int | None:
@@ -76,11 +66,6 @@ class _Reader:
         """Has the peer closed its side?"""
         return self._inbox.ended
 
-    @property
-    def failed(self) -> bool:
-        """Has something been refused? `failure` tells what."""
-        return self._state is _State.FAILED
-
     def next_body(self) -> bytes | Signal:
         """The next piece of the current body, END after the last, or NEED_DATA.
 
@@ -90,31 +75,30 @@ class _Reader:
         """
         if self.failure is not None:
             raise self.failure
-        if self._state is _State.DONE:
+        if self.complete:
             return Signal.END
-        assert self._state is _State.BODY, "a body follows a head"
+        assert self._in_body, "a body follows a head"
         try:
             piece = self._body.next(self._inbox)
         except (HttpRefused, PeerGone) as error:
             raise self.fail(error) from None
         if piece is Signal.END or self._body.remaining == 0:
-            self._state = _State.DONE
+            self._in_body, self.complete = False, True
         return piece
 
     def fail(self, error: HttpRefused | PeerGone) -> HttpRefused | PeerGone:
         """Make this the answer to every later call; the shell says so of a peer that is too slow."""
         self.failure = error
-        self._state = _State.FAILED
+        self._in_body, self.complete, self.failed = False, False, True
         return error
 
     def take_rest(self) -> bytes:
         """Everything received beyond the current message: the first bytes of an upgraded connection."""
         return self._inbox.take(len(self._inbox.bytes_held))
 
-    @property
     def _rests(self) -> bool:
         """Is one message read to its end, and nothing received of the next?"""
-        return self._state is _State.DONE and not self._inbox.bytes_held and not self._inbox.ended
+        return self.complete and not self._inbox.bytes_held and not self._inbox.ended
 
     def _cut_head(self) -> bytes | Signal:
         """The next head with its empty line; one empty line before it is passed over (RFC 9112 2.2)."""
@@ -149,8 +133,8 @@ class RequestReader(_Reader):
         """
         if self.failure is not None:
             raise self.failure
-        assert self._state in (_State.HEAD, _State.DONE), "the current request has not been read to its end"
-        self._state = _State.HEAD
+        assert not self._in_body, "the current request has not been read to its end"
+        self.complete = False
         try:
             head = self._cut_head()
             if isinstance(head, Signal):
@@ -159,12 +143,13 @@ class RequestReader(_Reader):
         except (HttpRefused, PeerGone) as error:
             raise self.fail(error) from None
         self._body = body_of(request.framing, request.content_length, self._limits, self._limits.body_bytes_max)
-        self._state = _State.DONE if self._body is NO_BODY else _State.BODY
+        self.complete = self._body is NO_BODY
+        self._in_body = not self.complete
         return request
 
     def read_whole(self, piece: bytes) -> RequestHead | None:
         """The request that is all of this piece, as most are that have no body; None leaves it to be received."""
-        if not self._rests or piece.find(b"\r\n\r\n") != len(piece) - 4:
+        if not self._rests() or piece.find(b"\r\n\r\n") != len(piece) - 4:
             return None
         try:
             request = parse_request_head(piece, self._limits)
@@ -185,8 +170,8 @@ class ResponseReader(_Reader):
         """
         if self.failure is not None:
             raise self.failure
-        assert self._state in (_State.HEAD, _State.DONE), "the current response has not been read to its end"
-        self._state = _State.HEAD
+        assert not self._in_body, "the current response has not been read to its end"
+        self.complete = False
         try:
             head = self._cut_head()
             if isinstance(head, Signal):
@@ -195,14 +180,15 @@ class ResponseReader(_Reader):
         except (HttpRefused, PeerGone) as error:
             raise self.fail(error) from None
         self._body = body_of(response.framing, response.content_length, self._limits, LENGTH_MAX)
-        self._state = _State.DONE if self._body is NO_BODY else _State.BODY
+        self.complete = self._body is NO_BODY
+        self._in_body = not self.complete
         return response
 
     def read_whole(self, piece: bytes) -> tuple[ResponseHead, bytes] | None:
         """The answer to a GET that is all of this piece, if it has a Content-Length and another may follow; None leaves
         the piece to be received."""
         end = piece.find(b"\r\n\r\n") + 4
-        if end < 4 or not self._rests:
+        if end < 4 or not self._rests():
             return None
         try:
             head = parse_response_head(piece[:end], "GET", self._limits)

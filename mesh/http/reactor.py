@@ -188,19 +188,20 @@ class ReactorStream:
         "_on_ready",
         "_queued",
         "_reactor",
-        "_readable",
         "_sock",
         "_turns",
         "_unsent",
         "_until",
         "_waiter",
+        "readable",
     )
 
     def __init__(self, sock: socket.socket, reactor: Reactor) -> None:
         sock.setblocking(False)
         self._sock = sock
         self._reactor = reactor
-        self._readable = True  # not known yet
+        self.readable = True
+        """May there be something to read, or the end?"""
         self._ending = False  # the other side has finished, or the connection broke: reading tells
         self._waiter: trio.lowlevel.Task | None = None
         self._until = inf
@@ -240,31 +241,26 @@ class ReactorStream:
 
     def receive_now(self, max_bytes: int) -> bytes | None:
         """What is there; None when nothing is."""
-        if not self._readable:
+        if not self.readable:
             return None
         try:
             piece = self._sock.recv(max_bytes)
         except BlockingIOError:
-            self._readable = False
+            self.readable = False
             return None
         # Less than was asked for is all there is (epoll(7), Q9), but for the end itself.
-        self._readable = self._ending or len(piece) == max_bytes or not piece
+        self.readable = self._ending or len(piece) == max_bytes or not piece
         return piece
 
     def receive_last(self, max_bytes: int) -> bytes | None:
         """What has come and was not told yet: a last look, before a connection at rest is closed."""
-        self._readable = True
+        self.readable = True
         return self.receive_now(max_bytes)
 
     @property
     def now(self) -> float:
         """The time, within a callback."""
         return self._reactor.now
-
-    @property
-    def readable(self) -> bool:
-        """May there be something to read, or the end?"""
-        return self._readable
 
     @property
     def ending(self) -> bool:
@@ -384,14 +380,16 @@ class ReactorStream:
             trio.lowlevel.notify_closing(self._sock)
             self._reactor.forget(self._sock)
             self._sock.close()
-            self._readable = True
+            self.readable = True
             self._wake(True)  # whoever reads is told
 
     def _send(self) -> None:
         """As much as the kernel takes now."""
         if self._unsent:
-            with contextlib.suppress(BlockingIOError):  # there is no room now
+            try:
                 self._unsent = self._unsent[self._sock.send(self._unsent) :]
+            except BlockingIOError:
+                return  # there is no room now
 
     async def _send_rest(self, deadline: float) -> bool:
         with trio.CancelScope(deadline=deadline):
@@ -410,6 +408,9 @@ class ReactorStream:
 
     def signal(self, events: int) -> None:
         """Something has arrived, the connection ends, or there is room for what was left unsent."""
+        if events == select.EPOLLIN:
+            self._tell()
+            return
         if events & select.EPOLLOUT and self._unsent:
             self.flush()
         if events & ~(select.EPOLLIN | select.EPOLLOUT):
@@ -432,7 +433,7 @@ class ReactorStream:
             self._reactor.watch_room(self._sock)
 
     def _tell(self) -> None:
-        self._readable = True
+        self.readable = True
         if self._on_ready is not None:
             self._on_ready()
         else:

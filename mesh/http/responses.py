@@ -137,9 +137,12 @@ def fields_of(headers: Iterable[tuple[bytes, bytes]]) -> AnswerFields:
     Raises:
         BadAnswer: Fields that no response can have.
     """
-    listed = tuple([(name, value) for name, value in headers])
-    short = sum([len(value) for _, value in listed]) <= REMEMBERED_BYTES_MAX
-    return _read_fields(listed) if short else _read_fields.__wrapped__(listed)
+    pairs, size = [], 0
+    for name, value in headers:  # ASGI allows lists for pairs, and those are no keys
+        pairs.append((name, value))
+        size += len(value)
+    read = _read_fields if size <= REMEMBERED_BYTES_MAX else _read_fields.__wrapped__
+    return read(tuple(pairs))
 
 
 @lru_cache(maxsize=256)

@@ -88,7 +88,8 @@ class Accounts:
         self._ends[record.end] += 1
         self._bytes_sent += record.bytes_sent
         self._retries += record.retries
-        self._connect_failures += max(0, record.tries - record.retries - 1)
+        if record.tries > record.retries + 1:
+            self._connect_failures += record.tries - record.retries - 1
         self._recent.append(record)
         if record.end not in FINE or record.status >= 500:
             self._failed.append(record)

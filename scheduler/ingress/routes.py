@@ -24,21 +24,16 @@ APP_NAME = re.compile(r"[a-z0-9-]{1,40}")
 PATH_PREFIX = "/apps/"
 
 
-@dataclass(frozen=True, slots=True)
-class Target:
-    """One replica as the ingress needs it. Equal targets are the same process in the same role."""
+class Target(NamedTuple):
+    """One replica as the ingress needs it. Equal targets are the same process in the same role.
+
+    A tuple, which is hashed and compared without a call: a request looks it up ten times.
+    """
 
     app: str
     replica_id: str
     assignment_index: int
     node: NodeId
-    _hash: int = field(init=False, repr=False, compare=False)
-
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "_hash", hash((self.app, self.replica_id, self.assignment_index, self.node)))
-
-    def __hash__(self) -> int:
-        return self._hash  # a request looks it up ten times
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +91,8 @@ def build_routes(
     return RouteTable({name: _route(name, placed, nodes, reports) for name, placed in by_app.items()})
 
 
-class Asked(NamedTuple):
+@dataclass(slots=True)
+class Asked:
     """Which app a request is for, and what of its path is the app's."""
 
     app: str

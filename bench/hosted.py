@@ -1,28 +1,23 @@
 """The servers of ours that `bench.http` measures, each as a program.
 
-`python -m bench.hosted asgi PORT`, `… relay PORT TO`, `… beside PORT MESH_PORT FOLDER`: the last answers calls of a
-member, too, as a daemon does; both find their keys in the folder.
+`python -m bench.hosted asgi PORT`, `… relay PORT TO`: the engine and the ingress on the loop that a daemon has.
 """
 
 from __future__ import annotations
 
 import random
 import sys
-from pathlib import Path
 
 import trio
 
+from mesh.clock import run
 from mesh.http.asgi import Receive, Scope, Send, serve_asgi
 from mesh.http.limits import HttpLimits
 from mesh.http.streams import ByteStream
-from mesh.identity import Identity, create_identity, load_identity
 from mesh.names import NodeId
-from mesh.rpc import Caller
 from scheduler.ingress.ingress import Ingress, IngressConfig
 from scheduler.ingress.local import open_loopback
 from scheduler.ingress.routes import AppRoute, RouteTable, Target
-from tests.unit.mesh.methods import ECHO, Text
-from tests.unit.mesh.nodes import Node
 
 BODY = b"Hello, world!"
 HERE = NodeId("here")
@@ -61,38 +56,12 @@ async def forward(port: int, to: int) -> None:
     await ingress.run(await trio.open_tcp_listeners(port, host="127.0.0.1"))
 
 
-def members(folder: Path) -> tuple[Node, Node]:
-    """The server, and who calls it; each knows the other."""
-    pair = Node(load_or_create(folder / "server")), Node(load_or_create(folder / "caller"))
-    for node in pair:
-        node.knows(*(other.member() for other in pair))
-    return pair
-
-
-def load_or_create(folder: Path) -> Identity:
-    return load_identity(folder) if folder.exists() else create_identity(folder)
-
-
-async def serve_beside(port: int, mesh_port: int, folder: Path) -> None:
-    server, _ = members(folder)
-
-    async def echo(caller: Caller, text: Text) -> Text:
-        return text
-
-    server.server.register(ECHO, echo)
-    async with trio.open_nursery() as nursery:
-        await nursery.start(server.peers.run, await trio.open_tcp_listeners(mesh_port, host="127.0.0.1"))
-        nursery.start_soon(serve, port)
-
-
 def main() -> None:
     what, port = sys.argv[1], int(sys.argv[2])
     if what == "asgi":
-        trio.run(serve, port)
-    elif what == "beside":
-        trio.run(serve_beside, port, int(sys.argv[3]), Path(sys.argv[4]))
+        run(serve, port)
     else:
-        trio.run(forward, port, int(sys.argv[3]))
+        run(forward, port, int(sys.argv[3]))
 
 
 if __name__ == "__main__":

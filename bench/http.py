@@ -2,8 +2,9 @@
 
 One core for the server, 64 connections kept open by wrk on the others; the servers take turns, each started anew, and
 each must answer with the same bytes. The relay's upstream is an nginx that answers from memory. What wrk gets from that
-upstream straight is printed beside it: a relay near it was not measured to its limit. Meanwhile another member's calls
-are answered by the same process, and may take three times as long as without the load.
+upstream straight is printed beside it: a relay near it was not measured to its limit. Then a whole daemon gets that
+load, at its API and at its ingress with nginx deployed behind it: another member's calls may take three times as long
+as without.
 """
 
 from __future__ import annotations
@@ -18,22 +19,27 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 import trio
 
 from bench.etcd import free_port
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
-from bench.hosted import BODY, members
+from bench.hosted import BODY
 from bench.installed import missing_program, python_servers
 from bench.machine import ROOT
-from bench.meshes import scratch
+from bench.meshes import deploy, manifest_with, mesh, scratch
 from bench.samples import NotMeasuredError, median, percentile
-from tests.unit.mesh.methods import ECHO, Text
+from bench.writers import in_place_of, peer_at
+from daemon.leaders_clock import READ_CLOCK, ReadClock
+from mesh.transports.tcp import split_address
+from tests.e2e.cluster import Daemon
 
 CONNECTIONS = 64
 LOAD_S = 3
 CALL_EVERY_S = 0.002
+CALLS_TIMES_MAX = 3.0
 READY_S = 20.0
 POLL_S = 0.02
 REQUESTS = re.compile(r"Requests/sec:\s+([\d.]+)")
@@ -125,34 +131,65 @@ def measure_relay(run: Run, core: int, folder: Path) -> None:
 
 
 def measure_calls(run: Run, core: int, folder: Path) -> None:
-    """Calls of another member, with and without the load on the same process."""
-    members(folder)  # their keys are made here, and loaded by the server
-    port, mesh_port = free_port(), free_port()
-    command = [sys.executable, "-m", "bench.hosted", "beside", str(port), str(mesh_port), str(folder)]
-    with serving(command, core, port), ThreadPoolExecutor(1) as pool:
+    """Calls of another member, with and without the load on the daemon that answers them.
 
-        def loaded() -> float:
-            under_load = pool.submit(load, port)
-            slowest = trio.run(call_again_and_again, folder, mesh_port)
-            under_load.result()
+    The daemon has its core for itself. The caller shares one with the load, so it alone keeps its priority.
+    """
+    with ExitStack() as stack:
+        pool = stack.enter_context(ThreadPoolExecutor(1, initializer=become_ordinary))
+        node, member = pool.submit(stack.enter_context, daemon_with_nginx(folder, core)).result()
+        token = node.client.post("/v1/tokens", {"name": "load", "scopes": ["read"], "life_ms": 3_600_000})["token"]
+        api, ingress = (split_address(node.addresses[door])[1] for door in ("http", "ingress"))
+        loads = {
+            "API": partial(load, api, "/v1/secrets", (f"Authorization: Bearer {token}",)),
+            "ingress": partial(load, ingress),
+        }
+        calls = partial(trio.run, call_again_and_again, node, member, node.status()["mesh"]["id"])
+
+        def loaded(door: str) -> float:
+            under_load = pool.submit(loads[door])
+            slowest: float = calls()
+            run.note(f"the {door} answered {under_load.result():.0f} requests/s meanwhile")
             return slowest
 
-        quiet, busy = alternate(run.count, [lambda: trio.run(call_again_and_again, folder, mesh_port), loaded])
-    peer = ("without the load", quiet)
-    run.medians("p99 of a member's calls under the load", busy, target=3 * median(quiet), peer=peer)
+        quiet, *busy = alternate(run.count, [calls, *(partial(loaded, door) for door in loads)])
+    for door, slowest in zip(loads, busy, strict=True):
+        name = f"p99 of a member's calls, the load at the {door}"
+        run.medians(name, slowest, target=CALLS_TIMES_MAX * median(quiet), peer=("without the load", quiet))
 
 
-async def call_again_and_again(folder: Path, mesh_port: int) -> float:
+def become_ordinary() -> None:
+    """This thread, and what it starts: an app's control group takes no real-time tasks."""
+    os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+
+
+@contextmanager
+def daemon_with_nginx(folder: Path, core: int) -> Iterator[tuple[Daemon, Daemon]]:
+    """A daemon on this core with nginx as the app `web` on the others; and a member whose daemon was stopped."""
+    settings = NGINX.format(folder="$TMPDIR", sites=ANSWERS.format(port="$PORT", body=BODY.decode()))
+    script = f"cat > $TMPDIR/conf <<END\nmaster_process off; {settings}END\n"
+    script += f"exec {shutil.which('nginx')} -e stderr -c $TMPDIR/conf"
+    changes = {"command": "sh start.sh", "replicas": 1, "resources": {"cpu": 1}}
+    with mesh(folder, 2) as nodes:
+        node, member = nodes.nodes
+        member.run("down")
+        deploy(node, manifest_with(folder, "web", changes, {"start.sh": script}))
+        subprocess.run(["taskset", "-apc", str(core), str(node.pid)], check=True, capture_output=True)
+        yield node, member
+
+
+async def call_again_and_again(node: Daemon, member: Daemon, mesh_id: str) -> float:
     """The 99th percentile of calls that are made one after the other, for almost as long as the load lasts."""
-    server, caller = members(folder)
-    caller.peers.set_addresses(server.id, (f"127.0.0.1:{mesh_port}",))
+    server, caller = peer_at(node.home), in_place_of(member.home, mesh_id)
+    caller.knows(caller.member(), server)
+    caller.peers.set_addresses(server.node_id, (node.addresses["mesh"],))
     took: list[float] = []
     async with trio.open_nursery() as nursery:
         await nursery.start(caller.peers.run, await trio.open_tcp_listeners(0, host="127.0.0.1"))
-        await caller.peers.call(server.id, ECHO, Text(""), deadline=trio.current_time() + READY_S)
+        await caller.peers.call(server.node_id, READ_CLOCK, ReadClock(), deadline=trio.current_time() + READY_S)
         until = trio.current_time() + 0.8 * LOAD_S
         while (began := trio.current_time()) < until:
-            await caller.peers.call(server.id, ECHO, Text("x" * 100), deadline=began + READY_S)
+            await caller.peers.call(server.node_id, READ_CLOCK, ReadClock(), deadline=began + READY_S)
             took.append(trio.current_time() - began)
             await trio.sleep(CALL_EVERY_S)
         nursery.cancel_scope.cancel()
@@ -208,21 +245,14 @@ def wait_ready(process: subprocess.Popen[bytes], port: int) -> None:
     raise NotMeasuredError(f"{process.args!r} does not answer")
 
 
-def load(port: int) -> float:
+def load(port: int, path: str = "/", fields: Sequence[str] = ("Host: web.localhost",)) -> float:
     """Requests a second that were answered, over `LOAD_S`.
 
     Raises:
         NotMeasuredError: Some were not.
     """
-    command = [
-        "wrk",
-        "-t1",
-        f"-c{CONNECTIONS}",
-        f"-d{LOAD_S}s",
-        "-H",
-        "Host: web.localhost",
-        f"http://127.0.0.1:{port}/",
-    ]
+    command = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{LOAD_S}s", *(f"-H{field}" for field in fields)]
+    command.append(f"http://127.0.0.1:{port}{path}")
     said = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     rate = REQUESTS.search(said)
     if rate is None or (failed := FAILURES.search(said)):

@@ -30,7 +30,7 @@ from daemon.home import Home
 from mesh import questions
 from mesh.framing import PAYLOAD_BYTES_MAX, FrameDecoder, FrameKind, encode_frame
 from mesh.hello import LINK
-from mesh.identity import Identity, load_identity
+from mesh.identity import load_identity
 from mesh.methods import ANSWER, Caller
 from mesh.names import MeshId
 from mesh.tls import TlsContexts
@@ -109,13 +109,22 @@ def read(reply: bytes) -> tuple[Answer, ...]:
 OPEN = ProposeRequest(NO_SESSION, 0, LEDGER.encode(OpenSession()))
 
 
-def find_leader(identity: Identity, mesh_id: str, nodes: Sequence[str]) -> Wire:
+def peer_at(home: Path) -> TrustedPeer:
+    """The member that lives there, as others know it."""
+    identity = load_identity(Home(home).identity)
+    return TrustedPeer(identity.node_id, identity.public_key, identity.certificate, "", True, True)
+
+
+def in_place_of(home: Path, mesh_id: str) -> Node:
+    """Links with the key of the member that lives there, whose daemon does not run."""
+    return Node(load_identity(Home(home).identity), MeshId(mesh_id), boot_counter=1000)
+
+
+def find_leader(home: Path, mesh_id: str, nodes: Sequence[str]) -> Wire:
     """A link to the node that takes entries."""
     for told in nodes:
         path, _, address = told.partition("@")
-        theirs = load_identity(Home(Path(path)).identity)
-        peer = TrustedPeer(theirs.node_id, theirs.public_key, theirs.certificate, "", True, True)
-        wire = Wire(Node(identity, MeshId(mesh_id), boot_counter=1000), peer, address)
+        wire = Wire(in_place_of(home, mesh_id), peer_at(Path(path)), address)
         wire.ask(question := wire.question([OPEN]))
         if isinstance(read(wire.receive()[question.number])[0], Applied):
             return wire
@@ -193,10 +202,8 @@ def answer_at_once(caller: Caller, asked: ProposeRequests, give: Callable[[Propo
 
 async def serve_null(home: Path, mesh_id: str, port: int, client: Path) -> None:
     """A node that answers at once."""
-    identity = load_identity(Home(client).identity)
-    peer = TrustedPeer(identity.node_id, identity.public_key, identity.certificate, "", True, True)
-    node = Node(load_identity(Home(home).identity), MeshId(mesh_id), boot_counter=1000)
-    node.knows(node.member(), peer)
+    node = in_place_of(home, mesh_id)
+    node.knows(node.member(), peer_at(client))
     node.server.register_prompt(PROPOSE, answer_at_once)
     await node.peers.run(await trio.open_tcp_listeners(port, host="127.0.0.1"))
 
@@ -207,7 +214,7 @@ def main() -> None:
         trio.run(serve_null, Path(words[0]), words[1], int(words[2]), Path(words[3]))
         return
     home, mesh_id, clients, seconds, *nodes = words
-    wire = find_leader(load_identity(Home(Path(home)).identity), mesh_id, nodes)
+    wire = find_leader(Path(home), mesh_id, nodes)
     took = write(wire, int(clients), float(seconds))
     print(json.dumps({"writes": len(took) / float(seconds), "p99_s": percentile(took, 0.99)}))
 

@@ -20,20 +20,14 @@ from math import inf
 
 import trio
 
-from mesh.clock import NodeClock
+from mesh.clock import NodeClock, reader
 from mesh.http.limits import SOON_BYTES_MAX
+from mesh.http.rows import ROW_S, Rows
 
 EPOLL = hasattr(select, "epoll")
 
 TURNS = 16
 """Operations that one connection may do in a row before others run: some 100 µs."""
-
-EVENTS_MAX = 24
-"""Connections served in a row, which takes a millisecond."""
-
-OTHERS_TURNS = 3
-"""After a full row others have so many turns before the next one. A member's call needs a few, and waits for one row
-instead of one for each: it takes half the time, while the load is served by a tenth faster than in rows of twelve."""
 
 SWEEP_S = 0.2
 """How late a deadline may be noticed; they are tens of seconds, and there may be ten thousand."""
@@ -42,13 +36,14 @@ SWEEP_S = 0.2
 class Reactor:
     """The set, and whose turn it is. `run` has to outlive every use of its streams."""
 
-    def __init__(self) -> None:
+    def __init__(self, row_s: float) -> None:
         self._epoll = select.epoll()
         self._streams: dict[int, ReactorStream] = {}
         self._outgoing: list[ReactorStream] = []
         self._flusher: trio.lowlevel.Task | None = None  # for what is to be sent by others than callbacks
         self._is_telling = False
-        self._others_turns = 0
+        self._rows = Rows(row_s)
+        self._clock = reader()
         self._sweep = trio.CancelScope()
         self._nearest = inf
         self.now = 0.0
@@ -82,19 +77,20 @@ class Reactor:
 
     def _take(self) -> bool:
         """Serve a row of those who are ready, if it is their turn."""
-        if self._others_turns:
-            self._others_turns -= 1
+        rows = self._rows
+        if rows.others_turns:
+            rows.pass_turn(self._clock())
             return True
-        self.now = trio.current_time()
-        ready = self._epoll.poll(0, EVENTS_MAX)
+        self.now = self._clock()
+        ready = self._epoll.poll(0, rows.length)
         self._is_telling = True
         for descriptor, events in ready:
             if (stream := self._streams.get(descriptor)) is not None:  # a callback may have closed it
                 stream.signal(events)
         self._send_all()
         self._is_telling = False
-        if len(ready) == EVENTS_MAX:
-            self._others_turns = OTHERS_TURNS
+        if len(ready) == rows.length:
+            rows.note_full(self.now)
         return True
 
     def send_soon(self, stream: ReactorStream) -> None:
@@ -158,12 +154,12 @@ class Reactor:
 
 
 @asynccontextmanager
-async def reacting() -> AsyncIterator[Reactor | None]:
-    """Run a reactor within this block, where there can be one; it ends last, cancelled or not."""
+async def reacting(row_s: float = ROW_S) -> AsyncIterator[Reactor | None]:
+    """Run a reactor within this block, where there can be one; it ends last, cancelled or not. See `Rows`."""
     if not EPOLL:
         yield None
         return
-    reactor = Reactor()
+    reactor = Reactor(row_s)
     scope = trio.CancelScope(shield=True)
 
     async def react() -> None:

@@ -12,6 +12,7 @@ import ssl
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
+from math import inf
 from typing import Protocol
 
 import trio
@@ -114,7 +115,8 @@ class PgServer:
         """
         with self._scope:
             try:
-                async with reacting() as self._reactor, trio.open_nursery() as nursery:
+                # No member's call waits in this process, and what comes in one row is committed together.
+                async with reacting(row_s=inf) as self._reactor, trio.open_nursery() as nursery:
                     nursery.start_soon(self._accept_all, listeners, nursery)
                     task_status.started()
             finally:

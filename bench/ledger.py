@@ -1,9 +1,10 @@
 """Claim: the ledger takes more writes a second than etcd does, and its slowest are faster.
 
-Three daemons beside three members of etcd on the same disk, both with encrypted links between them; 100-byte values
-from 1, 16 and 64 clients of another process, each waiting for its answer. Ours write as daemons do, by a call over a
-link; etcd's are h2load, by gRPC. What ours get from a node that answers at once is their own ceiling: a figure near it
-was not measured to its limit.
+Three daemons beside three members of etcd on the same disk, both with mutual TLS between them; 100-byte values from 1,
+16 and 64 clients of another process, each waiting for its answer. etcd's are h2load, by gRPC, a call for each write.
+Ours write as the clients of a daemon do: over one link, where the writes that are ready at one moment travel in one
+call. Much of the lead is owed to that, so the figure with a call for each write stands beside it. What ours get from a
+node that answers at once is their own ceiling, which has to be three times the result.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from bench.etcd import EtcdCluster, Member, free_port, missing_etcd
@@ -24,6 +26,7 @@ from bench.machine import ROOT
 from bench.meshes import leader_of, mesh, moment, scratch
 from bench.samples import NotMeasuredError, median, percentile
 from bench.writers import VALUE_BYTES
+from consensus.proposing import REQUESTS_MAX
 from daemon.home import Home
 from mesh.identity import create_identity
 from tests.e2e.cluster import Cluster, Daemon
@@ -36,6 +39,9 @@ SLOWEST = 0.5
 """Of etcd's 99th percentile, with the most clients."""
 
 WRITE_S = 3
+ASIDE_S = 1
+"""For the figures that stand beside the result."""
+
 CEILING_MIN = 3.0
 RATE = re.compile(r"finished in [\d.]+\w+, ([\d.]+) req/s")
 
@@ -60,25 +66,30 @@ def measure(run: Run) -> None:
         etcd = stack.enter_context(EtcdCluster(folder / "etcd", secure=True)).wait_for_leader()
         ceiling = stack.enter_context(NullNode(folder / "null", client, mesh_id))
 
-        def writing(addresses: Sequence[str], clients: int) -> Callable[[], Written]:
-            return lambda: by_links(client.home, mesh_id, clients, addresses)
-
+        to_us = [f"{node.home}@{node.addresses['mesh']}" for node in nodes]
         for clients, share in zip(CLIENTS, SHARES, strict=True):
-            to_us = [f"{node.home}@{node.addresses['mesh']}" for node in nodes]
-            sides = [writing(to_us, clients), by_grpc(folder, etcd, clients), writing([ceiling.address], clients)]
-            tell(run, clients, share, *alternate(run.count, sides))
+            writing = partial(by_links, client.home, mesh_id, clients)
+            sides = [
+                partial(writing, to_us),
+                by_grpc(folder, etcd, clients),
+                partial(writing, [ceiling.address], ASIDE_S),
+            ]
+            if clients > 1:
+                sides.append(partial(writing, to_us, ASIDE_S, writes_a_call=1))
+            tell(run, clients, share, alternate(run.count, sides))
 
 
-def tell(run: Run, clients: int, share: float, ours: list[Written], etcds: list[Written], null: list[Written]) -> None:
-    mine, theirs, most = (median([one.writes for one in side]) for side in (ours, etcds, null))
+def tell(run: Run, clients: int, share: float, sides: Sequence[Sequence[Written]]) -> None:
+    mine, theirs, most, *singly = (median([one.writes for one in side]) for side in sides)
     who = "1 client" if clients == 1 else f"{clients} clients"
-    basis = f"median of {len(ours)}"
-    run.figure(Figure(f"writes, {who}", mine, "writes/s", basis, share * theirs, Peer("etcd", theirs), at_least=True))
-    run.figure(Figure(f"calls that write nothing, {who}", most, "calls/s", basis, None, Peer("writes", mine)))
-    if most < CEILING_MIN * mine:
-        run.skip(f"{who} can make no more than {most:.0f} calls a second: ours may be faster than that figure")
+    basis, etcd = f"median of {run.count}", Peer("etcd", theirs)
+    run.figure(Figure(f"writes, {who}", mine, "writes/s", basis, share * theirs, etcd, at_least=True))
+    for writes in singly:
+        run.figure(Figure(f"writes with a call for each, {who}", writes, "writes/s", basis, None, etcd))
+    least, result = CEILING_MIN * mine, Peer("the result", mine)
+    run.figure(Figure(f"ceiling of {who}", most, "writes/s", basis, least, result, at_least=True))
     if clients == max(CLIENTS):
-        slow, slow_there = (median([one.p99_s for one in side]) for side in (ours, etcds))
+        slow, slow_there = (median([one.p99_s for one in side]) for side in sides[:2])
         run.figure(Figure(f"p99 of a write, {who}", slow, "s", basis, SLOWEST * slow_there, Peer("etcd", slow_there)))
 
 
@@ -96,17 +107,22 @@ def voters_of(ours: Cluster) -> list[str]:
     return voters
 
 
-def writers(home: Path, mesh_id: str, clients: int, addresses: Sequence[str], seconds: float) -> list[str]:
-    return [sys.executable, "-m", "bench.writers", str(home), mesh_id, str(clients), str(seconds), *addresses]
-
-
-def by_links(home: Path, mesh_id: str, clients: int, addresses: Sequence[str], seconds: float = WRITE_S) -> Written:
+def by_links(
+    home: Path,
+    mesh_id: str,
+    clients: int,
+    addresses: Sequence[str],
+    seconds: float = WRITE_S,
+    *,
+    writes_a_call: int = REQUESTS_MAX,
+) -> Written:
     """What clients of another process write so.
 
     Raises:
         NotMeasuredError: One of them was refused, or not answered.
     """
-    command = writers(home, mesh_id, clients, addresses, seconds)
+    words = (home, mesh_id, clients, writes_a_call, seconds, *addresses)
+    command = [sys.executable, "-m", "bench.writers", *map(str, words)]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     if done.returncode:
         raise NotMeasuredError(f"the writers failed: {done.stderr.strip()[-300:]}")

@@ -1,9 +1,9 @@
 """Clients of the ledger in a process of their own.
 
-`python -m bench.writers HOME MESH CLIENTS SECONDS HOME@HOST:PORT …`: they are a member of the mesh whose daemon was
-stopped, and write to the one of these nodes that leads: by `ledger.proposals`, each in a session of its own, one value
-after the other. `--null HOME MESH PORT CLIENT` is a node that answers that client at once and writes nothing, which
-tells what the clients themselves can do.
+`python -m bench.writers HOME MESH CLIENTS WRITES_A_CALL SECONDS HOME@HOST:PORT …`: they are a member of the mesh whose
+daemon was stopped, and write to the one of these nodes that leads: by `ledger.proposals`, each in a session of its own,
+one value after the other. `--null HOME MESH PORT CLIENT` is a node that answers that client at once and writes nothing,
+which tells what the clients themselves can do.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import socket
 import struct
 import sys
 import time
-from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,7 +22,6 @@ import trio
 from bench.samples import percentile
 from consensus.ledger_entries import LEDGER, Done, OpenSession, PutSecret
 from consensus.proposals import PROPOSE
-from consensus.proposer import SESSIONS_MAX
 from consensus.proposing import NO_SESSION, Answer, Applied, ProposeAnswers, ProposeRequest, ProposeRequests
 from consensus.records import SecretRecord
 from daemon.home import Home
@@ -82,8 +80,8 @@ class Wire:
         assert len(question) <= PAYLOAD_BYTES_MAX, "more than one frame"
         return Question(self._asked, encode_frame(FrameKind.NOTICE, question, flags=PROPOSE.lane))
 
-    def ask(self, question: Question) -> None:
-        self._tls.sendall(question.frame)
+    def ask(self, *asked: Question) -> None:
+        self._tls.sendall(b"".join([question.frame for question in asked]))
 
     def receive(self) -> dict[int, bytes]:
         """The next answers that come, as they are, by the numbers of their calls."""
@@ -153,47 +151,45 @@ class Writer:
 class Asked:
     """A call under way."""
 
-    writers: list[Writer]
-    since: list[float]
-    """When the clients wanted it whose turn it is."""
-    next: Question | None = None
-    """What these send when all are answered: written while the nodes have the word, as those of others are."""
+    writers: Sequence[Writer]
+    since: float
+    next: Question
+    """What these send when they are answered: written while the nodes have the word, as those of others are."""
 
 
-def write(wire: Wire, clients: int, seconds: float) -> list[float]:
-    """How long each write took.
+def write(wire: Wire, clients: int, seconds: float, writes_a_call: int) -> list[float]:
+    """How long each write took. Each client sends its next one when it has the answer to its last.
 
-    All begin at one moment, and what a node wants at one moment travels in one call. So do the next requests of those
-    whose answers come together. As in a daemon so many are under way at a time, and other clients wait for their turn.
+    Args:
+        writes_a_call: 1 for clients that know nothing of each other; a daemon puts all that wait into one call.
     """
-    writers = [Writer(number) for number in range(min(clients, SESSIONS_MAX))]
-    question = wire.question([OPEN] * len(writers))
-    wire.ask(question)
+    writers = [Writer(number) for number in range(clients)]
+    wire.ask(opening := wire.question([OPEN] * clients))
+    for writer, answer in zip(writers, read(wire.receive()[opening.number]), strict=True):
+        writer.take(answer)
+    waiting: dict[int, Asked] = {}
+
+    def expect(question: Question, askers: Sequence[Writer], since: float) -> None:
+        waiting[question.number] = Asked(askers, since, wire.question([each.next(after=1) for each in askers]))
+
     began = time.perf_counter()
-    waiting = {question.number: Asked(writers, [began] * len(writers))}
-    turns = deque([began] * (clients - len(writers)))
+    for first in range(0, clients, writes_a_call):
+        askers = writers[first : first + writes_a_call]
+        wire.ask(question := wire.question([writer.next() for writer in askers]))
+        expect(question, askers, began)
     took: list[float] = []
-    until = began + seconds
     while waiting:
-        replies = wire.receive()
+        answered = [(waiting.pop(number), reply) for number, reply in wire.receive().items()]
         now = time.perf_counter()
-        answered = [(waiting.pop(number), reply) for number, reply in replies.items()]
-        ready = [writer for asked, _ in answered for writer in asked.writers]
-        prepared = answered[0][0].next if len(answered) == 1 and now < until else None
-        if prepared is not None:
-            wire.ask(prepared)
+        if goes_on := now < began + seconds:
+            wire.ask(*[asked.next for asked, _ in answered])
         for asked, reply in answered:
-            took += [now - since for since in asked.since]
             for writer, answer in zip(asked.writers, read(reply), strict=True):
                 writer.take(answer)
-        if now < until:
-            if prepared is None:
-                prepared = wire.question([writer.next() for writer in ready])
-                wire.ask(prepared)
-            following = wire.question([writer.next(after=1) for writer in ready])
-            turns.extend([now] * len(ready))
-            waiting[prepared.number] = Asked(ready, [turns.popleft() for _ in ready], following)
-    return took[len(writers) :]  # the first answer of each has opened its session
+                took.append(now - asked.since)
+            if goes_on:
+                expect(asked.next, asked.writers, now)
+    return took
 
 
 def answer_at_once(caller: Caller, asked: ProposeRequests, give: Callable[[ProposeAnswers], None]) -> None:
@@ -213,9 +209,9 @@ def main() -> None:
     if "--null" in sys.argv:
         trio.run(serve_null, Path(words[0]), words[1], int(words[2]), Path(words[3]))
         return
-    home, mesh_id, clients, seconds, *nodes = words
+    home, mesh_id, clients, writes_a_call, seconds, *nodes = words
     wire = find_leader(Path(home), mesh_id, nodes)
-    took = write(wire, int(clients), float(seconds))
+    took = write(wire, int(clients), float(seconds), int(writes_a_call))
     print(json.dumps({"writes": len(took) / float(seconds), "p99_s": percentile(took, 0.99)}))
 
 

@@ -1,6 +1,6 @@
 """The writer of a node's log: the writes of all groups that are ready when the disk is, together, with one fsync.
 
-A write begins where it is wanted, without a turn of the loop; the task only sees it through. A failed write or sync
+A write begins and ends without a turn of the loop; the task sees to what is out of the ordinary. A failed write or sync
 raises `DiskError` out of `run`: the process ends and reads its disk anew (fault D2). A full disk does not: proposals
 are refused, leadership is handed over, the write is tried again (fault D7).
 """
@@ -87,7 +87,7 @@ class LogWriter:
         if not self._is_idle or not (self._writes or self._compactions):
             return ()
         now = self._now()
-        if not may_wait or now < self._impatient_until or self._compactions or self.read_only or self._store.low_space:
+        if not may_wait or now < self._impatient_until or not self._is_routine():
             self._is_idle = False
             self._begin()
             return ()
@@ -137,12 +137,11 @@ class LogWriter:
         return partial(self._store.write, batch, self._store.seal(batch))
 
     async def _see_through(self) -> None:
-        """One batch, the next one that is wanted; while the disk is full, return now and then without any."""
+        """Batches, up to one that leaves more to do; while the disk is full, return now and then without any."""
         await trio.lowlevel.checkpoint_if_cancelled()  # each write may bring the next
-        if self._writes or self._compactions:
-            self._begin()
-        else:
-            self._is_idle = True
+        self._go_on()
+        if not self.read_only:
+            await self._thread.pass_on(self._is_routine, self._ended)
         try:
             if self.read_only:
                 with trio.move_on_after(FULL_RETRY_S):
@@ -154,6 +153,20 @@ class LogWriter:
             await self._insist()
         if self._batch:
             self._user.written(self._note_written())
+
+    def _go_on(self) -> None:
+        if self._writes or self._compactions:
+            self._begin()
+        else:
+            self._is_idle = True
+
+    def _is_routine(self) -> bool:
+        """Whether there is nothing to see to but the next write."""
+        return not (self._compactions or self.read_only or self._store.low_space)
+
+    def _ended(self) -> None:
+        self._user.written(self._note_written())
+        self._go_on()
 
     def _note_written(self) -> Iterable[int]:
         self.batches += 1

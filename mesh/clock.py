@@ -126,6 +126,18 @@ def reader() -> Callable[[], float]:
     return trio.lowlevel.current_clock().current_time
 
 
+async def whenever_readable(descriptor: int, take: Callable[[], bool]) -> None:
+    """`Arrivals.each` where this loop has that; elsewhere the same, with a turn of the loop for each call."""
+    clock = trio.lowlevel.current_clock()
+    if isinstance(clock, NodeClock) and clock.arrivals is not None:
+        await clock.arrivals.each(descriptor, take)
+        return
+    while True:
+        await trio.lowlevel.wait_readable(descriptor)
+        if not take():
+            return
+
+
 def run(main: Callable[..., Awaitable[Any]], *arguments: object) -> Any:
     """`trio.run` by a clock of this kind."""
     clock = NodeClock()

@@ -15,6 +15,8 @@ from typing import Any, Generic, TypeVar
 
 import trio
 
+from mesh.clock import whenever_readable
+
 T = TypeVar("T")
 
 
@@ -68,6 +70,29 @@ class OwnThread:
             return False
         self._under_way = None
         return True
+
+    async def pass_on(self, is_routine: Callable[[], bool], ended: Callable[[], None]) -> None:
+        """Tell the end of each piece of work without a turn of the loop, until one needs a task: `finished` has that.
+
+        Args:
+            is_routine: Whether `ended` is all that is to be done about the work that has just succeeded.
+            ended: Waits for nothing, and may start the next.
+        """
+
+        def ring() -> bool:
+            assert self._under_way is not None, "the bell rings for some work alone"
+            if self._under_way.has_failed or not is_routine():
+                return False
+            os.read(self._bell, 1)
+            self._under_way = None
+            ended()
+            return True
+
+        try:
+            await whenever_readable(self._bell, ring)
+        except trio.Cancelled:
+            if self._under_way is None:  # else `finished` waits for it
+                raise
 
     async def finished(self) -> Any:
         """The result of what was, or will be, started. A cancellation waits for what is under way: a write cannot be

@@ -20,7 +20,7 @@ from math import inf
 
 import trio
 
-from mesh.clock import NodeClock, reader
+from mesh.clock import reader, whenever_readable
 from mesh.http.limits import SOON_BYTES_MAX
 from mesh.http.rows import ROW_S, Rows
 
@@ -65,12 +65,7 @@ class Reactor:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._flush)
                 nursery.start_soon(self._expire)
-                clock = trio.lowlevel.current_clock()
-                if isinstance(clock, NodeClock) and clock.arrivals is not None:
-                    await clock.arrivals.each(self._epoll.fileno(), self._take)
-                while True:
-                    await trio.lowlevel.wait_readable(self._epoll.fileno())
-                    self._take()
+                await whenever_readable(self._epoll.fileno(), self._take)
         finally:
             trio.lowlevel.notify_closing(self._epoll.fileno())
             self._epoll.close()

@@ -329,3 +329,21 @@ async def test_an_own_thread_gives_back_results_and_errors_and_ends_what_it_bega
             scope.cancel()
             await thread.run(lambda: done.append("written"))
         assert done == ["written"]
+
+
+async def test_an_own_thread_passes_on_what_is_routine_and_leaves_a_failure_to_the_task() -> None:
+    divisors = [0, 1, 2]
+
+    def divide() -> None:
+        divisor = divisors.pop()
+        thread.start(lambda: 1 / divisor)
+
+    async with OwnThread("test") as thread:
+        divide()
+        await thread.pass_on(lambda: True, divide)
+        assert not divisors
+        with pytest.raises(ZeroDivisionError):
+            await thread.finished()
+        thread.start(lambda: 7)
+        await thread.pass_on(lambda: False, divide)
+        assert await thread.finished() == 7

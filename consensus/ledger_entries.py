@@ -331,7 +331,7 @@ Entry = (
     | ForPart
 )
 
-ABOUT_MEMBERS = (CreateMesh, Admit, RemoveMember, ChangeMember, RegisterBoot, MarkRelearned, OpenEpoch)
+ABOUT_MEMBERS = frozenset({CreateMesh, Admit, RemoveMember, ChangeMember, RegisterBoot, MarkRelearned, OpenEpoch})
 """What changes whom a node trusts, and hence whose links it keeps: that is acted on at once (rule T2)."""
 
 

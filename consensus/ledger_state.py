@@ -125,7 +125,8 @@ APPLY: dict[type, Apply] = {
     RemoveSecret: apply_credentials.remove_secret,
 }
 
-WITHOUT_SESSION = (Noop, OpenSession, CreateMesh)
+WITHOUT_SESSION = frozenset({Noop, OpenSession, CreateMesh})
+WITHOUT_PROPOSER = frozenset({Noop, CreateMesh})
 
 
 class _Batch:
@@ -270,7 +271,7 @@ class LedgerState:
         self._ahead = [part for part in self._ahead if part.wanted or part.is_ahead(self.applied)]
 
     def _apply_once(self, proposal: Proposal, context: Context) -> bytes:
-        if isinstance(proposal.entry, WITHOUT_SESSION):
+        if type(proposal.entry) in WITHOUT_SESSION:
             return encode_result(self.run(proposal.entry, context))
         sessions = self._facts.sessions
         session = sessions.get(proposal.session_id)
@@ -290,9 +291,9 @@ class LedgerState:
 
     def run(self, entry: Entry, context: Context) -> Result:
         """Apply an entry that is no repetition; `apply` calls it. Who tells of changes overrides it."""
-        if isinstance(entry, ABOUT_MEMBERS):
+        if type(entry) in ABOUT_MEMBERS:
             self.members_at = context.index
-        if not isinstance(entry, CreateMesh | Noop):
+        if type(entry) not in WITHOUT_PROPOSER:
             proposer = self._facts.active(context.proposer)
             if proposer is None or not proposer.trusted:
                 return refused("proposer", "only a trusted member proposes", context.proposer)

@@ -256,5 +256,5 @@ def _entry_record(group: int, run: Sequence[LogEntry]) -> Record:
     first = run[0]
     if len(run) == 1:
         return Record(_ENTRY_RECORDS[first.kind], group, first.index, first.term, first.payload)
-    body = STORED.encode(StoredEntries(tuple(entry.payload for entry in run)))
+    body = STORED.encode(StoredEntries(tuple([entry.payload for entry in run])))
     return Record(RecordKind.ENTRIES, group, first.index, first.term, body)

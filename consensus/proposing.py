@@ -14,6 +14,7 @@ from consensus.raft.outputs import NotAllowed, Refusal
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, UsageError
 from mesh.names import NodeId
+from mesh.versioned import SMALL_BYTES
 
 NO_SESSION = b""
 ENTRIES = frozenset(get_args(Entry))
@@ -107,7 +108,7 @@ def proposal_of(proposer: NodeId, request: ProposeRequest, time_ms: int) -> tupl
     if type(entry) not in ENTRIES:
         raise ProtocolError(f"a {type(entry).__name__} is no entry")
     fields = proposer, request.session_id, request.sequence, time_ms
-    payload = _PROPOSAL_HEAD + msgpack.packb(fields)[1:] + request.entry
+    payload = _PROPOSAL_HEAD + msgpack.Packer(buf_size=SMALL_BYTES).pack(fields)[1:] + request.entry
     if len(payload) > LEDGER.limits.total_bytes_max:
         raise ProtocolError(f"an entry of {len(request.entry)} bytes", why="that is more than a replica reads")
     return payload, Proposal(*fields, entry)

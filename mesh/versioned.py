@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Mapping
-from functools import partial
 from typing import Any, TypeVar
 
 import msgpack
@@ -25,6 +24,9 @@ from mesh.errors import ProtocolError, UpgradeNeeded
 from mesh.record_maker import Convert, Kind, Upgrade, maker, taker
 
 T = TypeVar("T")
+SMALL_BYTES = 512
+"""A packer begins with so much room, which Python's own allocator has at hand; by default it asks for 256 KiB."""
+
 _LARGE_BYTES = 64 * 1024
 _LARGE_HEAD = struct.Struct(">BI")
 """What msgpack writes before so many bytes: "bin 32" and how many."""
@@ -60,16 +62,6 @@ class Codec:
         self._limits = limits
         self._by_kind: dict[str, Kind] = {}
         self._by_class = _Kinds()
-        self._unpack = partial(
-            msgpack.unpackb,
-            raw=False,
-            use_list=True,
-            max_str_len=limits.text_bytes_max,
-            max_bin_len=limits.bytes_max,
-            max_array_len=limits.items_max,
-            max_map_len=0,
-            max_ext_len=0,
-        )
 
     @property
     def limits(self) -> Limits:
@@ -111,7 +103,7 @@ class Codec:
 
     def encode(self, message: object) -> bytes:
         """The canonical bytes of a registered message."""
-        packed: bytes = msgpack.Packer().pack(self._by_class[type(message)].encode(message))
+        packed: bytes = msgpack.Packer(buf_size=SMALL_BYTES).pack(self._by_class[type(message)].encode(message))
         return packed
 
     def encode_parts(self, message: object) -> list[bytes]:
@@ -139,11 +131,19 @@ class Codec:
             ProtocolError: The bytes are no message of this codec, or break a limit.
             UpgradeNeeded: A kind or version that this program does not know yet.
         """
-        if len(payload) > self._limits.total_bytes_max:
-            why = f"the limit is {self._limits.total_bytes_max}"
+        limits = self._limits
+        if len(payload) > limits.total_bytes_max:
+            why = f"the limit is {limits.total_bytes_max}"
             raise ProtocolError(f"message of {len(payload)} bytes", why=why)
         try:
-            raw = self._unpack(payload)
+            raw = msgpack.unpackb(
+                payload,
+                max_str_len=limits.text_bytes_max,
+                max_bin_len=limits.bytes_max,
+                max_array_len=limits.items_max,
+                max_map_len=0,
+                max_ext_len=0,
+            )
         except (ValueError, msgpack.exceptions.UnpackException, RecursionError) as error:
             raise ProtocolError("not a message", why=str(error) or type(error).__name__) from error
         message: T = self._message_of(raw) if expected is None else self._by_class[expected].decode(raw)

@@ -160,7 +160,7 @@ class Core:
     def append_own(self, kind: EntryKind, payloads: Sequence[bytes]) -> tuple[LogEntry, ...]:
         """Append as the leader of this term."""
         first = self.log.last_index + 1
-        entries = tuple(LogEntry(first + at, self.term, kind, payload) for at, payload in enumerate(payloads))
+        entries = tuple([LogEntry(index, self.term, kind, payload) for index, payload in enumerate(payloads, first)])
         self.append(entries)
         return entries
 

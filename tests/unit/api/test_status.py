@@ -9,6 +9,7 @@ import pytest
 
 from cli.status import _quorum
 from consensus.outcomes import Quorum
+from consensus.proposals import ProposalStatistics
 from daemon.api.status import _trouble, quorum_document
 from daemon.services import Services
 from mesh.names import NodeId
@@ -40,6 +41,7 @@ def test_a_leader_whom_the_ledger_of_this_node_does_not_name_yet_is_told_by_its_
         state=SimpleNamespace(members={known.node_id: known}, applied=0),
         age=lambda: 0.1,
         term=1,
+        proposals=SimpleNamespace(statistics=lambda: ProposalStatistics(0, 0)),
     )
     told = quorum_document(cast(Services, cast(Any, SimpleNamespace(ledger=ledger))))
     assert (told["leader"], told["voters"]) == (leader, sorted([known.name, leader]))

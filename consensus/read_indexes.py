@@ -21,6 +21,9 @@ from mesh.peers import Peers
 from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
 from mesh.waiting import Waiting
 
+GIVEN_UP = -1
+"""In place of an index: who was to ask for others has left, and one of them asks at once."""
+
 ASK_S = 2.0
 """How long one node is waited for before the next one is asked: a leader proves that it leads in milliseconds."""
 
@@ -141,8 +144,9 @@ class ReadIndexes:
 
     async def _ask_raft(self) -> int | None:
         """While a question is under way, all who come share the next one: the answer to this one may be too old."""
-        if self._next is not None:
-            return await self._next.wait()
+        while self._next is not None:
+            if (shared := await self._next.wait()) != GIVEN_UP:
+                return shared
         answer = self._next = Waiting[int | None]()
         try:
             if self._under_way is not None:
@@ -152,7 +156,7 @@ class ReadIndexes:
             answer.give(index)
             return index
         finally:
-            answer.give(None)  # who was to ask gave up: the others ask again
+            answer.give(GIVEN_UP)
             if self._next is answer:
                 self._next = None
             if self._under_way is answer:

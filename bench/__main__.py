@@ -24,7 +24,7 @@ def main() -> int:
     # Each in a process of its own: none inherits another's memory, priority or children.
     size = ["--full"] if options.full else []
     statuses = [subprocess.run([sys.executable, "-m", f"bench.{name}", *size], cwd=ROOT).returncode for name in names]
-    return max(statuses)
+    return 1 if any(statuses) else 0
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """One frame for all claims: both sides in turn at the same priority, medians, ratios, and no figure without a basis.
 
 A figure taken while others kept the machine busy is an upper bound. Where it meets its target all the same, the
-claim stands; where it doesn't, nothing is decided, and the report says so instead of failing.
+claim stands; where it doesn't, nothing is decided, and the report says so. That fails a run of full size only.
 """
 
 from __future__ import annotations
@@ -24,6 +24,11 @@ from bench.machine import (
     this_machine,
 )
 from bench.samples import NotMeasuredError, is_scattered, median, ratio
+
+FAILED, UNDECIDED = 1, 3
+"""Exit statuses; 2 is that of a wrong command line."""
+
+TOO_BUSY = "undecided: the machine was too busy"
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +83,7 @@ class Figure:
             return "met" if self.value < self.target else "missed"
         if self.value >= self.target if self.at_least else self.value < self.target:
             return "met, on a busy machine" if busy else "met"
-        return "undecided: the machine was too busy" if busy else "missed"
+        return TOO_BUSY if busy else "missed"
 
 
 @dataclass(slots=True)
@@ -90,6 +95,7 @@ class Report:
     realtime: bool
     figures: list[Figure] = field(default_factory=list)
     not_measured: list[str] = field(default_factory=list)
+    aborted: str | None = None  # why the run ended before its end
     pressure_before: float | None = None
     pressure_during: float | None = None
     pressure_after: float | None = None
@@ -104,6 +110,13 @@ class Report:
     def missed(self) -> bool:
         return any(figure.verdict(self.busy) == "missed" for figure in self.figures)
 
+    def status(self, *, is_full: bool) -> int:
+        """0 if nothing failed; a run of full size must also have measured and decided everything."""
+        if self.missed or self.aborted is not None or not self.figures:
+            return FAILED
+        is_open = self.not_measured or any(figure.verdict(self.busy) == TOO_BUSY for figure in self.figures)
+        return UNDECIDED if is_full and is_open else 0
+
     def lines(self) -> list[str]:
         """The report as text; every figure on a line of its own."""
         lines = [f"{self.claim}: {self.machine.text()}"]
@@ -116,6 +129,8 @@ class Report:
                 f"{figure.beside()} - {figure.verdict(self.busy)}"
             )
         lines += [f"  not measured: {reason}" for reason in self.not_measured]
+        if self.aborted is not None:
+            lines.append(f"  aborted: {self.aborted}")
         lines.append(f"  {self.surroundings()}")
         return lines
 
@@ -232,14 +247,14 @@ def run(claim: Claim, count: int, *, realtime: bool = True, only: Sequence[str] 
     try:
         claim.measure(Run(count, report, tuple(only) or claim.parts))
     except NotMeasuredError as error:
-        report.not_measured.append(str(error))
+        report.aborted = str(error)
     report.pressure_during = pressure.share()
     report.pressure_after = others_pressure()
     return report
 
 
 def main(claim: Claim, arguments: Sequence[str] | None = None) -> int:
-    """Run one claim as a program: the report on stdout; exit 1 if a target was missed or nothing was measured."""
+    """Run one claim as a program: the report on stdout, and its `status` as the exit status."""
     parser = argparse.ArgumentParser(prog=f"python -m bench.{claim.name}", description=claim.text)
     parser.add_argument("--count", type=int, help=f"samples (smoke {claim.smoke}, full {claim.full})")
     parser.add_argument("--full", action="store_true", help="the size that the claim is made with")
@@ -253,7 +268,7 @@ def main(claim: Claim, arguments: Sequence[str] | None = None) -> int:
     print("\n".join(report.lines()))
     if options.json:
         options.json.write_text(json.dumps(report.document(), indent=1) + "\n")
-    return 1 if report.missed or not report.figures else 0
+    return report.status(is_full=count >= claim.full)
 
 
 def number(value: float) -> str:

@@ -7,6 +7,7 @@ import datetime
 import os
 import platform
 import subprocess
+import sysconfig
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -53,9 +54,28 @@ def this_machine() -> Machine:
         cores=os.cpu_count() or 1,
         memory_mib=int(memory) // 1024,
         kernel=platform.release(),
-        python=platform.python_version(),
+        python=f"{platform.python_version()} ({_this_build()})",
         date=datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d %H:%M UTC"),
     )
+
+
+def build_of(configured: str, *, has_library: bool) -> str:
+    """Whether an interpreter was built with profile-guided optimization: that speeds us up, and no peer in C or Go.
+
+    Args:
+        configured: The options that it says it was built with.
+        has_library: It runs from libpython. Debian builds its program apart, and records the library's options only.
+    """
+    if "--enable-optimizations" in configured:
+        return "PGO build"
+    if "--enable-shared" in configured and not has_library:
+        return "a distribution's static build, PGO not recorded"
+    return "no PGO"
+
+
+def _this_build() -> str:
+    has_library = any("/libpython" in line for line in _lines("/proc/self/maps"))
+    return build_of(sysconfig.get_config_var("CONFIG_ARGS") or "", has_library=has_library)
 
 
 def stalled_us(text: str) -> int:

@@ -1,8 +1,14 @@
-"""What a figure says of itself."""
+"""What a figure says of itself, and how a run ends."""
 
 from __future__ import annotations
 
-from bench.harness import Figure, Peer
+import pytest
+
+from bench import machine
+from bench.harness import FAILED, UNDECIDED, Claim, Figure, Peer, Report, Run, main
+from bench.samples import NotMeasuredError
+
+MET, OVER = Figure("took", 1.0, "s", "one", 2.0), Figure("took", 3.0, "s", "one", 2.0)
 
 
 def test_a_figure_stands_beside_its_peer_also_where_neither_broke_a_promise() -> None:
@@ -10,3 +16,38 @@ def test_a_figure_stands_beside_its_peer_also_where_neither_broke_a_promise() ->
     assert (
         Figure("lost", 0.0, "nodes", "of 20", 1.0, Peer("serf", 0.0), counted=True).beside() == "beside serf (0 nodes)"
     )
+
+
+def test_a_run_that_is_aborted_after_a_good_figure_fails(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def measure(run: Run) -> None:
+        run.figure(MET)
+        raise NotMeasuredError("nobody leads")
+
+    monkeypatch.setattr(machine, "QUIET_WINDOW_S", 0.0)
+    assert main(Claim("half", "", measure, smoke=1, full=2), ["--ordinary"]) == FAILED
+    assert "aborted: nobody leads" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("figures", "left_out", "pressure", "small", "full"),
+    [
+        ([MET], [], 0.9, 0, 0),
+        ([MET, OVER], [], 0.0, FAILED, FAILED),
+        ([MET, OVER], [], 0.9, 0, UNDECIDED),
+        ([MET], ["no peer"], 0.0, 0, UNDECIDED),
+        ([], [], 0.0, FAILED, FAILED),
+    ],
+)
+def test_a_full_run_has_to_decide_everything(
+    figures: list[Figure], left_out: list[str], pressure: float, small: int, full: int
+) -> None:
+    report = Report("claim", machine.this_machine(), False, figures, left_out, pressure_before=pressure)
+    assert (report.status(is_full=False), report.status(is_full=True)) == (small, full)
+
+
+def test_the_build_of_the_interpreter_is_told_as_far_as_it_is_recorded() -> None:
+    assert machine.build_of("'--enable-shared' '--enable-optimizations'", has_library=True) == "PGO build"
+    assert machine.build_of("'--enable-shared'", has_library=True) == "no PGO"
+    assert "not recorded" in machine.build_of("'--enable-shared'", has_library=False)

@@ -54,8 +54,8 @@ fuzz: setup ## parsers against generated input
 bench: setup ## every figure claimed, as a ratio beside a peer
 	$(BIN)/python -m bench
 
-soak: setup system ## everything at its full size, written to docs/measurements.md
-	$(BIN)/python -m bench.soak
+soak: setup system ## everything at its full size, to docs/measurements.md; skips what has passed (AGAIN=1); ONLY="serf fuzz"
+	$(BIN)/python -m bench.soak $(addprefix --only ,$(ONLY)) $(if $(AGAIN),--again)
 
 lint: setup ## ruff, mypy strict, import-linter
 	$(BIN)/ruff check .

@@ -3,11 +3,15 @@
 The simulator's seeds, hunt, effects and branches come first, then every claim, each a process of its own: none
 inherits another's memory, priority or children. A part that fails is written down as it ended, and the run goes on.
 `--smoke` takes small sizes and shows that the page is made; `--only NAME` runs some parts and keeps the other sections.
+
+A run that was interrupted goes on where it was: a part that has passed with the same code and the same command is not
+run again, unless `--again` says so. Parts that keep their own progress (`--keep`) begin anew when `.soak/` is removed.
 """
 
 from __future__ import annotations
 
 import argparse
+import hashlib
 import re
 import subprocess
 import sys
@@ -17,9 +21,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.claims import CLAIMS
-from bench.machine import ROOT, this_machine
+from bench.machine import PACKAGES, ROOT, this_machine
+from tests.kept import KeptLines
 
 PAGE = ROOT / "docs" / "measurements.md"
+STAMPS = ROOT / ".soak" / "stamps"
+CODE = (*(f"{folder}/**/*" for folder in (*PACKAGES, "bench", "examples", "tests")), "requirements*.txt")
+"""All that a part may run. Not the documents: the page changes with each part."""
+
 TAIL_LINES = 40
 """Of a part's output: the simulator's progress is of no use afterwards, its summary is."""
 
@@ -96,6 +105,27 @@ def take(part: Part) -> tuple[str, int]:
     ), done.returncode
 
 
+def resume(part: Part, stamps: Path, code: str, *, again: bool = False) -> tuple[str, int]:
+    """As `take`, but a part whose last run with this code and command passed gives that run's section."""
+    with KeptLines(stamps / part.name, code) as kept:
+        runs = [line for line in kept.lines if tuple(line["command"]) == part.command]
+        if runs and runs[-1]["status"] == 0 and not again:
+            print(f"{part.name}: has passed with this code; --again (make soak AGAIN=1) runs it again", flush=True)
+            return runs[-1]["section"], 0
+        section, status = take(part)
+        kept.add({"command": part.command, "status": status, "section": section})
+        return section, status
+
+
+def checkout_digest(root: Path) -> str:
+    """Equal as long as the code and the interpreter are, committed or not."""
+    total = hashlib.blake2b(sys.version.encode(), digest_size=16)
+    for path in sorted(path for pattern in CODE for path in root.glob(pattern)):
+        if path.is_file() and "__pycache__" not in path.parts:
+            total.update(f"{path.relative_to(root)} {path.stat().st_size}\n".encode() + path.read_bytes())
+    return total.hexdigest()
+
+
 def merged(page: str, sections: dict[str, str], order: Sequence[str]) -> str:
     """The page with these sections in place of the old ones of the same name; sections of no part are gone."""
     kept = {match[1]: match[0].rstrip("\n") + "\n\n" for match in SECTION.finditer(page)}
@@ -108,17 +138,21 @@ def main() -> int:
     every = parts(smoke=False)
     parser.add_argument("--smoke", action="store_true", help="small sizes")
     parser.add_argument("--only", action="append", choices=[part.name for part in every], metavar="NAME")
+    parser.add_argument("--again", action="store_true", help="also run what has passed with this code")
     parser.add_argument("--page", type=Path, default=PAGE)
     options = parser.parse_args()
-    statuses = []
+    failed = []
     for part in parts(options.smoke):
         if options.only and part.name not in options.only:
             continue
-        section, status = take(part)
-        statuses.append(status)
+        section, status = resume(part, STAMPS, checkout_digest(ROOT), again=options.again)
+        if status != 0:
+            failed.append(f"{part.name} (status {status})")
         page = options.page.read_text() if options.page.exists() else ""
         options.page.write_text(merged(page, {part.name: section}, [each.name for each in every]))
-    return max(statuses)
+    if failed:
+        print(f"did not pass: {', '.join(failed)}")
+    return 1 if failed else 0
 
 
 if __name__ == "__main__":

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from bench.claims import CLAIMS
-from bench.soak import HEAD, Part, merged, parts, take
+from bench.soak import HEAD, Part, checkout_digest, merged, parts, resume, take
 
 ORDER = ("first", "second", "third")
 
@@ -36,3 +38,26 @@ def test_a_part_that_fails_is_written_down_as_it_ended() -> None:
     assert status == 3
     assert "It ended with status 3." in text
     assert "half" in text
+
+
+def test_a_part_is_skipped_only_if_it_has_passed_with_this_code_and_command(tmp_path: Path) -> None:
+    doom = tmp_path / "doom"
+    script = f"import os; os.path.exists({str(doom)!r}) and os.kill(os.getpid(), 9); print(os.urandom(8).hex())"
+    part = Part("dice", ("-c", script), "Says something else each time.")
+    first = resume(part, tmp_path, "code")
+    doom.touch()
+    assert resume(Part("dice", (*part.command, "--full"), ""), tmp_path, "code")[1] == -9
+    assert resume(part, tmp_path, "code") == first
+    assert resume(part, tmp_path, "code", again=True)[1] == -9
+    doom.unlink()
+    second = resume(part, tmp_path, "code")
+    assert second[1] == 0 and second != first
+    assert resume(part, tmp_path, "other code") != second
+
+
+def test_documents_and_bytecode_are_no_change_of_the_code(tmp_path: Path) -> None:
+    before = checkout_digest(tmp_path)
+    for name, counts in (("docs/measurements.md", False), ("mesh/__pycache__/a.pyc", False), ("mesh/http/a.py", True)):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text("new")
+        assert (checkout_digest(tmp_path) != before) == counts

@@ -215,9 +215,9 @@ class Host:
             for group in self._groups.values():
                 group.step_down(now, "this node's loop stood still")
         elif lag_s > 0.0:
-            self._slowness.note(lag_s)
-            leading = [group for group in self._groups.values() if group.is_leader] if lag_s > LATE_S else []
-            if leading and self._slowness.gives_up(now):
+            leading = [group for group in self._groups.values() if group.is_leader]
+            self._slowness.note(now, lag_s, leads=bool(leading))
+            if leading and lag_s > LATE_S and self._slowness.gives_up(now):
                 for group in leading:
                     group.transfer(now)
 

@@ -18,6 +18,10 @@ LATE_S = 0.03
 AGAIN_S, AGAIN_S_MAX = 60.0, 960.0
 """All voters may be slow, as on one busy machine: then leadership goes round once, and then less and less often."""
 
+HEALTHY_S = 5.0
+"""Who has led for so long without one late timer has recovered, and its pause is over. Time as a follower does not
+count: where it is the work of leading that makes a node slow, leadership would go round for ever."""
+
 
 class Slowness:
     """The timers of one loop."""
@@ -26,13 +30,20 @@ class Slowness:
         self._late: deque[float] = deque(maxlen=TIMERS)
         self._pause_s = AGAIN_S
         self._not_before = 0.0
+        self._punctual = 0  # timers in a row, as a leader
+        self._punctual_since = 0.0
 
-    def note(self, late_s: float) -> None:
+    def note(self, now: float, late_s: float, *, leads: bool) -> None:
         """A timer fired so late."""
         self._late.append(late_s)
+        self._punctual = self._punctual + 1 if leads and late_s < LATE_S else 0
+        if self._punctual == 1:
+            self._punctual_since = now
+        elif self._punctual >= TIMERS and now - self._punctual_since >= HEALTHY_S:
+            self._pause_s, self._not_before = AGAIN_S, 0.0
 
     def gives_up(self, now: float) -> bool:
-        """Whether somebody else should lead; True counts as done, and is not said again for a while."""
+        """Whether somebody else should lead; True counts as done, and is not said again until a pause is over."""
         if len(self._late) < TIMERS or sum(self._late) < TIMERS * LATE_S or now < self._not_before:
             return False
         if now > self._not_before + AGAIN_S_MAX:

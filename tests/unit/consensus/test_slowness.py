@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from consensus.slowness import AGAIN_S, AGAIN_S_MAX, LATE_S, TIMERS, Slowness
+import pytest
+
+from consensus.slowness import AGAIN_S, AGAIN_S_MAX, HEALTHY_S, LATE_S, TIMERS, Slowness
 
 EVERY_S = 0.15
 
@@ -12,7 +14,7 @@ def given_up(late_s: float, seconds: float) -> list[float]:
     slowness, now, moments = Slowness(), 1000.0, []
     while now < 1000.0 + seconds:
         now += EVERY_S
-        slowness.note(late_s)
+        slowness.note(now, late_s, leads=True)
         if slowness.gives_up(now):
             moments.append(now - 1000.0)
     return moments
@@ -28,5 +30,17 @@ def test_a_busy_leader_stays() -> None:
     assert not given_up(LATE_S / 2, 1000.0)
     slowness = Slowness()
     for number in range(1000):  # late by a fifth of a second now and then
-        slowness.note(0.2 if number % 10 == 0 else 0.002)
+        slowness.note(float(number), 0.2 if number % 10 == 0 else 0.002, leads=True)
         assert not slowness.gives_up(float(number))
+
+
+@pytest.mark.parametrize(
+    ("healthy_s", "leads", "times"), [(HEALTHY_S + 1, True, 4), (HEALTHY_S - 1, True, 1), (HEALTHY_S + 1, False, 1)]
+)
+def test_only_leading_well_for_a_while_ends_the_pause(healthy_s: float, leads: bool, times: int) -> None:
+    slow, healthy = [(2 * LATE_S, True)] * TIMERS, [(0.001, leads)] * int(healthy_s / EVERY_S)
+    slowness, given = Slowness(), 0
+    for number, (late_s, is_leader) in enumerate((slow + healthy) * 4):
+        slowness.note(number * EVERY_S, late_s, leads=is_leader)
+        given += slowness.gives_up(number * EVERY_S)
+    assert given == times

@@ -1,11 +1,11 @@
 """Claim: two hours of faults, one after the other, lose nothing, need nobody, and leave nothing behind in memory.
 
 Five nodes, each a daemon in a network namespace of its own; `whereami` on all of them, the exclusive `witness` on one.
-Links are cut in every way of `bench.cuts`, daemons and whole machines are killed, one or all, a disk is emptied, an app
-is deployed anew, in an order drawn from a seed, while clerks change the ledger through every node. After each fault all
-have to agree again by themselves, to answer for the app, and to know every change that was ever answered. The first two
-nodes are never killed: their memory and their descriptors tell what leaks. `--count` is the number of minutes. There is
-no peer: promises are counted.
+Links are cut in every way of `bench.cuts`, daemons and whole machines are killed, up to three at once, a disk is
+emptied, an app is deployed anew, in an order drawn from a seed, while clerks change the ledger through every node.
+After each fault all have to agree again by themselves, to answer for the app, and to know every change that was ever
+answered. The first two nodes are never killed: their memory and their descriptors tell what leaks. `--count` is the
+number of minutes. There is no peer: promises are counted.
 """
 
 from __future__ import annotations
@@ -229,7 +229,7 @@ def tell(run: Run, account: Account, changes: int) -> None:
             run.skip(f"{what}: less than {(WARM_S + TELLS_S) / 60:.0f} min say nothing of a slope")
         else:
             basis = f"steepest of {ELDERS} nodes, from the {WARM_S / 60:.0f}th minute on"
-            run.figure(Figure(f"{what}, slope", worst, unit, basis, target))
+            run.figure(Figure(f"{what}, slope", worst, unit, basis, target, counted=True))
 
 
 def slope_per_hour(samples: Sequence[Sample], value: Callable[[Sample], float]) -> float | None:

@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 
 from bench.endurance import WARM_S, Sample, slope_per_hour
-from mesh.errors import NoQuorumError, UnreachableError
+from mesh.errors import MissingError, NoQuorumError, UnreachableError
 from tests.e2e import clerk as clerks
 from tests.e2e.clerk import Clerk
 from tests.e2e.cluster import Daemon
@@ -30,8 +30,11 @@ class Ledger:
         return SimpleNamespace(call=self.call, get=lambda path: {"secrets": [{"name": each} for each in self.secrets]})
 
     def call(self, method: str, path: str, *, body: object) -> None:
+        name = path.rpartition("/")[2]
+        if method == "DELETE" and name not in self.secrets:
+            raise MissingError(f"no secret {name}")
         if self.applies:
-            (self.secrets.add if method == "PUT" else self.secrets.remove)(path.rpartition("/")[2])
+            (self.secrets.add if method == "PUT" else self.secrets.remove)(name)
         if self.fails is not None:
             raise self.fails
 
@@ -54,6 +57,19 @@ def test_a_change_that_was_answered_and_is_not_there_is_told() -> None:
     ledger.applies = False
     work(clerk, 1)
     assert len(clerk.missing(nodes)) == 1
+
+
+@pytest.mark.parametrize("lost", ["setting", "removal"])
+def test_later_changes_do_not_hide_a_lost_one(lost: str) -> None:
+    ledger = Ledger()
+    clerk, nodes = clerk_of(ledger)
+    if lost == "removal":
+        clerk._change("clerk0_0", nodes[0])
+    ledger.applies = False
+    clerk._change("clerk0_0", nodes[0])
+    ledger.applies = True
+    work(clerk, 500)
+    assert [told.split()[0] for told in clerk.missing(nodes)] == ["clerk0_0"]
 
 
 def test_no_quorum_promises_that_nothing_happened() -> None:

@@ -4,6 +4,9 @@ One simulator, the same seeds, and the product's own machines; plain SWIM is the
 and memberlist's constants. Every eighth member is held up again and again, for as long and with such gaps as in the
 paper. Without that, a death must be noticed and known everywhere as fast, and what a member sends may not grow with the
 mesh. The meshes do not depend on each other, and are simulated side by side.
+
+A false death is that of a member which was never held up. Deaths of those that are held up, silent for as long as 33 s,
+are counted on neither side.
 """
 
 from __future__ import annotations

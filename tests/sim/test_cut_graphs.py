@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from tests.sim.cut_graphs import GRAPHS, kinds, neighbours, run
+import pytest
+
+from tests.sim.cut_graphs import GRAPHS, PAIRS, judge, kinds, neighbours, run
 from tests.sim.effects import workers
 
 
@@ -15,3 +17,23 @@ def test_writes_are_served_wherever_somebody_reaches_a_majority_and_nowhere_else
     assert {one.graph for one in told if one.could_lead} == {
         graph for graph in graphs if max(map(len, neighbours(graph).values())) > 2
     }
+
+
+@pytest.mark.parametrize(
+    ("leaders", "served", "took_s", "wrong"),
+    [
+        ({}, "", 0.0, "0 lead"),
+        ({"n2": 2, "n3": 3}, "n1 n2 n3", 1.0, "2 lead"),
+        ({"n1": 2}, "n1 n2", 1.0, "leads without a majority"),
+        ({"n2": 3}, "n1 n2 n3", 1.0, "did not stay"),
+        ({"n2": 2}, "n1 n2", 1.0, "were served"),
+        ({"n2": 2}, "n1 n2 n3 n4", 1.0, "were served"),
+        ({"n2": 2}, "n1 n2 n3 n5", 1.0, "a write without a majority"),
+        ({"n2": 2}, "n1 n2 n3", 10.1, "only after"),
+    ],
+)
+def test_what_would_be_wrong_in_a_chain_of_four(
+    leaders: dict[str, int], served: str, took_s: float, wrong: str
+) -> None:
+    chain = sum(1 << PAIRS.index(pair) for pair in (("n1", "n2"), ("n2", "n3"), ("n3", "n4")))
+    assert wrong in judge(chain, leaders, term=2, served=[set(served.split())], took_s=took_s)

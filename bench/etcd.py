@@ -8,13 +8,17 @@ import json
 import socket
 import subprocess
 import time
+from collections.abc import Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
 from typing import Any
 
+from bench.etcd_certificates import Authority
 from bench.installed import missing_program
 from bench.samples import NotMeasuredError
+from tests.e2e.namespaces import Host
 
 PACKAGES = ("etcd-server", "etcd-client")
 READY_S = 30.0
@@ -37,6 +41,7 @@ class Member:
     peer_port: int
     scheme: str = "http"
     process: subprocess.Popen[bytes] | None = None
+    host: Host | None = None
 
     @property
     def pid(self) -> int:
@@ -45,13 +50,21 @@ class Member:
         return self.process.pid
 
     @property
+    def address(self) -> str:
+        """Where other members reach it."""
+        return self.host.address if self.host else "127.0.0.1"
+
+    @property
     def peer_url(self) -> str:
-        return f"{self.scheme}://127.0.0.1:{self.peer_port}"
+        return f"{self.scheme}://{self.address}:{self.peer_port}"
 
     def call(self, path: str, body: dict[str, Any], timeout: float = CALL_TIMEOUT_S) -> dict[str, Any] | None:
         """One call of the JSON gateway; None if it was refused or not answered."""
         connection = http.client.HTTPConnection("127.0.0.1", self.client_port, timeout=timeout)
         try:
+            if self.host is not None:
+                connection.sock = self.host.connect(self.client_port, timeout)
+                connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             connection.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
             response = connection.getresponse()
             answer: dict[str, Any] = json.loads(response.read())
@@ -82,20 +95,26 @@ class EtcdCluster:
     """Some members; ended and forgotten on leaving the `with`.
 
     Args:
-        secure: Encrypt what members say to each other.
+        secure: Members speak mutual TLS with each other.
+        hosts: A network namespace for each member; without, all are on the loopback.
     """
 
     folder: Path
     count: int = 3
     secure: bool = False
+    hosts: Sequence[Host] = ()
     members: list[Member] = field(default_factory=list)
+    _authority: Authority = field(default_factory=Authority)
 
     def __enter__(self) -> EtcdCluster:
         for number in range(self.count):
             self.members.append(self._member(f"e{number}"))
-        for member in self.members:
-            self._start(member, self.members, "new")
-        self.wait_for_leader()
+        with ExitStack() as on_failure:
+            on_failure.push(self)
+            for member in self.members:
+                self._start(member, self.members, "new")
+            self.wait_for_leader()
+            on_failure.pop_all()
         return self
 
     def __exit__(
@@ -159,7 +178,8 @@ class EtcdCluster:
         self.members.remove(member)
 
     def _member(self, name: str) -> Member:
-        return Member(name, self.folder / name, free_port(), free_port(), "https" if self.secure else "http")
+        host = self.hosts[len(self.members)] if self.hosts else None
+        return Member(name, self.folder / name, free_port(), free_port(), "https" if self.secure else "http", host=host)
 
     def _start(self, member: Member, among: list[Member], state: str) -> None:
         client = f"http://127.0.0.1:{member.client_port}"
@@ -173,9 +193,11 @@ class EtcdCluster:
             "initial-cluster": ",".join(f"{other.name}={other.peer_url}" for other in among),
             "initial-cluster-state": state,
             "log-level": "error",
-            "peer-auto-tls": str(self.secure).lower(),
         }
-        command = ["etcd", *(f"--{name}={value}" for name, value in options.items())]
+        if self.secure:
+            options |= self._authority.peer_options(self.folder, member.name, address=member.address)
+        prefix = member.host.prefix if member.host else ()
+        command = [*prefix, "etcd", *(f"--{name}={value}" for name, value in options.items())]
         member.process = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         )

@@ -1,7 +1,8 @@
-"""Claim: with the leader killed by kill -9, the mesh accepts a write within 2 s (median of 20), beside etcd's own.
+"""Claim: with the leader killed by kill -9, a write is accepted within 2 s and 0.7 of etcd's time (median of 20).
 
-Both sides are three nodes on this machine with their own defaults. One client asks the survivors in turn, gives each
-attempt the same time and tries again at once; the figure is from the kill to the first write that was acknowledged.
+Both sides are three nodes on this machine with their own defaults, linked by mutual TLS. One client asks the survivors
+in turn, gives each attempt the same time and tries again at once; the figure is from the kill to the first write that
+was acknowledged.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ from functools import partial
 from bench.etcd import EtcdCluster, missing_etcd
 from bench.harness import Claim, Run, Sample, alternate, main
 from bench.meshes import leader_of, mesh, moment, resume, scratch
-from bench.samples import NotMeasuredError
+from bench.samples import NotMeasuredError, median
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import Cluster, Daemon
 
 NODES = 3
 TARGET_S = 2.0
+OF_ETCD = 0.7
 ATTEMPT_S = 0.5
 PAUSE_S = 0.01
 GIVE_UP_S = 60.0
@@ -38,11 +40,14 @@ def measure(run: Run) -> None:
         sides: list[Sample] = [lambda: fail_over(ours, run)]
         if not missing:
             (folder / "etcd").mkdir()
-            etcd = stack.enter_context(EtcdCluster(folder / "etcd", NODES))
+            etcd = stack.enter_context(EtcdCluster(folder / "etcd", NODES, secure=True))
             sides.append(lambda: fail_over_etcd(etcd))
         samples = alternate(run.count, sides)
     peer = ("etcd", samples[1] if len(samples) > 1 else missing)
-    run.medians("leader killed until a write is accepted", samples[0], target=TARGET_S, peer=peer)
+    if missing:
+        run.skip(f"the ratio to etcd: {missing}")
+    target_s = TARGET_S if missing else min(TARGET_S, OF_ETCD * median(samples[1]))
+    run.medians("leader killed until a write is accepted", samples[0], target=target_s, peer=peer)
 
 
 def fail_over(ours: Cluster, run: Run) -> float:
@@ -64,9 +69,9 @@ def fail_over(ours: Cluster, run: Run) -> float:
     return took_s
 
 
-def write(node: Daemon, mark: str) -> bool:
+def write(node: Daemon, mark: str, timeout_s: float = ATTEMPT_S) -> bool:
     try:
-        node.client.post(f"/v1/nodes/{node.name}/labels", {"labels": [mark]}, timeout=ATTEMPT_S)
+        node.client.post(f"/v1/nodes/{node.name}/labels", {"labels": [mark]}, timeout=timeout_s)
     except FreecloudError:
         return False
     return True

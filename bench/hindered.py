@@ -2,8 +2,10 @@
 that is so slow, or loses one packet in a hundred, does not slow down what others serve: their 99th percentile stays
 within twice what it was.
 
-Three daemons beside three members of etcd, each with a file system of its own that can be frozen. For the lost packets,
-three daemons with a network namespace each.
+Three daemons beside three members of etcd under mutual TLS, each with a file system of its own that can be frozen, or,
+for the lost packets, a network namespace. A leader is slowed after it has led undisturbed for some seconds; the worst
+time counts. What others serve is an app's answers, and writes to the ledger while a follower is hindered. A leader that
+loses packets is in the way of every write and is not replaced: that figure is printed, and nothing is promised of it.
 """
 
 from __future__ import annotations
@@ -11,31 +13,50 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from bench.etcd import EtcdCluster, Member, missing_etcd
 from bench.failover import ATTEMPT_S, write
-from bench.harness import Claim, Run, alternate, main
-from bench.meshes import deploy, healthy_on, leader_of, mesh, mesh_of_machines, moment, scratch
+from bench.harness import Claim, Figure, Peer, Run, alternate, main
+from bench.meshes import deploy, healthy_on, leader_of, mesh, mesh_of_machines, moment, pid_of, scratch
 from bench.samples import NotMeasuredError, median, percentile
+from consensus.slowness import HEALTHY_S
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.mounts import PowerDisk
 from tests.e2e.starved import starved
 from tests.e2e.steady_client import SteadyClient, Wish
 
 WITHIN_S = 10.0
-GIVE_UP_S = 30.0
+GIVE_UP_S = 12.0
+"""For etcd, which keeps a slow leader."""
+
 TIMES_MAX = 2.0
-RATE, ASKED = 100.0, 1000
+RATE, ASKED, ASKED_ROUNDS = 100.0, 1000, 3
+WRITES, WRITE_S = 400, 10.0
 DISK_BYTES = 600 << 20
 LOST_PERCENT = 1
 PARTS = ("slow-leader", "hanging-disk", "slow-node", "lossy-node")
 
+Hinder = Callable[[int], AbstractContextManager[None]]
+"""Hinders the node at this place."""
+
+
+@dataclass(frozen=True, slots=True)
+class Side:
+    """Three nodes of ours or of etcd, by their places."""
+
+    leader: Callable[[], int]
+    write: Callable[[int, str], bool]
+    hinder: Hinder
+
 
 def measure(run: Run) -> None:
+    if absent := missing_etcd():
+        raise NotMeasuredError(absent)
     if "slow-leader" in run.parts or "hanging-disk" in run.parts:
         leaders(run)
     if "slow-node" in run.parts:
@@ -63,8 +84,6 @@ def a_disk(folder: Path) -> Any:
 
 def leaders(run: Run) -> None:
     """Three daemons and three members of etcd, each with a disk of its own."""
-    if absent := missing_etcd():
-        raise NotMeasuredError(absent)
     if not PowerDisk.works():
         raise NotMeasuredError("needs root, loop devices and mkfs.ext4")
     with ExitStack() as stack:
@@ -73,7 +92,7 @@ def leaders(run: Run) -> None:
             (folder / place).mkdir(mode=0o711)
         disks = {name: stack.enter_context(a_disk(folder / name)) for name in disk_names()}
         ours = stack.enter_context(mesh(folder, 3))
-        etcd = stack.enter_context(EtcdCluster(folder / "etcd"))
+        etcd = stack.enter_context(EtcdCluster(folder / "etcd", secure=True))
         hinder_leaders(run, ours, etcd, disks)
 
 
@@ -91,22 +110,30 @@ def hinder_leaders(run: Run, ours: Cluster, etcd: EtcdCluster, disks: dict[str, 
         with starved(pid):
             yield
 
-    for part, hinder, what in (("slow-leader", slow, "a slow leader"), ("hanging-disk", frozen, "a hanging disk")):
+    for part, hinder, what, calm_s in (
+        ("slow-leader", slow, "a slow leader", HEALTHY_S + 1),
+        ("hanging-disk", frozen, "a hanging disk", 0.0),
+    ):
         if part in run.parts:
-            mine, theirs = alternate(run.count, [partial(replaced, ours, hinder), partial(replaced_etcd, etcd, hinder)])
-            replaced_there = [took for took in theirs if took < GIVE_UP_S]
-            peer = ("etcd", replaced_there if len(replaced_there) == len(theirs) else f"not within {GIVE_UP_S:.0f} s")
-            run.medians(f"{what} replaced", mine, target=WITHIN_S, peer=peer)
+            sides = [partial(replaced, ours, hinder, calm_s), partial(replaced_etcd, etcd, hinder)]
+            mine, theirs = alternate(run.count, sides)
+            run.note(f"{what} replaced after {', '.join(f'{took_s:.1f}' for took_s in mine)} s")
+            kept = sum(took_s >= GIVE_UP_S for took_s in theirs)
+            reason = f"{kept} of {len(theirs)} not replaced within {GIVE_UP_S:.0f} s"
+            peer = Peer("etcd", reason=reason) if kept else Peer("etcd", max(theirs))
+            run.figure(Figure(f"{what} replaced", max(mine), "s", f"worst of {len(mine)}", WITHIN_S, peer))
 
 
-def replaced(ours: Cluster, hinder: Any) -> float:
-    """How long until another leads and takes a write."""
+def replaced(ours: Cluster, hinder: Any, calm_s: float) -> float:
+    """How long until another leads and takes a write.
+
+    Args:
+        calm_s: Before. Leaders that are slow one right after the other are a slow mesh, which stops handing over.
+    """
+    time.sleep(calm_s)
     leader = leader_of(ours)
     other = next(node for node in ours.nodes if node is not leader)
-    pid = leader.pid
-    if pid is None:
-        raise NotMeasuredError(f"{leader.name} ended by itself")
-    with hinder(f"mesh/{leader.name}", pid):
+    with hinder(f"mesh/{leader.name}", pid_of(leader)):
         began = time.monotonic()
 
         def is_replaced() -> bool:
@@ -144,25 +171,77 @@ def new_leader(others: list[Member]) -> bool:
 
 def slow_node(run: Run) -> None:
     with scratch() as folder, mesh(folder, 3) as ours:
-        pid = ours.nodes[0].pid
-        if pid is None:
-            raise NotMeasuredError(f"{ours.nodes[0].name} ended by itself")
-        through_others(run, ours, lambda: starved(pid), "a node is slow")
+
+        def slow(place: int) -> AbstractContextManager[None]:
+            return starved(pid_of(ours.nodes[place]))
+
+        with EtcdCluster(folder / "etcd", secure=True) as etcd:
+            theirs = etcd_side(etcd, lambda place: starved(etcd.members[place].pid))
+            writes_beside_follower(run, [our_side(ours, slow), theirs], "is slow")
+        through_others(run, ours, partial(slow, 0), "a node is slow")
 
 
 def lossy_node(run: Run) -> None:
     with scratch() as folder, mesh_of_machines(folder, 3) as ours:
 
         @contextmanager
-        def lossy() -> Iterator[None]:
-            ours.lossy(ours.nodes[0], LOST_PERCENT)
+        def lossy(place: int) -> Iterator[None]:
+            ours.lossy(ours.nodes[place], LOST_PERCENT)
             yield
             lost = sum(node.host.misheard() for node in ours.nodes)
             ours.heal()
             if not lost:
                 raise NotMeasuredError("no packet was lost")
 
-        through_others(run, ours, lossy, f"a node loses {LOST_PERCENT} % of its packets")
+        what = f"loses {LOST_PERCENT} % of its packets"
+        with EtcdCluster(folder / "etcd", secure=True, hosts=[node.host for node in ours.nodes]) as etcd:
+            sides = [our_side(ours, lossy), etcd_side(etcd, lossy)]
+            writes_beside_follower(run, sides, what)
+            mine, theirs = (writes_p99(side, after_leader=0) for side in sides)
+            name = f"p99 of writes through others while the leader {what}"
+            run.figure(Figure(name, mine, "s", f"{WRITES} writes", peer=Peer("etcd", theirs)))
+        through_others(run, ours, partial(lossy, 0), f"a node {what}")
+
+
+def our_side(ours: Cluster, hinder: Hinder) -> Side:
+    moment("three voters", lambda: len(ours.nodes[0].status()["quorum"]["voters"]) == 3)
+    return Side(
+        lambda: ours.nodes.index(leader_of(ours)),
+        lambda place, value: write(ours.nodes[place], f"bench={value}", WRITE_S),
+        hinder,
+    )
+
+
+def etcd_side(etcd: EtcdCluster, hinder: Hinder) -> Side:
+    return Side(
+        lambda: etcd.members.index(etcd.wait_for_leader()),
+        lambda place, value: etcd.members[place].put("bench", value, WRITE_S),
+        hinder,
+    )
+
+
+def writes_beside_follower(run: Run, sides: list[Side], what: str) -> None:
+    """Ours and etcd, each beside itself when undisturbed."""
+    undisturbed = [replace(side, hinder=lambda place: nullcontext()) for side in sides]
+    samples = [partial(writes_p99, side, after_leader=1) for side in (*undisturbed, *sides)]
+    calm, calm_there, hindered, hindered_there = alternate(run.count, samples)
+    name = f"p99 of writes through others while a follower {what}"
+    run.medians(name, hindered, target=TIMES_MAX * median(calm), peer=("undisturbed", calm))
+    run.medians(f"etcd's {name}", hindered_there, peer=("undisturbed", calm_there))
+
+
+def writes_p99(side: Side, *, after_leader: int) -> float:
+    """Hinder the node so many places after the leader, and write through the other two in turn."""
+    hindered = (side.leader() + after_leader) % 3
+    others = [place for place in range(3) if place != hindered]
+    took_s = []
+    with side.hinder(hindered):
+        for number in range(WRITES):
+            began = time.monotonic()
+            if not side.write(others[number % 2], str(time.monotonic_ns())):
+                raise NotMeasuredError("a write failed at a node that was not hindered")
+            took_s.append(time.monotonic() - began)
+    return percentile(took_s, 0.99)
 
 
 def through_others(run: Run, ours: Cluster, hinder: Callable[[], AbstractContextManager[None]], what: str) -> None:
@@ -175,9 +254,12 @@ def through_others(run: Run, ours: Cluster, hinder: Callable[[], AbstractContext
         with hinder():
             return p99(others)
 
-    calm, hindered = alternate(run.count, [lambda: p99(others), beside])
+    calm, hindered = alternate(ASKED_ROUNDS, [lambda: p99(others), beside])
     run.medians(
-        f"p99 through others while {what}", hindered, target=TIMES_MAX * median(calm), peer=("undisturbed", calm)
+        f"p99 of an app through others while {what}",
+        hindered,
+        target=TIMES_MAX * median(calm),
+        peer=("undisturbed", calm),
     )
 
 

@@ -137,6 +137,14 @@ def leader_of(ours: Cluster) -> Daemon:
     return moment("all to know one leader", agreed)
 
 
+def pid_of(node: Daemon) -> int:
+    """The process of a daemon that should be running."""
+    pid = node.pid
+    if pid is None:
+        raise NotMeasuredError(f"{node.name} ended by itself")
+    return pid
+
+
 def app(node: Daemon, name: str = APP) -> dict[str, Any]:
     answer: dict[str, Any] = node.client.get(f"/v1/apps/{name}")
     return answer

@@ -29,8 +29,8 @@ class Pace:
         return self._used_until - BURST * TELL_EVERY_S
 
     def note(self, now: float) -> None:
-        """It is done now."""
-        self._used_until = max(self._used_until, now) + TELL_EVERY_S
+        """It is done now. What could not wait for its turn leaves no debt: that would grow without a bound."""
+        self._used_until = min(max(self._used_until, now), now + BURST * TELL_EVERY_S) + TELL_EVERY_S
 
 
 @dataclass(frozen=True, slots=True)

@@ -69,9 +69,9 @@ def fail_over(ours: Cluster, run: Run) -> float:
     return took_s
 
 
-def write(node: Daemon, mark: str, timeout_s: float = ATTEMPT_S) -> bool:
+def write(node: Daemon, mark: str) -> bool:
     try:
-        node.client.post(f"/v1/nodes/{node.name}/labels", {"labels": [mark]}, timeout=timeout_s)
+        node.client.post(f"/v1/nodes/{node.name}/labels", {"labels": [mark]}, timeout=ATTEMPT_S)
     except FreecloudError:
         return False
     return True

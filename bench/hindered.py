@@ -205,11 +205,11 @@ def lossy_node(run: Run) -> None:
 
 def our_side(ours: Cluster, hinder: Hinder) -> Side:
     moment("three voters", lambda: len(ours.nodes[0].status()["quorum"]["voters"]) == 3)
-    return Side(
-        lambda: ours.nodes.index(leader_of(ours)),
-        lambda place, value: write(ours.nodes[place], f"bench={value}", WRITE_S),
-        hinder,
-    )
+
+    def put(place: int, value: str) -> bool:
+        return bool(ours.nodes[place].client.call("PUT", "/v1/secrets/bench", body={"value": value}, timeout=WRITE_S))
+
+    return Side(lambda: ours.nodes.index(leader_of(ours)), put, hinder)
 
 
 def etcd_side(etcd: EtcdCluster, hinder: Hinder) -> Side:

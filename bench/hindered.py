@@ -4,8 +4,8 @@ within twice what it was.
 
 Three daemons beside three members of etcd under mutual TLS, each with a file system of its own that can be frozen, or,
 for the lost packets, a network namespace. A leader is slowed after it has led undisturbed for some seconds; the worst
-time counts. What others serve is an app's answers, and writes to the ledger while a follower is hindered. A leader that
-loses packets is in the way of every write and is not replaced: that figure is printed, and nothing is promised of it.
+time counts. What others serve is an app's answers, and writes to the ledger while a follower is hindered, or while
+the leader loses packets.
 """
 
 from __future__ import annotations
@@ -177,7 +177,7 @@ def slow_node(run: Run) -> None:
 
         with EtcdCluster(folder / "etcd", secure=True) as etcd:
             theirs = etcd_side(etcd, lambda place: starved(etcd.members[place].pid))
-            writes_beside_follower(run, [our_side(ours, slow), theirs], "is slow")
+            writes_beside(run, [our_side(ours, slow), theirs], "a follower is slow", after_leader=1)
         through_others(run, ours, partial(slow, 0), "a node is slow")
 
 
@@ -196,10 +196,8 @@ def lossy_node(run: Run) -> None:
         what = f"loses {LOST_PERCENT} % of its packets"
         with EtcdCluster(folder / "etcd", secure=True, hosts=[node.host for node in ours.nodes]) as etcd:
             sides = [our_side(ours, lossy), etcd_side(etcd, lossy)]
-            writes_beside_follower(run, sides, what)
-            mine, theirs = (writes_p99(side, after_leader=0) for side in sides)
-            name = f"p99 of writes through others while the leader {what}"
-            run.figure(Figure(name, mine, "s", f"{WRITES} writes", peer=Peer("etcd", theirs)))
+            writes_beside(run, sides, f"a follower {what}", after_leader=1)
+            writes_beside(run, sides, f"the leader {what}", after_leader=0)
         through_others(run, ours, partial(lossy, 0), f"a node {what}")
 
 
@@ -220,12 +218,12 @@ def etcd_side(etcd: EtcdCluster, hinder: Hinder) -> Side:
     )
 
 
-def writes_beside_follower(run: Run, sides: list[Side], what: str) -> None:
+def writes_beside(run: Run, sides: list[Side], what: str, *, after_leader: int) -> None:
     """Ours and etcd, each beside itself when undisturbed."""
     undisturbed = [replace(side, hinder=lambda place: nullcontext()) for side in sides]
-    samples = [partial(writes_p99, side, after_leader=1) for side in (*undisturbed, *sides)]
+    samples = [partial(writes_p99, side, after_leader=after_leader) for side in (*undisturbed, *sides)]
     calm, calm_there, hindered, hindered_there = alternate(run.count, samples)
-    name = f"p99 of writes through others while a follower {what}"
+    name = f"p99 of writes through others while {what}"
     run.medians(name, hindered, target=TIMES_MAX * median(calm), peer=("undisturbed", calm))
     run.medians(f"etcd's {name}", hindered_there, peer=("undisturbed", calm_there))
 

@@ -25,7 +25,7 @@ from mesh.link_table import LinkTable
 from mesh.mux_events import ANSWERING_S
 from mesh.names import NodeId, Role
 from mesh.rpc import Caller, RpcServer
-from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Stream
+from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses, Stream
 from mesh.trust import TrustStore
 from mesh.tunnel import Tunnel
 
@@ -49,6 +49,9 @@ class BridgedStream:
     async def send_all(self, payload: bytes) -> None:
         payload, self._rest = self._rest + payload, b""
         await self._tunnel.send_all(payload)
+
+    def losses(self) -> Losses:
+        return Losses()  # the links that it passes see to theirs
 
     def try_send(self, payload: bytes) -> bool:
         self._rest += payload

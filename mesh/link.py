@@ -43,12 +43,14 @@ from mesh.mux_events import (
 )
 from mesh.questions import Question, Questions
 from mesh.sleep import Sleep
+from mesh.tail_probe import TailProbe
 from mesh.transports.stream import Stream
 
 WRITE_BYTES = 32 * 1024
 """Taken from the mux at a time: what becomes urgent waits for this and what the kernel holds (`NOTSENT_LOWAT`)."""
 
 _CLOSE_S = 1.0
+_PROBE = encode_frame(FrameKind.PONG, bytes(8))  # one that nobody has asked for is passed over
 
 # Calls of ours at once on a link; together half of the mux's streams. Each lane has its own, or bulk would take all.
 STREAMS_OF_LANE = {Lane.CONSENSUS: 32, Lane.CONTROL: 96, Lane.BULK: 512}
@@ -128,6 +130,8 @@ class Link:
         self._last_word = b""  # ours: the last frame of the link
         self._pings: list[bytes] = []  # pings of `prove` that have not left yet
         self._proofs: dict[bytes, trio.Event] = {}
+        self._tail = TailProbe()
+        self._tail_sleep: Sleep | None = None  # of a fourth task, from the first lost packet on
 
     @property
     def open(self) -> bool:
@@ -177,6 +181,8 @@ class Link:
             # Nothing waits that it could overtake: a heartbeat needs neither a queue nor two turns of the loop.
             if not self._stream.try_send(encode_frame(FrameKind.NOTICE, payload, flags=lane)):
                 self._owe()
+            elif self._tail.is_lossy:
+                self._note_tail()
             return True
         if not self.mux.notice(lane, payload):
             return False
@@ -284,6 +290,8 @@ class Link:
                 if frames or self._owes:
                     self._owes = False
                     await self._stream.send_all(frames)
+                    if frames and self._tail.is_lossy:
+                        self._note_tail()
                     self._hand_out()
                 elif self._closing:
                     self._end(LinkOver(by_kernel=False, why="replaced by another link"))
@@ -304,6 +312,8 @@ class Link:
         if frames := self.mux.take_frames(WRITE_BYTES):
             if not self._stream.try_send(frames):
                 self._owe()
+            elif self._tail.is_lossy:
+                self._note_tail()
             self._hand_out()
         if len(frames) >= WRITE_BYTES or self._pings or self._closing or self.mux.retiring:
             self._rouse()
@@ -312,6 +322,17 @@ class Link:
         """What was sent in a parked writer's place did not leave whole: the rest is the writer's."""
         self._owes = True
         self._rouse()
+
+    def _note_tail(self) -> None:
+        self._tail.sent(self._now())
+        if self._tail_sleep is not None:
+            self._tail_sleep.move(self._tail.next_deadline())
+
+    async def _probe_tails(self, sleep: Sleep) -> None:
+        while True:
+            await sleep.until(self._tail.next_deadline())
+            if self._tail.tick(self._now()) and self._parked and not self._stream.try_send(_PROBE):
+                self._owe()
 
     async def _keep_time(self) -> None:
         sleep = Sleep(patient=True)
@@ -325,6 +346,10 @@ class Link:
             await sleep.until(min(self.mux.next_deadline(), later))
             now = trio.current_time()
             self.mux.tick(now)
+            self._tail.observe(now, self._stream.losses())
+            if self._tail.is_lossy and self._tail_sleep is None:
+                self._tail_sleep = Sleep()
+                self.spawn(self._probe_tails, self._tail_sleep)
             if self.open and now >= self.mux.time.doubtful_at():
                 self._user.link_silent(self)
             self._hand_out()

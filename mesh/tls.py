@@ -18,7 +18,7 @@ import trio
 
 from mesh.errors import ProtocolError, RefusedError, UnreachableError
 from mesh.identity import Identity
-from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Stream
+from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses, Stream
 from mesh.trust import TrustStore
 
 ALPN_MESH = "freecloud-mesh/1"
@@ -185,6 +185,9 @@ class TlsStream:
             self._seal(payload)
         except ssl.SSLError as error:
             raise trio.BrokenResourceError(f"TLS failed: {error.reason}") from error
+
+    def losses(self) -> Losses:
+        return self._stream.losses()
 
     def try_send(self, payload: bytes) -> bool:
         try:

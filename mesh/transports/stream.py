@@ -3,9 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 RECEIVE_BYTES = 64 * 1024
+
+
+class Losses(NamedTuple):
+    """What a transport knows of its way; zeroes where it knows nothing."""
+
+    retransmitted: int = 0  # packets, since it was opened
+    rtt_s_min: float = 0.0
 
 
 class Stream(Protocol):
@@ -33,6 +40,9 @@ class Stream(Protocol):
 
         `take` may be called outside of any task: it waits for nothing. What it raises is raised here.
         """
+
+    def losses(self) -> Losses:
+        """As of now."""
 
     def carry_bulk(self) -> BulkStream | None:
         """This stream, which from now on takes as much at a time as there is room for: nothing here is urgent.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import socket
+import struct
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -13,7 +14,7 @@ import trio
 from mesh.clock import NodeClock
 from mesh.descriptors import is_for_outsiders
 from mesh.errors import UnreachableError, UsageError
-from mesh.transports.stream import RECEIVE_BYTES, BulkStream
+from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses
 
 NOTSENT_LOWAT_BYTES = 16 * 1024
 """The kernel takes no more than this beyond what the network takes, or a thin pipe would hold a second of bulk in
@@ -32,6 +33,8 @@ that the kernel takes, and above the round trips of any link that heartbeats pas
 
 TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)  # some builds of Python have no name for it
 TCP_RTO_MAX_MS = 44  # since Linux 6.15; Python has no name for it
+TCP_INFO: int = getattr(socket, "TCP_INFO", 11)
+_LOSSES = struct.Struct("=100xI44xI")  # tcpi_total_retrans and tcpi_min_rtt (µs) of Linux's struct tcp_info
 
 CONNECT_STAGGER_S = 0.25  # RFC 8305 section 5: the wait before the next address of a name is tried too
 
@@ -141,6 +144,13 @@ class TcpStream:
             else:
                 self._emptied = count < len(room)
                 return count
+
+    def losses(self) -> Losses:
+        try:
+            retransmitted, rtt_us = _LOSSES.unpack(self._socket.getsockopt(socket.IPPROTO_TCP, TCP_INFO, _LOSSES.size))
+        except (OSError, struct.error):  # closed, no TCP, or another system
+            return Losses()
+        return Losses(retransmitted, rtt_us / 1e6)
 
     def carry_bulk(self) -> BulkStream | None:
         if self._closed or not is_for_outsiders(self._descriptor):

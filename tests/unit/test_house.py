@@ -67,6 +67,7 @@ MACHINES = (
     "mesh/machine.py",
     "mesh/mux.py",
     "mesh/names.py",
+    "mesh/tail_probe.py",
     "mesh/trust.py",
     "mesh/versioned.py",
     "mesh/http/http1.py",

@@ -15,7 +15,7 @@ from mesh.errors import ConflictError, InviteRefused, NoQuorumError, RefusedErro
 from mesh.identity import Identity, create_identity
 from mesh.invite import InvitePin, InviteToken, invite_signing_key
 from mesh.names import MeshId
-from mesh.transports.stream import Stream
+from mesh.transports.stream import Losses, Stream
 from mesh.transports.tcp import dial_tcp
 from tests.unit.mesh.nodes import MESH, Node, make_nodes, running, soon
 
@@ -216,6 +216,9 @@ class Recording:
     async def send_all(self, payload: bytes) -> None:
         self.sent += payload
         await self._stream.send_all(payload)
+
+    def losses(self) -> Losses:
+        return Losses()
 
     def try_send(self, payload: bytes) -> bool:
         self.sent += payload

@@ -17,7 +17,7 @@ import trio.testing
 from mesh import bridge, ways
 from mesh.errors import ExhaustedError, ProtocolError, RefusedError, UnreachableError
 from mesh.rpc import Caller
-from mesh.transports.stream import Stream
+from mesh.transports.stream import Losses, Stream
 from mesh.transports.tcp import dial_tcp
 from tests.unit.mesh.methods import COUNT, ECHO, LARGE, TRUSTED_ECHO, Bytes, Text
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon, wait_linked
@@ -71,6 +71,9 @@ class Gate:
         payload, self._rest = self._rest + payload, b""
         await self._opened.wait()
         await self._stream.send_all(payload)
+
+    def losses(self) -> Losses:
+        return Losses()
 
     def try_send(self, payload: bytes) -> bool:
         self._rest += payload

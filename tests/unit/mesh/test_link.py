@@ -23,7 +23,7 @@ from mesh.mux_events import MuxConfig
 from mesh.names import MeshId, NodeId
 from mesh.questions import Question, Questions
 from mesh.rpc import Caller, Method, RpcServer
-from mesh.transports.stream import RECEIVE_BYTES
+from mesh.transports.stream import RECEIVE_BYTES, Losses
 from mesh.trust import TrustedPeer, TrustStore
 from tests.unit.mesh.methods import BEAT, COUNT, ECHO, LARGE, VOTER_ECHO, Bytes, Text
 
@@ -41,6 +41,7 @@ class MemoryStream:
         self._stream = stream
         self._rest = b""
         self.send_broken = False
+        self.retransmitted = 0
 
     async def send_all(self, payload: bytes) -> None:
         if self.send_broken:
@@ -48,6 +49,9 @@ class MemoryStream:
             raise trio.BrokenResourceError
         payload, self._rest = self._rest + payload, b""
         await self._stream.send_all(payload)
+
+    def losses(self) -> Losses:
+        return Losses(self.retransmitted)
 
     def try_send(self, payload: bytes) -> bool:
         self._rest += payload  # nothing leaves a memory stream without waiting
@@ -163,6 +167,24 @@ async def test_two_quiet_ends_keep_their_link() -> None:
         nursery.start_soon(there.run)
         await trio.sleep(60)
         assert here.link.open and there.link.open
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize("retransmitted", [0, 1])
+async def test_a_probe_follows_a_burst_where_packets_were_lost_and_harms_nobody(retransmitted: int) -> None:
+    here, there = link_pair()
+    here.stream.retransmitted = retransmitted
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(here.run)
+        nursery.start_soon(there.run)
+        await trio.sleep(5)
+        for _ in range(2):
+            assert await here.link.prove(1.0)
+        burst_at = trio.current_time()
+        await trio.sleep(0.01)
+        assert (there.link.mux.time.last_heard > burst_at) == bool(retransmitted)
+        assert await here.link.prove(1.0)
         nursery.cancel_scope.cancel()
 
 

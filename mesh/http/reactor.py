@@ -36,7 +36,7 @@ SWEEP_S = 0.2
 class Reactor:
     """The set, and whose turn it is. `run` has to outlive every use of its streams."""
 
-    def __init__(self, row_s: float) -> None:
+    def __init__(self, row_s: float = ROW_S) -> None:
         self._epoll = select.epoll()
         self._streams: dict[int, ReactorStream] = {}
         self._outgoing: list[ReactorStream] = []

@@ -33,6 +33,21 @@ class NodeLimits:
         sql_memory_mib: Of the process that answers them, and as much of its worker; a statement that needs more fails
             (53200).
         sql_idle_s: When nobody has been connected for so long, that process ends; the next connection starts another.
+        http_request_line_kib: Of a request to the API or the ingress, as are the next seven.
+        http_head_kib: The request line and all header fields.
+        http_fields: Header fields.
+        http_chunk_extension_bytes: Of one chunk of a body.
+        http_head_s: For the head to arrive, and for the TLS handshake before it.
+        http_body_idle_s: Between two pieces of a body, either way.
+        http_body_bytes_a_second: The slowest body, once `http_body_idle_s` have passed.
+        http_keep_alive_s: Between two requests.
+        http_body_mib: Of a request to an app.
+        http_pipelined: Requests to apps in a row that do not wait for an answer; further ones are slowed.
+        http_answer_s: For an app to begin its answer.
+        websocket_message_kib: Of one message to the API; those to apps pass through unread.
+        websocket_queue: Messages that wait for the API; then no more are read.
+        websocket_ping_s: Of silence before the API sends a ping, and as long for the answer.
+        websocket_idle_s: Of silence both ways before a WebSocket to an app is closed.
     """
 
     memory_mib: int = 512
@@ -50,6 +65,21 @@ class NodeLimits:
     sql_connections: int = 100
     sql_memory_mib: int = 1024
     sql_idle_s: int = 300
+    http_request_line_kib: int = 8
+    http_head_kib: int = 32
+    http_fields: int = 100
+    http_chunk_extension_bytes: int = 256
+    http_head_s: int = 10
+    http_body_idle_s: int = 30
+    http_body_bytes_a_second: int = 1024
+    http_keep_alive_s: int = 75
+    http_body_mib: int = 256
+    http_pipelined: int = 16
+    http_answer_s: int = 60
+    websocket_message_kib: int = 1024
+    websocket_queue: int = 64
+    websocket_ping_s: int = 30
+    websocket_idle_s: int = 3600
 
 
 LIMITS = tuple(field.name for field in fields(NodeLimits))
@@ -71,4 +101,7 @@ def limits_of(table: object) -> NodeLimits:
         highest = 100 if name.endswith(PERCENT) else NUMBER_MAX
         if type(value) is not int or not 1 <= value <= highest:
             raise UsageError(f"the limit {name} cannot be {value!r}", hint=f"a whole number from 1 to {highest}")
-    return NodeLimits(**table)
+    limits = NodeLimits(**table)
+    if limits.http_request_line_kib > limits.http_head_kib:
+        raise UsageError("http_request_line_kib cannot be more than http_head_kib", why="the line is part of the head")
+    return limits

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 
 import trio
@@ -34,6 +33,7 @@ from daemon.pulse import Pulse
 from daemon.refusals import Refusals, by_http
 from daemon.sealed_secrets import SealedSecrets
 from daemon.services import Services
+from daemon.serving_limits import FOR_OWNER, for_api, for_ingress
 from daemon.sponsoring import Sponsoring
 from daemon.sql_access import SQL_TLS, here, owners_password
 from daemon.succession import Succession
@@ -42,7 +42,6 @@ from gossip.service import Gossip
 from mesh.allocator import memory_in_use
 from mesh.dataclass import dataclass
 from mesh.http.asgi import serve_asgi
-from mesh.http.limits import HttpLimits
 from mesh.identity import Identity
 from mesh.job import Jobs
 from mesh.names import NodeId
@@ -56,7 +55,7 @@ from scheduler.bundles import BundleStore
 from scheduler.exchange import BundleExchange
 from scheduler.ingress.detour import register_detour, way_round
 from scheduler.ingress.following import RouteFollower
-from scheduler.ingress.ingress import Ingress, IngressConfig
+from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.landing import register_landing
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.upstreams import MeshUpstreams
@@ -65,11 +64,7 @@ from scheduler.runner import Runner, RunnerConfig, folders_under
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 from scheduler.service import Scheduler, holders_first
-from storage.chunks import CHUNK_BYTES
 from storage.versions import Versions
-
-OBJECT_BYTES_MAX = 5 << 40
-"""Of one object, as S3 has it; other bodies have limits of their own."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,10 +103,6 @@ class Serving:
         self._confinement = confinement
         self._headroom = Headroom(
             mesh.config.limits, memory=memory_in_use, disk=lambda: disk_in_use(mesh.home), note=mesh.events.add
-        )
-        self._http_limits = HttpLimits(
-            connections_max=mesh.config.limits.connections,
-            connections_an_address_max=mesh.config.limits.connections_an_address,
         )
         self._jobs = Jobs()
         self._make_apps()
@@ -167,20 +158,11 @@ class Serving:
         listeners = self._mesh.listeners
         tls = api_tls(self._mesh.identity, listeners.addresses["http"])
         http = [trio_listener(listeners.http)]
-        # An answer of the API costs ten times one of the ingress.
-        for_owner = HttpLimits(body_bytes_max=OBJECT_BYTES_MAX, body_read_bytes=CHUNK_BYTES)
-        limits = replace(
-            self._http_limits,
-            ahead_max=0,
-            speaks_for_itself=True,
-            body_bytes_max=OBJECT_BYTES_MAX,
-            body_read_bytes=CHUNK_BYTES,
-        )
-        by_tcp = partial(serve_asgi, limits=limits, tls=tls, shed=self._headroom.refusal)
+        by_tcp = partial(serve_asgi, limits=for_api(self._mesh.config.limits), tls=tls, shed=self._headroom.refusal)
         server = await nursery.start(by_tcp, self._api, http)
         self._mesh.refusals.ask(lambda: by_http(server.statistics()))
         self._mesh.refusals.ask(lambda: by_http(self._ingress.http_statistics()))
-        await nursery.start(partial(serve_asgi, limits=for_owner), self._api, [trio_listener(listeners.unix)])
+        await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
         nursery.start_soon(self._database.run)
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
         nursery.start_soon(Upkeep(self._mesh.store).run)
@@ -242,7 +224,7 @@ class Serving:
         mesh = self._mesh
         detour = way_round(mesh.gossip.view, mesh.peers, mesh.rng)
         upstreams = MeshUpstreams(self._me, mesh.peers, self._local, detour)
-        self._ingress = Ingress(IngressConfig(http=self._http_limits), upstreams, mesh.rng, self._headroom.refusal)
+        self._ingress = Ingress(for_ingress(mesh.config.limits), upstreams, mesh.rng, self._headroom.refusal)
         register_landing(mesh.server, self._local)
         register_detour(mesh.server, mesh.peers)
         self._routes = RouteFollower(self._me, mesh.ledger, mesh.gossip, self._runner.reports, self._ingress.set_routes)

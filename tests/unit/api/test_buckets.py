@@ -19,7 +19,7 @@ from daemon.api.buckets import _check_room
 from daemon.config import Config
 from daemon.refusals import Refusals
 from daemon.services import Services
-from daemon.serving import OBJECT_BYTES_MAX
+from daemon.serving_limits import OBJECT_BYTES_MAX
 from mesh.errors import ExhaustedError
 from mesh.http.asgi import asgi_handler
 from mesh.http.limits import HttpLimits

@@ -1,0 +1,56 @@
+"""The owner's `[limits]`, as the parts that serve people take them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from daemon.limits import NodeLimits
+from mesh.http.limits import KIB, MIB, HttpLimits
+from mesh.http.relay import RelayLimits
+from scheduler.ingress.ingress import IngressConfig
+from storage.chunks import CHUNK_BYTES
+
+OBJECT_BYTES_MAX = 5 << 40
+"""Of one object, as S3 has it; other bodies have limits of their own."""
+
+FOR_OWNER = HttpLimits(body_bytes_max=OBJECT_BYTES_MAX, body_read_bytes=CHUNK_BYTES)
+"""On the unix socket, where no setting may keep the owner from stopping the daemon."""
+
+
+def for_api(limits: NodeLimits) -> HttpLimits:
+    """On the API's port."""
+    return replace(
+        _for_http(limits),
+        ahead_max=0,  # an answer of the API costs ten times one of the ingress
+        speaks_for_itself=True,
+        body_bytes_max=OBJECT_BYTES_MAX,
+        body_read_bytes=CHUNK_BYTES,
+    )
+
+
+def for_ingress(limits: NodeLimits) -> IngressConfig:
+    """On the port of the apps."""
+    return IngressConfig(
+        http=_for_http(limits),
+        relay=RelayLimits(answer_s=limits.http_answer_s, upgraded_idle_s=limits.websocket_idle_s),
+    )
+
+
+def _for_http(limits: NodeLimits) -> HttpLimits:
+    return HttpLimits(
+        request_line_bytes_max=limits.http_request_line_kib * KIB,
+        head_bytes_max=limits.http_head_kib * KIB,
+        fields_max=limits.http_fields,
+        chunk_extension_bytes_max=limits.http_chunk_extension_bytes,
+        body_bytes_max=limits.http_body_mib * MIB,
+        ahead_max=limits.http_pipelined,
+        head_time_s=limits.http_head_s,
+        body_idle_s=limits.http_body_idle_s,
+        keep_alive_s=limits.http_keep_alive_s,
+        body_bytes_a_second_min=limits.http_body_bytes_a_second,
+        connections_max=limits.connections,
+        connections_an_address_max=limits.connections_an_address,
+        websocket_message_bytes_max=limits.websocket_message_kib * KIB,
+        websocket_queue_max=limits.websocket_queue,
+        websocket_ping_s=limits.websocket_ping_s,
+    )

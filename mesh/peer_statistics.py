@@ -21,7 +21,7 @@ class PeerStatistics:
 class PeersStatistics:
     links: tuple[PeerStatistics, ...]
     strangers: BudgetStatistics
-    strangers_refused: int  # showed a certificate that no member has, or none
+    strangers_refused: int  # showed a certificate that no member has, or none, or spoke another protocol
     dials: int
     dials_failed: int
     joins_admitted: int

@@ -17,10 +17,9 @@ import trio
 from mesh.admission import AdmissionDesk, serve_join
 from mesh.batch import Batch
 from mesh.bridge import Bridge
-from mesh.budget import HANDSHAKE_S, Place, UnauthenticatedBudget
-from mesh.bulk_line import BulkLine
+from mesh.budget import HandshakeLimits, UnauthenticatedBudget
 from mesh.calls import LinkWentAway, call_on, stream_on, tunnel_on
-from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UnreachableError
+from mesh.errors import FreecloudError, RefusedError, UnreachableError
 from mesh.greeting import Greeter
 from mesh.hello import Hello
 from mesh.identity import Identity
@@ -38,11 +37,12 @@ from mesh.methods import Caller, Method, RequestT, ResponseT
 from mesh.mux_events import MuxConfig
 from mesh.names import NodeId
 from mesh.peer_statistics import PeersStatistics, PeerStatistics
+from mesh.port import Port
 from mesh.questions import Question, Questions
 from mesh.rpc import RpcServer
-from mesh.tls import ALPN_BULK, ALPN_JOIN, ALPN_MESH, STRANGER, TlsContexts, TlsStream
-from mesh.transports.stream import Dialler, Stream
-from mesh.transports.tcp import TcpStream, dial_tcp
+from mesh.tls import STRANGER, TlsContexts, TlsStream
+from mesh.transports.stream import Dialler
+from mesh.transports.tcp import dial_tcp
 from mesh.trust import TrustStore
 from mesh.tunnel import Tunnel, local_tunnel
 from mesh.ways import Ways
@@ -63,6 +63,7 @@ class Peers:
             node's ledger is behind. The callee limits the rate.
         dial: The transport.
         config: Of every link.
+        handshakes: Of connections that have not proved whose they are.
     """
 
     def __init__(
@@ -78,6 +79,7 @@ class Peers:
         on_last_word: Callable[[NodeId, LastWord], None] = lambda node_id, word: None,
         dial: Dialler = dial_tcp,
         config: MuxConfig | None = None,
+        handshakes: HandshakeLimits | None = None,
     ) -> None:
         self._identity = identity
         self._trust = trust
@@ -92,14 +94,15 @@ class Peers:
         self.batch = Batch()
         self._greeter = Greeter(trust, self._links, lambda: self._hello(), self._config, self.batch)
         self._line_service = LineService(trust, self._links, self._answer_on_line)
-        self._budget = UnauthenticatedBudget()
+        self._budget = UnauthenticatedBudget(handshakes or HandshakeLimits())
+        self._port = self._make_port()
         self._nursery: trio.Nursery | None = None
         self._bridge = Bridge(
             identity.node_id,
             self._links,
             trust,
             server,
-            land=self._serve_bridged,
+            land=self._port.serve_bridged,
             reach=lambda node_id: self._ways.start(node_id, by_itself=True),
         )
         self._ways = Ways(
@@ -118,6 +121,18 @@ class Peers:
         self._joins_refused = 0
         self._notices_unsent = 0
 
+    def _make_port(self) -> Port:
+        return Port(
+            self._budget,
+            self._trust,
+            self._contexts,
+            self._greeter,
+            self._line_service,
+            carry=self._carry_accepted,
+            join=self._serve_joiner,
+            failed=self._note_stranger,
+        )
+
     async def run(
         self,
         listeners: Sequence[trio.SocketListener],
@@ -128,7 +143,8 @@ class Peers:
         async with trio.open_nursery() as nursery:
             self._nursery = self._ways.nursery = nursery
             try:
-                await nursery.start(trio.serve_listeners, self._serve_connection, list(listeners))
+                for listener in listeners:
+                    nursery.start_soon(self._port.listen, listener)
                 task_status.started()
                 await trio.sleep_forever()
             finally:
@@ -137,6 +153,7 @@ class Peers:
     def set_addresses(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
         """Where the peer listens, as `host:port`; changed addresses are tried without waiting for a back-off."""
         self._ways.state(node_id).set_addresses(tuple(addresses))
+        self._budget.expect(node_id, addresses)
 
     def peer_seen(self, node_id: NodeId) -> None:
         """Something was heard of the peer just now: the next attempt need not wait."""
@@ -191,6 +208,7 @@ class Peers:
                     link.dismiss(self._greeter.last_word(Reason.REMOVED), why)
                 link.close(why)
         self._ways.trust_changed()
+        self._budget.keep_only(lambda node_id: self._trust.get(node_id) is not None)
 
     async def call(
         self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
@@ -309,7 +327,7 @@ class Peers:
                 for link in self._links.everyone()
             ),
             strangers=self._budget.statistics(),
-            strangers_refused=self._strangers_refused,
+            strangers_refused=self._strangers_refused + self._port.garbled,
             dials=self._ways.made,
             dials_failed=self._ways.failed,
             joins_admitted=self._joins_admitted,
@@ -345,60 +363,18 @@ class Peers:
 
     # Connections that others open.
 
-    async def _serve_connection(self, socket_stream: trio.SocketStream) -> None:
-        stream = TcpStream(socket_stream.socket)
-        address = stream.peer_host()
-        if not self._budget.enter(address):
-            await stream.aclose()
+    async def _carry_accepted(self, link: Link) -> None:
+        if link.is_bridged:
+            self._ways.straighten(link)
+        await self._carry(link)
+
+    async def _serve_joiner(self, tls: TlsStream, proved: Callable[[], None]) -> None:
+        if self.desk is None:
             return
-        place = Place(self._budget, address)
-        try:
-            await self._serve_stranger(stream, place)
-        finally:
-            place.leave()
-            with trio.move_on_after(1.0, shield=True):
-                await stream.aclose()
-
-    async def _serve_bridged(self, stream: Stream, helper: NodeId) -> None:
-        """Somebody who does not reach the mesh port has come through another member."""
-        if not self._budget.enter(helper):
-            raise ExhaustedError("too many have come through this node, and not said who they are")
-        place = Place(self._budget, helper)
-        try:
-            await self._serve_stranger(stream, place, is_bridged=True)
-        finally:
-            place.leave()
-
-    async def _serve_stranger(self, stream: Stream, place: Place, *, is_bridged: bool = False) -> None:
-        link: Link | None = None
-        line: tuple[Link, BulkLine] | None = None
-        with trio.move_on_after(HANDSHAKE_S):
-            try:
-                tls = TlsStream(stream, self._contexts.server(), server_side=True)
-                await tls.handshake()
-                if tls.protocol() == ALPN_MESH:
-                    link = await self._greeter.greet(
-                        tls, self._trust.by_certificate(tls.peer_certificate() or b""), False
-                    )
-                elif tls.protocol() == ALPN_BULK:
-                    line = await self._line_service.admit(tls)
-            except FreecloudError as error:
-                self._note_stranger(error)
-                return
-        if link is not None:
-            place.leave()
-            if is_bridged:
-                link.is_bridged = True
-                self._ways.straighten(link)
-            await self._carry(link)
-        elif line is not None:
-            place.leave()
-            await self._line_service.serve(tls, *line)
-        elif tls.protocol() == ALPN_JOIN and self.desk is not None:
-            if await serve_join(tls, self.desk, self._identity, place.leave):
-                self._joins_admitted += 1
-            else:
-                self._joins_refused += 1
+        if await serve_join(tls, self.desk, self._identity, proved):
+            self._joins_admitted += 1
+        else:
+            self._joins_refused += 1
 
     def _note_refusal(self, node_id: NodeId, error: FreecloudError) -> None:
         self._note_stranger(error)

@@ -165,14 +165,6 @@ class TcpStream:
         self._socket.close()
         await trio.lowlevel.checkpoint()
 
-    def peer_host(self) -> str:
-        """The other end's address without its port; "" when it is gone already."""
-        try:
-            name = self._socket.getpeername()
-        except OSError:
-            return ""
-        return str(name[0]) if isinstance(name, tuple) else ""
-
     def _translated(self, error: OSError) -> trio.BrokenResourceError | trio.ClosedResourceError:
         if self._closed or error.errno == errno.EBADF:
             return trio.ClosedResourceError("this stream was closed here")

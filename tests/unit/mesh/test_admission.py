@@ -249,7 +249,7 @@ async def test_the_secret_never_travels_and_a_silent_member_is_given_up(tmp_path
         assert recorded and all(token.secret not in stream.sent for stream in recorded)
 
 
-async def test_half_open_connections_are_bounded_and_give_way_after_their_time(tmp_path: Path) -> None:
+async def test_half_open_connections_are_bounded_and_give_way_to_a_joiner(tmp_path: Path) -> None:
     (member,) = with_desks(tmp_path)
     joiner = create_identity(tmp_path / "joiner")
     async with running([member]):
@@ -259,12 +259,11 @@ async def test_half_open_connections_are_bounded_and_give_way_after_their_time(t
         with trio.fail_after(5):
             while member.peers.statistics().strangers.now < 64:
                 await trio.testing.wait_all_tasks_blocked(0.001)
-        with pytest.raises(UnreachableError):
-            await join(token, joiner, profile_of(joiner), deadline=soon())
-        assert member.peers.statistics().strangers.refused >= 1
+        assert await join(token, joiner, profile_of(joiner), deadline=soon()) == b"welcome joiner"
+        assert dict(member.peers.statistics().strangers.by_limit)["limit.handshakes"] == 1
+        assert await silent[0].receive_some() == b""
         for stream in silent:
             await stream.aclose()
         with trio.fail_after(5):
             while member.peers.statistics().strangers.now:
                 await trio.testing.wait_all_tasks_blocked(0.001)
-        assert await join(token, joiner, profile_of(joiner), deadline=soon()) == b"welcome joiner"

@@ -27,7 +27,6 @@ async def tcp_pair() -> tuple[Stream, Stream]:
     dialled = await dial_tcp(f"127.0.0.1:{port}")
     accepted = TcpStream((await listener.accept()).socket)
     await listener.aclose()
-    assert accepted.peer_host() == "127.0.0.1"
     return dialled, accepted
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from mesh.budget import UnauthenticatedBudget, source_of
+from mesh.budget import source_of
 from mesh.dialling import DialState, backoff_s
 from mesh.errors import UnreachableError
 from mesh.names import NodeId, Role
@@ -50,27 +50,6 @@ def test_roles_include_the_lower_ones_and_strangers_have_none() -> None:
         "m": {Role.ANYONE, Role.MEMBER},
         "x": {Role.ANYONE},
     }
-
-
-def test_the_budget_is_bounded_in_all_and_by_address_but_for_the_loopback() -> None:
-    budget = UnauthenticatedBudget(total_max=20, address_max=8)
-    assert [budget.enter("192.0.2.1") for _ in range(9)] == [True] * 8 + [False]
-    assert [budget.enter("::1") for _ in range(6)] == [True] * 6
-    assert [budget.enter("::ffff:127.0.0.1") for _ in range(6)] == [True] * 6
-    assert not budget.enter("192.0.2.2")  # twenty in all
-    for _ in range(8):
-        budget.leave("192.0.2.1")
-    assert budget.enter("192.0.2.2")
-    assert budget.statistics().now == 13 and budget.statistics().refused == 2
-
-
-def test_an_ipv6_host_counts_once_however_many_addresses_it_speaks_from() -> None:
-    budget = UnauthenticatedBudget(total_max=20, address_max=8)
-    assert [budget.enter(f"2001:db8:1:2::{number:x}") for number in range(9)] == [True] * 8 + [False]
-    assert budget.enter("2001:db8:1:3::1")
-    for number in range(8):
-        budget.leave(f"2001:db8:1:2::{number:x}")
-    assert budget.enter("2001:db8:1:2::9")
 
 
 @pytest.mark.parametrize(

@@ -39,6 +39,8 @@ class EventLog:
         self._kept: deque[Event] = deque(maxlen=EVENTS_KEPT)
         self._listeners: set[trio.MemorySendChannel[Event]] = set()
         self._sequence = 0
+        self.lagged = 0
+        """Listeners that were closed for it."""
 
     def add(self, kind: str, text: str) -> None:
         """Note an event; never blocks."""
@@ -66,6 +68,7 @@ class EventLog:
             except trio.WouldBlock:
                 self._listeners.discard(listener)
                 listener.close()
+                self.lagged += 1
 
     @property
     def last(self) -> int:

@@ -26,6 +26,7 @@ from daemon.listeners import GuestListeners, trio_listener
 from daemon.membership import MeshFile, save_mesh_file, trusted_peers
 from daemon.parting import ending_signals
 from daemon.ready import Ready, say
+from daemon.refusals import Refusals
 from daemon.sponsoring import INTRODUCE, Introduce, Introduced
 from daemon.standing import beside_another, removed
 from daemon.version import FEATURE_LEVEL, VERSION
@@ -86,6 +87,8 @@ class Guest:
         self._peers = Peers(
             self.identity, self._trust, server, self._hello, rng=self._rng, on_last_word=self._take_last_word
         )
+        self._refusals = Refusals(self._events.add)
+        self._refusals.ask_links(self._peers, server)
         self._let_in(known)
 
     async def run(self) -> None:
@@ -100,12 +103,14 @@ class Guest:
             nursery.start_soon(self._store.run)
             await nursery.start(self._peers.run, [trio_listener(self._listeners.mesh)])
             nursery.start_soon(self._keep_links)
+            nursery.start_soon(self._refusals.watch)
             api = GuestApi(
                 self.identity.node_id,
                 self._known,
                 self._addresses[0],
                 self._shelf,
                 self._headroom,
+                self._refusals,
                 linked=lambda: len(self._peers.linked()),
                 stop=self._stop.set,
             )
@@ -163,6 +168,7 @@ class Guest:
                 me = next(member for member in self._known.members if not member.trusted)
                 known = replace(self._known, epoch=told.epoch, members=(me, *told.members))
                 if known != self._known:
+                    self._refusals.newcomer()
                     await trio.to_thread.run_sync(save_mesh_file, self._home.mesh, known)
                 self._told_at = told.epoch, told.index
                 self._let_in(known)

@@ -14,6 +14,7 @@ from daemon.documents.status import Addresses, Status
 from daemon.documents.system import StopLine
 from daemon.headroom import MIB, Headroom
 from daemon.membership import MeshFile
+from daemon.refusals import Refusals
 from daemon.version import VERSION
 from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId
@@ -37,6 +38,7 @@ class GuestApi:
         address: str,
         shelf: Shelf,
         headroom: Headroom,
+        refusals: Refusals,
         *,
         linked: Callable[[], int],
         stop: Callable[[], None],
@@ -45,6 +47,7 @@ class GuestApi:
         self._known = known
         self._shelf = shelf
         self._headroom = headroom
+        self._refusals = refusals
         self._linked = linked
         self._stop = stop
         self._started_at = trio.current_time()
@@ -123,6 +126,7 @@ class GuestApi:
             "apps": {"total": 0, "replicas": 0, "healthy": 0},
             "database": {"running": False, "connections": 0, "failures": 0},
             "links": linked,
-            "refused": {},
+            "refused": self._refusals.counts(),
+            "limits_hit": self._refusals.limits_hit(),
             "warnings": warnings,
         }

@@ -38,7 +38,7 @@ from daemon.membership import MeshFile, others_in, trusted_peers
 from daemon.parting import Leaving, ending_signals, signalled
 from daemon.pulse import Pulse
 from daemon.ready import Ready, say
-from daemon.refusals import Refusals, by_mesh
+from daemon.refusals import Refusals, by_gossip
 from daemon.registration import MEMORY_GONE, Registration
 from daemon.returning import portrait_of
 from daemon.sealed_secrets import SealedSecrets
@@ -191,7 +191,9 @@ class Node:
             clock=wall_ms,
         )
         self._gossip.register(self._server)
-        self._refusals.ask(lambda: by_mesh(self._peers, self._server, self._gossip))
+        self._refusals.ask(lambda: by_gossip(self._gossip))
+        self._refusals.ask_links(self._peers, self._server)
+        self._refusals.ask_limits(lambda: {"limit.event-queue": self._events.lagged})
         if belongs is not None:
             self._gossip.set_members({one.node_id: one.public_key for one in belongs.members if one.trusted})
             for member in belongs.members:

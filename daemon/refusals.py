@@ -1,6 +1,6 @@
-"""What this node has refused since its start: counted by kind, and told as events, so that who tries leaves a trace.
+"""What this node has refused since its start: counted by kind and by limit, and told as events.
 
-Whoever refuses counts for itself; this asks them all. Of each kind there is at most one event a minute: a flood of
+Whoever refuses counts for itself; this asks them all. Of each there is at most one event a minute: a flood of
 attempts must not push out of the ring of events what else has happened.
 """
 
@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING
 import trio
 
 from daemon.documents.status import RefusalKind
-from gossip.service import Gossip
 from mesh.errors import FreecloudError
+from mesh.peer_statistics import PeersStatistics
 from mesh.peers import Peers
 from mesh.rpc import RpcServer
 from mesh.sleep import beat
 
 if TYPE_CHECKING:
+    from gossip.service import Gossip
     from mesh.http.server import HttpStatistics
 
 WATCH_S = 5.0
@@ -39,7 +40,7 @@ WHAT: Mapping[RefusalKind, str] = {
     "password": "a login to the SQL database with a wrong password, or as somebody who does not exist",
     "scope": "a request to the API that its token does not allow",
     "size": "a body or an archive that is larger than may be, packed or unpacked",
-    "http": "an HTTP request that was malformed, too large or too slow",
+    "http": "an HTTP request that was malformed, too large or too slow, or a connection too many",
     "stranger": "a connection or a datagram of no member",
     "joiner": "somebody who wanted to join",
     "method": "a call that its caller may not make",
@@ -47,6 +48,9 @@ WHAT: Mapping[RefusalKind, str] = {
     "replay": "a datagram that was heard before",
     "datagram": "a datagram that was damaged, or means nothing",
     "statement": "a statement or a record that its subject never signed, or that is of no member",
+    "frame": "what a member sent over a link or a line: too long, altered, or against the protocol",
+    "share": "a link to a file that was altered or made up",
+    "streams": "to let one API token follow more at once",
 }
 
 API_CODES: Mapping[str, RefusalKind] = {
@@ -60,10 +64,16 @@ API_CODES: Mapping[str, RefusalKind] = {
     "limit.archive-entries": "size",
     "limit.archive-bytes": "size",
     "limit.archive-ratio": "size",
+    "share.altered": "share",
+    "limit.streams": "streams",
 }
 """Which of the API's errors tell of somebody who may be up to something: the others are mistakes and answers."""
 
+LIMIT = "limit"
+"""What the code of an error begins with when a limit was hit."""
+
 Count = Callable[[], Mapping[RefusalKind, int]]
+CountByCode = Callable[[], Mapping[str, int]]
 
 
 class Refusals:
@@ -77,8 +87,10 @@ class Refusals:
         self._note = note
         self._own: Counter[RefusalKind] = Counter()
         self._others: list[Count] = []
-        self._told: Counter[RefusalKind] = Counter()
-        self._told_at: dict[RefusalKind, float] = {}
+        self._own_limits: Counter[str] = Counter()
+        self._others_limits: list[CountByCode] = []
+        self._told: Counter[str] = Counter()  # by kind, or by a limit's code
+        self._told_at: dict[str, float] = {}
         self._settled_at = -inf
 
     def add(self, kind: RefusalKind, times: int = 1) -> None:
@@ -89,6 +101,8 @@ class Refusals:
         """What the API answered to somebody."""
         if (kind := API_CODES.get(error.stable_code)) is not None:
             self._own[kind] += 1
+        if error.stable_code.startswith(LIMIT):
+            self._own_limits[error.stable_code] += 1
 
     def newcomer(self) -> None:
         """A member has become known to this node."""
@@ -105,6 +119,27 @@ class Refusals:
             found.update(count())
         return {kind: found[kind] for kind in WHAT}
 
+    def ask_limits(self, count: CountByCode) -> None:
+        """Have these figures in `limits_hit` from now on."""
+        self._others_limits.append(count)
+
+    def ask_http(self, figures: Callable[[], HttpStatistics]) -> None:
+        """Count what this server refuses, by kind and by limit."""
+        self.ask(lambda: by_http(figures()))
+        self.ask_limits(lambda: _limits_of_http(figures()))
+
+    def ask_links(self, peers: Peers, server: RpcServer) -> None:
+        """Count what is refused on the mesh port and on links, by kind and by limit."""
+        self.ask(lambda: _by_links(peers.statistics(), server))
+        self.ask_limits(lambda: _limits_of_links(peers.statistics()))
+
+    def limits_hit(self) -> dict[str, int]:
+        """How often since the start, by the limit's code; without those that never were."""
+        found = Counter(self._own_limits)
+        for count in self._others_limits:
+            found.update(count())
+        return dict(sorted((+found).items()))
+
     async def watch(self) -> None:
         """Tell of what is new, for ever."""
         while True:
@@ -112,26 +147,47 @@ class Refusals:
             await beat(WATCH_S)
 
     def tell(self) -> None:
-        """An event for each kind that was refused since its last one, unless that was a moment ago."""
+        """An event for each kind and each limit with news since its last one, unless that was a moment ago."""
         now = trio.current_time()
         for kind, count in self.counts().items():
             if kind in UNSURE and now < self._settled_at:
                 self._told[kind] = count
-            times = count - self._told[kind]
-            if times and now - self._told_at.get(kind, -inf) >= TELL_EVERY_S:
-                self._told[kind], self._told_at[kind] = count, now
-                self._note(f"refused.{kind}", f"refused {'once' if times == 1 else f'{times} times'}: {WHAT[kind]}")
+            if times := self._take_untold(kind, count, now):
+                self._note(f"refused.{kind}", f"refused {times}: {WHAT[kind]}")
+        for code, count in self.limits_hit().items():
+            if times := self._take_untold(code, count, now):
+                self._note("limit.hit", f"{code} was hit {times}")
+
+    def _take_untold(self, what: str, count: int, now: float) -> str:
+        """How often since it was last told, in words; "" when no event is due."""
+        times = count - self._told[what]
+        if not times or now - self._told_at.get(what, -inf) < TELL_EVERY_S:
+            return ""
+        self._told[what], self._told_at[what] = count, now
+        return "once" if times == 1 else f"{times} times"
 
 
-def by_mesh(peers: Peers, server: RpcServer, gossip: Gossip) -> Mapping[RefusalKind, int]:
-    """What was refused on the mesh port, on links and in datagrams."""
-    links, heard = peers.statistics(), gossip.statistics()
+def _by_links(links: PeersStatistics, server: RpcServer) -> Mapping[RefusalKind, int]:
+    return {
+        "stranger": links.strangers.refused + links.strangers_refused,
+        "joiner": links.joins_refused,
+        "method": server.statistics().refused,
+        "frame": sum(count for _, count in links.faults),
+    }
+
+
+def _limits_of_links(links: PeersStatistics) -> Mapping[str, int]:
+    found = {code: count for code, count in (*links.strangers.by_limit, *links.faults) if code.startswith(LIMIT)}
+    return found | {"limit.link-queue": links.notices_dropped}
+
+
+def by_gossip(gossip: Gossip) -> Mapping[RefusalKind, int]:
+    """What was refused in datagrams, and of what members say."""
+    heard = gossip.statistics()
     seal = heard.seal
     unsealed = seal.refused_key + seal.refused_sender + seal.refused_replay + seal.refused_tag + seal.twins
     return {
-        "stranger": links.strangers.refused + links.strangers_refused + seal.refused_key + seal.refused_sender,
-        "joiner": links.joins_refused,
-        "method": server.statistics().refused,
+        "stranger": seal.refused_key + seal.refused_sender,
         "replay": seal.refused_replay,
         "datagram": seal.refused_tag + heard.undecodable - unsealed,
         "statement": heard.swim.refused,
@@ -140,4 +196,14 @@ def by_mesh(peers: Peers, server: RpcServer, gossip: Gossip) -> Mapping[RefusalK
 
 def by_http(figures: HttpStatistics) -> Mapping[RefusalKind, int]:
     """What an HTTP server refused before any application saw it; shortage of memory is this node's own affair."""
-    return {"http": sum(count for code, count in figures.refused if code != "limit.memory")}
+    return {"http": sum(count for code, count in _by_code(figures).items() if code != "limit.memory")}
+
+
+def _limits_of_http(figures: HttpStatistics) -> Mapping[str, int]:
+    found = {code: count for code, count in _by_code(figures).items() if code.startswith(LIMIT)}
+    return found | {"limit.slow-lane": figures.slowed}
+
+
+def _by_code(figures: HttpStatistics) -> Mapping[str, int]:
+    """`timed_out` has the heads that were late, and the TLS handshakes too, which nobody can be told of."""
+    return dict(figures.refused) | {"limit.head-time": figures.timed_out}

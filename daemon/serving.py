@@ -30,10 +30,10 @@ from daemon.listeners import Listeners, trio_listener
 from daemon.own_record import OwnRecord
 from daemon.parting import Parting
 from daemon.pulse import Pulse
-from daemon.refusals import Refusals, by_http
+from daemon.refusals import Refusals
 from daemon.sealed_secrets import SealedSecrets
 from daemon.services import Services
-from daemon.serving_limits import FOR_OWNER, for_api, for_ingress
+from daemon.serving_limits import FOR_OWNER, for_api, for_ingress, hit_in_ingress
 from daemon.sponsoring import Sponsoring
 from daemon.sql_access import SQL_TLS, here, owners_password
 from daemon.succession import Succession
@@ -160,8 +160,9 @@ class Serving:
         http = [trio_listener(listeners.http)]
         by_tcp = partial(serve_asgi, limits=for_api(self._mesh.config.limits), tls=tls, shed=self._headroom.refusal)
         server = await nursery.start(by_tcp, self._api, http)
-        self._mesh.refusals.ask(lambda: by_http(server.statistics()))
-        self._mesh.refusals.ask(lambda: by_http(self._ingress.http_statistics()))
+        self._mesh.refusals.ask_http(server.statistics)
+        self._mesh.refusals.ask_http(self._ingress.http_statistics)
+        self._mesh.refusals.ask_limits(lambda: hit_in_ingress(self._ingress.accounts.statistics()))
         await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
         nursery.start_soon(self._database.run)
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})

@@ -7,6 +7,7 @@ from dataclasses import replace
 from daemon.limits import NodeLimits
 from mesh.http.limits import KIB, MIB, HttpLimits
 from mesh.http.relay import RelayLimits
+from scheduler.ingress.accounts import End, IngressStatistics
 from scheduler.ingress.ingress import IngressConfig
 from storage.chunks import CHUNK_BYTES
 
@@ -34,6 +35,12 @@ def for_ingress(limits: NodeLimits) -> IngressConfig:
         http=_for_http(limits),
         relay=RelayLimits(answer_s=limits.http_answer_s, upgraded_idle_s=limits.websocket_idle_s),
     )
+
+
+def hit_in_ingress(figures: IngressStatistics) -> dict[str, int]:
+    """How often its limits were hit, by the codes that its clients were told."""
+    ends = dict(figures.ends)
+    return {"ingress.busy": ends.get(End.BUSY, 0), "ingress.timeout": ends.get(End.TIMED_OUT, 0)}
 
 
 def _for_http(limits: NodeLimits) -> HttpLimits:

@@ -48,6 +48,10 @@ _SPARE_BYTES = 16  # a cipher wants room for a block more than it fills
 SERVED = b"\1"
 
 
+class AlteredError(trio.BrokenResourceError):
+    """What came is not what the peer has sent."""
+
+
 class BulkLine:
     """Whole messages over a connection whose ends know each other; one task may send while another receives.
 
@@ -99,7 +103,7 @@ class BulkLine:
         """The message behind its length, which the caller has found bearable; None when it was cut off.
 
         Raises:
-            BrokenResourceError: The peer has not sent these bytes.
+            AlteredError: The peer has not sent these bytes.
         """
         sealed = bytearray(length + TAG_BYTES)
         if not await self._fill(sealed):
@@ -115,7 +119,7 @@ class BulkLine:
         try:
             self._opening.decrypt_into(_nonce(self._received), sealed, _LENGTH.pack(length), message)
         except InvalidTag as error:
-            raise trio.BrokenResourceError("a message does not open") from error
+            raise AlteredError("a message does not open") from error
         return memoryview(message)
 
     async def _fill(self, message: bytearray) -> bool:

@@ -130,4 +130,7 @@ class FrameDecoder:
 
 def _no_frame(kind: int, flags: int, stream: int, length: int) -> ProtocolError:
     name = f"a {FrameKind(kind).name}" if kind in _SHAPE else f"unknown kind {kind}"
-    return ProtocolError("not a frame", why=f"{name} with flags {flags:#x} and {length} bytes on stream {stream}")
+    why = f"{name} with flags {flags:#x} and {length} bytes on stream {stream}"
+    if length > PAYLOAD_BYTES_MAX:
+        return ProtocolError("not a frame", why=f"{why}; the limit is {PAYLOAD_BYTES_MAX}", code="limit.frame")
+    return ProtocolError("not a frame", why=why)

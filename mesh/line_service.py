@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 import trio
 
-from mesh.bulk_line import CALL_BYTES_MAX, SERVED, BulkLine, read_call, read_opening
+from mesh.bulk_line import CALL_BYTES_MAX, SERVED, AlteredError, BulkLine, read_call, read_opening
 from mesh.errors import ProtocolError, RefusedError
 from mesh.lanes import Lane
 from mesh.lines import LINES_MAX
@@ -42,6 +43,8 @@ class LineService:
         self._trust = trust
         self._links = links
         self._answer = answer
+        self.faults: Counter[str] = Counter()
+        """Lines that were closed for what came over them, by the error's code."""
 
     async def admit(self, tls: TlsStream) -> tuple[Link, BulkLine]:
         """The line that somebody wants, and the link that it belongs to; the caller's cancel scope is the limit.
@@ -75,9 +78,14 @@ class LineService:
     async def _serve(self, tls: TlsStream, link: Link, line: BulkLine, ended: trio.Event) -> None:
         try:
             async with trio.open_nursery() as nursery:
-                with suppress(trio.BrokenResourceError, trio.ClosedResourceError, ProtocolError):
+                with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
                     await tls.send_all(SERVED)
-                    await self._read(link, line, nursery)
+                    try:
+                        await self._read(link, line, nursery)
+                    except ProtocolError as error:
+                        self.faults[error.stable_code] += 1
+                    except AlteredError:
+                        self.faults[ProtocolError.code] += 1
                 nursery.cancel_scope.cancel()  # the caller is gone, or has given its call up
         finally:
             ended.set()
@@ -94,8 +102,12 @@ class LineService:
         """The next call, once the one before it is answered; None when the line has to end."""
         with trio.move_on_after(SILENT_S):
             length = await line.next_length()
-            if length is None or length > CALL_BYTES_MAX:
+            if length is None:
                 return None
+            if length > CALL_BYTES_MAX:
+                raise ProtocolError(
+                    f"a call of {length} bytes", why=f"the limit is {CALL_BYTES_MAX}", code="limit.frame"
+                )
             message = await line.message(length)
             if message is None:
                 return None

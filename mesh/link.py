@@ -62,6 +62,12 @@ class LinkOver:
 
     by_kernel: bool
     why: str
+    fault: str = ""  # the error's code, if the peer broke the protocol
+
+
+def _refused(error: ProtocolError | UpgradeNeeded) -> LinkOver:
+    """To be of a newer version is no fault."""
+    return LinkOver(False, str(error), "" if isinstance(error, UpgradeNeeded) else error.stable_code)
 
 
 class LinkUser(Protocol):
@@ -254,7 +260,7 @@ class Link:
         except trio.BrokenResourceError as error:
             self._end(LinkOver(by_kernel=True, why=str(error)))
         except (ProtocolError, UpgradeNeeded) as error:
-            self._end(LinkOver(by_kernel=False, why=str(error)))
+            self._end(_refused(error))
 
     def _arrived(self, received: bytes) -> None:
         now, are_notices = self._now(), True
@@ -368,7 +374,7 @@ class Link:
                         elif (question := self.questions.take(event.lane, event.payload)) is not None:
                             self._user.take_question(self._peer, self.questions, question)
                 except (ProtocolError, UpgradeNeeded) as error:  # whichever task met it, and for whatever link's sake
-                    self._end(LinkOver(by_kernel=False, why=str(error)))
+                    self._end(_refused(error))
 
     def _hand_on(self, event: MuxEvent) -> None:
         match event:
@@ -389,7 +395,8 @@ class Link:
                 self._closing = True
                 self.wake()
             case CloseWanted():
-                self._end(LinkOver(by_kernel=False, why=f"the peer is {event.reason.value}"))
+                fault = "limit.unread-frames" if event.reason is LinkEnd.FLOODED else ""
+                self._end(LinkOver(by_kernel=False, why=f"the peer is {event.reason.value}", fault=fault))
 
     def _serve(self, event: StreamOpened) -> None:
         stream = MuxStream(self, event.stream, event.lane, event.header)

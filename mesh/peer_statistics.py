@@ -28,3 +28,5 @@ class PeersStatistics:
     joins_refused: int
     notices_unsent: int
     carried: int  # links of others through this node, now
+    notices_dropped: int  # of those unsent: their lane's queue was full
+    faults: tuple[tuple[str, int], ...]  # links and lines closed for what came over them, by the error's code

@@ -8,6 +8,7 @@ for its certificate, which has to be in the trust store, at the handshake and fo
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractContextManager, aclosing, asynccontextmanager
 from dataclasses import replace
@@ -119,7 +120,8 @@ class Peers:
         self._strangers_refused = 0
         self._joins_admitted = 0
         self._joins_refused = 0
-        self._notices_unsent = 0
+        self._notices_unsent = self._notices_dropped = 0
+        self._faults: Counter[str] = Counter()
 
     def _make_port(self) -> Port:
         return Port(
@@ -285,8 +287,10 @@ class Peers:
     def _unsent(self, node_id: NodeId) -> bool:
         """A notice was not sent."""
         self._notices_unsent += 1
-        if self._links.get(node_id) is None:
+        if (link := self._links.get(node_id)) is None:
             self._ways.start(node_id)
+        elif link.open:
+            self._notices_dropped += 1
         return False
 
     async def open_tunnel(self, node_id: NodeId, kind: str, header: bytes, *, deadline: float) -> Tunnel:
@@ -334,6 +338,8 @@ class Peers:
             joins_refused=self._joins_refused,
             notices_unsent=self._notices_unsent,
             carried=self._bridge.carried,
+            notices_dropped=self._notices_dropped,
+            faults=tuple(sorted((self._faults + self._line_service.faults).items())),
         )
 
     # What a link asks of its user.
@@ -399,6 +405,8 @@ class Peers:
             link.retire()
         try:
             over = await link.run(self)
+            if over.fault:
+                self._faults[over.fault] += 1
             if link.is_bridged:
                 over = replace(over, by_kernel=False)  # it was the helper's that closed it
         finally:

@@ -71,6 +71,7 @@ def status_document(services: Services) -> Status:
         "database": _database(services),
         "links": len(services.peers.linked()),
         "refused": services.refusals.counts(),
+        "limits_hit": services.refusals.limits_hit(),
         "warnings": _warnings(services, apps),
     }
 

@@ -21,6 +21,9 @@ RefusalKind = Literal[
     "replay",
     "datagram",
     "statement",
+    "frame",
+    "share",
+    "streams",
 ]
 
 
@@ -123,4 +126,5 @@ class Status(TypedDict):
     database: DatabaseUse  # the SQL database on this node
     links: int  # how many members it has a connection to
     refused: dict[RefusalKind, int]  # how often it has refused what since its start; events tell of it
+    limits_hit: dict[str, int]  # how often since its start, by the code of each limit that was (limits.md)
     warnings: list[str]  # what somebody should look at, a sentence each

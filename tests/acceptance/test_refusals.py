@@ -20,6 +20,7 @@ import pytest
 import trio
 
 from daemon.api.operations import JSON_BODY_BYTES_MAX
+from daemon.api.shares import LINKS
 from daemon.home import Home
 from mesh.admission import join
 from mesh.errors import RefusedError
@@ -106,6 +107,10 @@ def deploy_an_archive_that_explodes(node: Daemon) -> None:
     assert json.loads(last)["problem"]["code"] == "limit.archive-ratio"
 
 
+def make_up_a_link_to_a_file(node: Daemon) -> None:
+    assert ask(node, "GET", f"{LINKS}photos/cat?until=1&proof=00").problem["code"] == "share.altered"
+
+
 def send_a_head_without_end(node: Daemon) -> None:
     for address in (node.addresses["http"], node.addresses["ingress"]):
         host, _, port = address.rpartition(":")
@@ -152,6 +157,7 @@ ATTACKS: tuple[tuple[Callable[[Daemon], None], str], ...] = (
     (send_a_head_without_end, "http"),
     (call_as_a_stranger, "stranger"),
     (join_with_another_secret, "joiner"),
+    (make_up_a_link_to_a_file, "share"),
     (send_noise, "datagram"),
 )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import get_args
 
 import pytest
@@ -9,7 +10,11 @@ import trio
 
 from daemon.documents.status import RefusalKind
 from daemon.refusals import SETTLING_S, TELL_EVERY_S, WHAT, Refusals
-from mesh.errors import RefusedError, UsageError
+from mesh.errors import ExhaustedError, RefusedError, UsageError
+from mesh.framing import HEADER_BYTES, FrameKind, encode_frame
+from mesh.http.server import HttpStatistics
+from mesh.transports.tcp import dial_tcp
+from tests.unit.mesh.test_lines import linked, until
 
 
 @pytest.mark.autojump
@@ -60,3 +65,55 @@ def test_a_mistake_is_no_attack() -> None:
 
 def test_every_kind_has_its_words() -> None:
     assert tuple(WHAT) == get_args(RefusalKind)
+
+
+async def test_limits_are_counted_by_their_codes_and_each_is_named_once_a_minute() -> None:
+    told: list[str] = []
+    refusals = Refusals(lambda kind, text: told.append(f"{kind}: {text}"))
+    by_code = (("http.malformed", 1), ("limit.connections", 5), ("limit.head-time", 1))
+    figures = HttpStatistics(0, 20, turned_away=5, requests=9, refused=by_code, slowed=7, timed_out=3, gone=0, failed=0)
+    refusals.ask_http(lambda: figures)
+    for _ in range(2):
+        refusals.add_error(ExhaustedError("it follows too much", code="limit.streams"))
+        refusals.tell()
+    assert refusals.limits_hit() == {
+        "limit.connections": 5,
+        "limit.head-time": 3,
+        "limit.slow-lane": 7,
+        "limit.streams": 2,
+    }
+    assert {kind: count for kind, count in refusals.counts().items() if count} == {"http": 9, "streams": 2}
+    assert told[2:] == [
+        "limit.hit: limit.connections was hit 5 times",
+        "limit.hit: limit.head-time was hit 3 times",
+        "limit.hit: limit.slow-lane was hit 7 times",
+        "limit.hit: limit.streams was hit once",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("sent", "hit"),
+    [(b"\xff" * HEADER_BYTES, {"limit.frame": 1}), (encode_frame(FrameKind.NOTICE, b"\0\xff"), {})],
+    ids=["a length bomb", "a question that is none"],
+)
+async def test_a_bad_frame_on_a_live_link_is_counted_and_told(tmp_path: Path, sent: bytes, hit: dict[str, int]) -> None:
+    told: list[str] = []
+    refusals = Refusals(lambda kind, text: told.append(kind))
+    async with linked(tmp_path) as (first, second):
+        refusals.ask_links(second.peers, second.server)
+        link = first.peers.link_to(second.id)
+        assert link is not None
+        await link._stream.send_all(sent)
+        await until(lambda: refusals.counts()["frame"] == 1)
+        refusals.tell()
+        assert (told[0], refusals.limits_hit(), second.peers.linked()) == ("refused.frame", hit, frozenset())
+
+
+async def test_who_speaks_no_tls_to_the_mesh_port_is_a_stranger(tmp_path: Path) -> None:
+    refusals = Refusals(lambda kind, text: None)
+    async with linked(tmp_path) as (node, _):
+        refusals.ask_links(node.peers, node.server)
+        stream = await dial_tcp(node.address)
+        await stream.send_all(b"GET / HTTP/1.1\r\n\r\n")
+        await until(lambda: refusals.counts()["stranger"] == 1)
+        await stream.aclose()

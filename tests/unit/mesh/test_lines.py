@@ -301,6 +301,7 @@ async def test_what_is_no_call_ends_the_line_and_nothing_else(tmp_path: Path, se
         with suppress(trio.BrokenResourceError):  # it may be closed before all has left
             await line.send(sent)
         await ends(line)
+        assert second.peers.statistics().faults == (("limit.frame" if len(sent) > CALL_BYTES_MAX else "protocol", 1),)
         assert lines_of(second) == 0
         await ask(first, second)
         assert first.peers.linked() == {second.id}
@@ -325,6 +326,7 @@ async def test_what_somebody_on_the_way_has_altered_or_said_again_is_never_a_cal
             assert await line.message(await line.next_length() or 0)
         await ends(line)
         assert second.server.statistics().served == served + is_said_twice
+        assert second.peers.statistics().faults == (("protocol", 1),)
         assert lines_of(second) == 0
         await ask(first, second)
         assert first.peers.linked() == {second.id}

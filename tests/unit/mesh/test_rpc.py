@@ -358,6 +358,7 @@ async def test_a_full_lane_refuses_notices_and_keeps_the_link(tmp_path: Path) ->
         while first.peers.notify(second.id, BEAT, Text("x")):
             taken += 1
         assert taken >= 1024
+        assert first.peers.statistics().notices_dropped == 1
         await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
         assert len(recorder.notices) == taken
 

@@ -89,13 +89,12 @@ class Ledger:
         state: LedgerState | None = None,
     ) -> None:
         self.state = state or LedgerState()
-        self._me = node_id
-        self._peers = peers
+        self._me, self._peers = node_id, peers
         self._contacts = tuple(contacts)
         self._doubt = doubt or Doubt(node_id, doubted=False)
         recovered = recovered_or_founded(log, node_id if founder else None)
         self._group = Group(
-            config or GroupConfig(),
+            config := config or GroupConfig(),
             mark_of(node_id, start.boot, start.follows),
             group=LEDGER_GROUP,
             mesh_id=mesh_id,
@@ -111,7 +110,7 @@ class Ledger:
             part.on_damage = self.end_with
         self._copies = PartCopies(parts, peers, server, sources=self._sources, epoch=self._epoch, complete=self._resume)
         self._host = Host(log, snapshots, peers, server, sources=self._sources_of_copies, settle=self._copies.settle)
-        self._make_requests(server, rng, wall_ms)
+        self._make_requests(server, rng, wall_ms, config.pending_max)
         self._host.add(LEDGER_GROUP, self._group, self._take_output, self.read_indexes.tell_lease)
         self._moved = trio.Event()
         self._watchers = Watchers()
@@ -121,7 +120,7 @@ class Ledger:
         self._seen_applied = self.state.applied
         self._told_news_at = self.state.news_at
 
-    def _make_requests(self, server: RpcServer, rng: random.Random, wall_ms: Callable[[], int]) -> None:
+    def _make_requests(self, server: RpcServer, rng: random.Random, wall_ms: Callable[[], int], waiting: int) -> None:
         me, group, peers, wake = self._me, self._group, self._peers, self._host.wake
         self.proposals = Proposals(
             me,
@@ -133,6 +132,7 @@ class Ledger:
             note_read=self.state.note_read,
             sources=self._sources,
             wake=wake,
+            waiting_max=waiting,
         )
         self.read_indexes = ReadIndexes(group, peers, server, sources=self._sources, wake=wake)
         self._recovery = Recovery(me, group, peers, server, doubt=self._doubt, sources=self._others, wake=wake)

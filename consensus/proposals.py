@@ -110,6 +110,7 @@ class Proposals:
         note_read: Callable[[Mapping[bytes, Proposal]], None],
         sources: Callable[[], Sequence[NodeId]],
         wake: Callable[[], None],
+        waiting_max: int,
     ) -> None:
         self._me = me
         self._group = group
@@ -120,7 +121,7 @@ class Proposals:
         self._wake = wake
         self._rng = rng
         self._now = reader()
-        self._proposer = Proposer(rng)
+        self._proposer = Proposer(rng, waiting_max=waiting_max)
         self._out_of_reach: NodeId | None = None  # the node that an attempt could not be brought to, the last time
         self._driver = Driver(self._proposer, self._perform)
         self._nursery: trio.Nursery | None = None

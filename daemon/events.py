@@ -1,6 +1,6 @@
 """What happened on this node's watch: a bounded ring, and whoever listens (how many may is the API's affair).
 
-A listener that does not keep up is told so and closed ("lagged"); it never slows anyone (limits page: 1,024).
+A listener that does not keep up is told so and closed ("lagged"); it never slows anyone (`limits.event_queue`).
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ class Event:
 class EventLog:
     """Append, look back, listen."""
 
-    def __init__(self, wall_ms: Callable[[], int]) -> None:
+    def __init__(self, wall_ms: Callable[[], int], queue_max: int = QUEUE_MAX) -> None:
+        self._queue_max = queue_max
         self._wall_ms = wall_ms
         self._ahead_ms = self._wall_ahead_ms()
         self._kept: deque[Event] = deque(maxlen=EVENTS_KEPT)
@@ -83,7 +84,7 @@ class EventLog:
     @contextmanager
     def listen(self) -> Iterator[AsyncIterator[Event]]:
         """Everything from now on; the iterator ends when the listener lagged."""
-        send, receive = trio.open_memory_channel[Event](QUEUE_MAX)
+        send, receive = trio.open_memory_channel[Event](self._queue_max)
         self._listeners.add(send)
         try:
             yield receive

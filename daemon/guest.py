@@ -24,6 +24,7 @@ from daemon.joining import identity_of
 from daemon.journal import Journal
 from daemon.listeners import GuestListeners, trio_listener
 from daemon.membership import MeshFile, save_mesh_file, trusted_peers
+from daemon.mesh_limits import for_handshakes, for_links
 from daemon.parting import ending_signals
 from daemon.ready import Ready, say
 from daemon.refusals import Refusals
@@ -85,7 +86,14 @@ class Guest:
         self._shelf = Shelf(home.chunks)
         self._store = GuestStore(self._shelf, server, self._headroom.check_copy)
         self._peers = Peers(
-            self.identity, self._trust, server, self._hello, rng=self._rng, on_last_word=self._take_last_word
+            self.identity,
+            self._trust,
+            server,
+            self._hello,
+            rng=self._rng,
+            on_last_word=self._take_last_word,
+            config=for_links(config.limits),
+            handshakes=for_handshakes(config.limits),
         )
         self._refusals = Refusals(self._events.add)
         self._refusals.ask_links(self._peers, server)

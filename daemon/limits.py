@@ -1,4 +1,4 @@
-"""The limits that an owner may set: `[limits]` in freecloud.toml, each with its default (limits page)."""
+"""The limits that an owner may set: `[limits]` in freecloud.toml, each with its default (docs/limits.md)."""
 
 from __future__ import annotations
 
@@ -9,6 +9,15 @@ from mesh.errors import UsageError
 
 PERCENT = "_percent"
 NUMBER_MAX = 1 << 31
+
+RANGES = {
+    "ingress_retries": (0, 2),  # a request is sent three times at most
+    "handshakes": (1, 1024),  # all are looked at for the one that gives way
+    "link_queue": (64, NUMBER_MAX),  # the ledger's messages come in bursts
+    "link_queue_mib": (2, NUMBER_MAX),  # the largest message has to fit
+    "raft_batch": (1, 64),  # a follower allows for the headers of so many
+}
+"""Lowest and highest, where not every positive number will do."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +57,30 @@ class NodeLimits:
         websocket_queue: Messages that wait for the API; then no more are read.
         websocket_ping_s: Of silence before the API sends a ping, and as long for the answer.
         websocket_idle_s: Of silence both ways before a WebSocket to an app is closed.
+        api_body_kib: Of JSON in a request to the API.
+        ingress_in_flight: Requests that this node has at one replica at a time.
+        ingress_retries: Of a request that is safe to repeat, 0 to 2.
+        event_queue: Events that wait for one listener; then it is closed.
+        handshakes: Connections to the mesh port that have not proved whose they are.
+        handshakes_an_address: Of these from one address; loopback is exempt.
+        handshake_s: For such a connection to prove it.
+        link_queue: Messages that wait in one lane of a link; more are dropped.
+        link_queue_mib: Their size.
+        gossip_exchanges: Comparisons of all that is known, begun by this node at a time.
+        ledger_waiting: Changes that wait for the ledger on this node.
+        raft_batch: Entries that this node, as the leader, sends in one message.
+        raft_in_flight: Such messages that one follower has not acknowledged.
+        raft_in_flight_mib: Their size.
+        raft_uncommitted_mib: Beyond it this node, as the leader, has changes wait.
+        raft_kept_entries: Of the log before the newest snapshot.
+        raft_snapshots: That this node, as the leader, sends at a time.
+        bundle_mib: An app's source, packed; the same on every node, as are the next three.
+        archive_entries: Files and folders in it.
+        archive_mib: Its size unpacked.
+        archive_ratio: How many times its packed size that may be.
+        app_pids: Processes and threads of one replica on this node.
+        app_descriptors: Of each of its processes.
+        app_log_mib: Of each of its three log files.
     """
 
     memory_mib: int = 512
@@ -80,6 +113,30 @@ class NodeLimits:
     websocket_queue: int = 64
     websocket_ping_s: int = 30
     websocket_idle_s: int = 3600
+    api_body_kib: int = 1024
+    ingress_in_flight: int = 100
+    ingress_retries: int = 1
+    event_queue: int = 1024
+    handshakes: int = 64
+    handshakes_an_address: int = 8
+    handshake_s: int = 5
+    link_queue: int = 1024
+    link_queue_mib: int = 8
+    gossip_exchanges: int = 8
+    ledger_waiting: int = 1024
+    raft_batch: int = 64
+    raft_in_flight: int = 256
+    raft_in_flight_mib: int = 4
+    raft_uncommitted_mib: int = 16
+    raft_kept_entries: int = 10_000
+    raft_snapshots: int = 2
+    bundle_mib: int = 256
+    archive_entries: int = 20_000
+    archive_mib: int = 1024
+    archive_ratio: int = 100
+    app_pids: int = 512
+    app_descriptors: int = 1024
+    app_log_mib: int = 10
 
 
 LIMITS = tuple(field.name for field in fields(NodeLimits))
@@ -98,9 +155,9 @@ def limits_of(table: object) -> NodeLimits:
     for name, value in table.items():
         if name not in LIMITS:
             raise UsageError(f"{name!r} is no limit", hint=f"limits: {', '.join(LIMITS)}")
-        highest = 100 if name.endswith(PERCENT) else NUMBER_MAX
-        if type(value) is not int or not 1 <= value <= highest:
-            raise UsageError(f"the limit {name} cannot be {value!r}", hint=f"a whole number from 1 to {highest}")
+        lowest, highest = RANGES.get(name, (1, 100 if name.endswith(PERCENT) else NUMBER_MAX))
+        if type(value) is not int or not lowest <= value <= highest:
+            raise UsageError(f"the limit {name} cannot be {value!r}", hint=f"a whole number from {lowest} to {highest}")
     limits = NodeLimits(**table)
     if limits.http_request_line_kib > limits.http_head_kib:
         raise UsageError("http_request_line_kib cannot be more than http_head_kib", why="the line is part of the head")

@@ -35,6 +35,7 @@ from daemon.keys import GOSSIP, KeyHolder, new_generation
 from daemon.ledger_events import LedgerStory
 from daemon.listeners import Listeners, keep_addresses, trio_listener
 from daemon.membership import MeshFile, others_in, trusted_peers
+from daemon.mesh_limits import for_handshakes, for_ledger, for_links
 from daemon.parting import Leaving, ending_signals, signalled
 from daemon.pulse import Pulse
 from daemon.ready import Ready, say
@@ -77,7 +78,7 @@ class Node:
         self._listeners = listeners
         self._ready = ready
         self._rng = random.Random()
-        self._events = EventLog(wall_ms)
+        self._events = EventLog(wall_ms, config.limits.event_queue)
         self._refusals = Refusals(self._events.add)
         self._story = [story] if story else []
         self._renamed = ""
@@ -176,12 +177,17 @@ class Node:
             rng=self._rng,
             on_stranger=self._on_stranger,
             on_last_word=lambda node_id, word: self._hearsay.take(node_id, word),
+            config=for_links(self._config.limits),
+            handshakes=for_handshakes(self._config.limits),
         )
         self._keys = KeyHolder(self.identity)
         known = {(key.purpose, key.generation): key for key in belongs.keys} if belongs else {}
         ring = self._keys.ring(known, GOSSIP)
         self._gossip = Gossip(
-            GossipConfig(address=self._config.advertise or self._listeners.addresses["mesh"]),
+            GossipConfig(
+                address=self._config.advertise or self._listeners.addresses["mesh"],
+                exchanges_max=self._config.limits.gossip_exchanges,
+            ),
             self.identity,
             boot_counter=self._boot.counter,
             boot_nonce=self._boot.nonce,
@@ -242,6 +248,7 @@ class Node:
             rng=self._rng,
             wall_ms=wall_ms,
             contacts=[member.node_id for member in self._belongs.members if member.trusted] if self._belongs else (),
+            config=for_ledger(self._config.limits),
             doubt=self._registration.doubt,
             state=self._ledger_story.new_state([self._index, self._store]),
         )

@@ -33,7 +33,7 @@ from daemon.pulse import Pulse
 from daemon.refusals import Refusals
 from daemon.sealed_secrets import SealedSecrets
 from daemon.services import Services
-from daemon.serving_limits import FOR_OWNER, for_api, for_ingress, hit_in_ingress
+from daemon.serving_limits import FOR_OWNER, for_api, for_archives, for_ingress, for_replicas, hit_in_ingress
 from daemon.sponsoring import Sponsoring
 from daemon.sql_access import SQL_TLS, here, owners_password
 from daemon.succession import Succession
@@ -175,7 +175,11 @@ class Serving:
     def _make_apps(self) -> None:
         mesh = self._mesh
         self._bundles = BundleStore(
-            mesh.home.bundles, key=mesh.identity.derive_key("bundles"), on_new=lambda: self._own.changed()
+            mesh.home.bundles,
+            key=mesh.identity.derive_key("bundles"),
+            on_new=lambda: self._own.changed(),
+            bytes_max=mesh.config.limits.bundle_mib << 20,
+            unpacked=for_archives(mesh.config.limits),
         )
         self._exchange = BundleExchange(
             self._bundles, mesh.peers, mesh.server, self._holders, self._headroom.check_copy
@@ -209,7 +213,9 @@ class Serving:
         sandbox = probed or no_rung(self._me)
         database = split_address(mesh.listeners.addresses["sql"])[1]
         return Runner(
-            RunnerConfig(self._me, member.name if member else mesh.name, zone, database),
+            RunnerConfig(
+                self._me, member.name if member else mesh.name, zone, database, for_replicas(mesh.config.limits)
+            ),
             ledger=mesh.ledger,
             bundles=self._exchange,
             runtime=ProcessRuntime(sandbox, groups=groups) if probed else RefusingRuntime(),

@@ -7,8 +7,10 @@ from dataclasses import replace
 from daemon.limits import NodeLimits
 from mesh.http.limits import KIB, MIB, HttpLimits
 from mesh.http.relay import RelayLimits
+from scheduler.archive import Limits
 from scheduler.ingress.accounts import End, IngressStatistics
 from scheduler.ingress.ingress import IngressConfig
+from scheduler.runtimes.runtime import Allowance
 from storage.chunks import CHUNK_BYTES
 
 OBJECT_BYTES_MAX = 5 << 40
@@ -32,9 +34,19 @@ def for_api(limits: NodeLimits) -> HttpLimits:
 def for_ingress(limits: NodeLimits) -> IngressConfig:
     """On the port of the apps."""
     return IngressConfig(
+        retries_max=limits.ingress_retries,
+        in_flight_max=limits.ingress_in_flight,
         http=_for_http(limits),
         relay=RelayLimits(answer_s=limits.http_answer_s, upgraded_idle_s=limits.websocket_idle_s),
     )
+
+
+def for_archives(limits: NodeLimits) -> Limits:
+    return Limits(limits.archive_entries, limits.archive_mib * MIB, limits.archive_ratio)
+
+
+def for_replicas(limits: NodeLimits) -> Allowance:
+    return Allowance(limits.app_pids, limits.app_descriptors, limits.app_log_mib * MIB)
 
 
 def hit_in_ingress(figures: IngressStatistics) -> dict[str, int]:

@@ -68,10 +68,12 @@ class GossipConfig:
     Args:
         address: host:port where the other members' datagrams reach this node.
         profile: How patient the mesh is; the same on all nodes.
+        exchanges_max: That this node has begun at a time.
     """
 
     address: str
     profile: Profile = LAN
+    exchanges_max: int = EXCHANGES_MAX
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +128,7 @@ class Gossip:
         clock: Callable[[], int],
     ) -> None:
         self._peers = peers
+        self._exchanges_max = config.exchanges_max
         self._rng = rng
         self._clock = clock
         self._me = identity.node_id
@@ -338,7 +341,7 @@ class Gossip:
                 self._stream_probes += 1
                 self._nursery.start_soon(self._probe_by_stream, probe)
         for exchange in output.exchanges:
-            if self._exchanges < EXCHANGES_MAX:
+            if self._exchanges < self._exchanges_max:
                 self._exchanges += 1
                 self._nursery.start_soon(self._exchange, exchange)
             else:

@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from consensus.disk import disk_failure
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ExhaustedError, MissingError, UsageError
-from scheduler.archive import extract, inspect
+from scheduler.archive import LIMITS, Limits, extract, inspect
 
 T = TypeVar("T")
 
@@ -50,9 +50,21 @@ class BundleStore:
         folder: For bundles and nothing else.
         key: 32 bytes, the node's key for them at rest.
         on_new: Told when another one is here, so that the others hear of it at once.
+        bytes_max: Of one, packed.
+        unpacked: What one may unpack to.
     """
 
-    def __init__(self, folder: Path, key: bytes, on_new: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        key: bytes,
+        on_new: Callable[[], None] = lambda: None,
+        *,
+        bytes_max: int = BUNDLE_BYTES_MAX,
+        unpacked: Limits = LIMITS,
+    ) -> None:
+        self._bytes_max = bytes_max
+        self._unpacked = unpacked
         self._folder = folder
         self._on_new = on_new
         self._key = key
@@ -90,7 +102,7 @@ class BundleStore:
             expected: The name that it has to have, when another node says so.
 
         Raises:
-            ExhaustedError: More than 256 MiB, or the disk is full: nothing of it is left here then.
+            ExhaustedError: More than `bytes_max`, or the disk is full: nothing of it is left here then.
             DiskError: The disk failed.
             DamagedError: The bytes are not what their name says.
         """
@@ -114,8 +126,8 @@ class BundleStore:
             digest, size = blake3(), 0
             async for piece in content:
                 size += len(piece)
-                if size > BUNDLE_BYTES_MAX:
-                    limit = f"the source is larger than {BUNDLE_BYTES_MAX >> 20} MiB"
+                if size > self._bytes_max:
+                    limit = f"the source is larger than {self._bytes_max >> 20} MiB"
                     raise ExhaustedError(limit, code="limit.bundle")
                 digest.update(piece)
                 await trio.to_thread.run_sync(sealer.write, bytes(piece))
@@ -146,7 +158,7 @@ class BundleStore:
 
     async def unpack(self, bundle: str, folder: Path) -> int:
         """Extract a bundle into a new folder; nothing is left behind on failure. Returns the number of files."""
-        return await self._with_archive(bundle, lambda archive: extract(archive, folder))
+        return await self._with_archive(bundle, lambda archive: extract(archive, folder, self._unpacked))
 
     async def inspect(self, bundle: str) -> frozenset[str]:
         """The paths of a bundle's files.
@@ -154,7 +166,7 @@ class BundleStore:
         Raises:
             UsageError, ExhaustedError: It is no archive that any node would unpack.
         """
-        return await self._with_archive(bundle, inspect)
+        return await self._with_archive(bundle, lambda archive: inspect(archive, self._unpacked))
 
     async def _with_archive(self, bundle: str, use: Callable[[IO[bytes]], T]) -> T:
         """Do something with the archive itself, checked as a whole, in a worker thread."""

@@ -13,6 +13,7 @@ import random
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import field
 from math import inf
 from pathlib import Path
 from typing import Any, Protocol
@@ -36,7 +37,7 @@ from scheduler.replica_plan import is_exclusive, plan_of
 from scheduler.runtimes.logs import prune_logs
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
-from scheduler.runtimes.runtime import Runtime
+from scheduler.runtimes.runtime import Allowance, Runtime
 from scheduler.runtimes.sandbox import Sandbox
 from scheduler.surroundings import Bundles, Surroundings
 
@@ -64,6 +65,7 @@ class RunnerConfig:
     node_name: str
     zone: str
     database: int = 0  # port of the SQL database on this machine
+    allowance: Allowance = field(default_factory=Allowance)
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +132,7 @@ class Runner:
             wait_idle=wait_idle or _at_once,
             node={"FREECLOUD_NODE": config.node_name, "FREECLOUD_ZONE": config.zone},
             database=config.database,
+            allowance=config.allowance,
             rng=rng,
         )
 

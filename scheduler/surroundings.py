@@ -20,8 +20,8 @@ from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.runtime import (
     EXCLUSIVE_LIMIT_S,
     RENEWAL_LIMIT_S,
+    Allowance,
     Launch,
-    ResourceLimits,
     Runtime,
 )
 from scheduler.runtimes.sandbox import Sandbox
@@ -50,6 +50,7 @@ class Surroundings:
     wait_idle: Callable[[str], Awaitable[None]]  # until no request is in flight to this replica
     node: Mapping[str, str]  # FREECLOUD_NODE, FREECLOUD_ZONE
     database: int  # port of the SQL database here
+    allowance: Allowance
     rng: random.Random
 
 
@@ -96,7 +97,7 @@ async def make_launch(
         readable=(folder.programs, *([venv] if venv is not None else [])),
         writable=() if private_tmp else (folder.tmp,),
         secrets_folder=secrets_folder,
-        limits=ResourceLimits(plan.cpu, plan.memory_bytes, plan.disk_bytes),
+        limits=around.allowance.limits(plan.cpu, plan.memory_bytes, plan.disk_bytes),
         exclusive=plan.exclusive,
         renewal_limit_s=EXCLUSIVE_LIMIT_S if plan.exclusive else RENEWAL_LIMIT_S,
         entitled=entitled,

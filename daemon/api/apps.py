@@ -10,7 +10,7 @@ import trio
 
 from consensus.records import App, Assignment, ReleaseState
 from daemon.api.answers import LINES, Emit, Lines, when
-from daemon.api.body import read_json
+from daemon.api.body import json_of
 from daemon.api.clock import deadline_in, wall_ms
 from daemon.api.operations import ARCHIVE, Call, Operation, schema
 from daemon.api.patience import change_deadline
@@ -76,12 +76,12 @@ async def why_app(call: Call) -> AppReasons:
 
 async def check_manifest(call: Call) -> CheckedManifest:
     """The one parser's verdict, before the caller packs anything."""
-    manifest = parse((await read_json(call.request, MANIFEST))["manifest"])
+    manifest = parse((await json_of(call, MANIFEST))["manifest"])
     return {"name": manifest.name, "source": manifest.source, "replicas": manifest.replicas}
 
 
 async def plan_app(call: Call) -> Plan:
-    text = (await read_json(call.request, MANIFEST))["manifest"]
+    text = (await json_of(call, MANIFEST))["manifest"]
     plan = await call.services.scheduler.plan(text, deadline=change_deadline(call.services))
     return {"steps": [{"sign": step.sign, "text": step.text} for step in plan.steps], "reasons": list(plan.reasons)}
 
@@ -93,7 +93,7 @@ async def take_bundle(call: Call) -> Bundle:
 
 
 async def deploy_app(call: Call) -> Lines[DeployLine]:
-    wanted = await read_json(call.request, DEPLOY)
+    wanted = await json_of(call, DEPLOY)
     parse(wanted["manifest"])  # a mistake is a plain 400, not a line in a stream
     return Lines(lambda emit: _deploy(call.services, wanted["manifest"], wanted["bundle"], emit))
 
@@ -253,14 +253,14 @@ def _progress(services: Services, app: App) -> str:
 
 
 async def scale_app(call: Call) -> Scaled:
-    wanted = await read_json(call.request, SCALE)
+    wanted = await json_of(call, SCALE)
     deadline = change_deadline(call.services)
     await call.services.scheduler.scale(call.path("name"), wanted["replicas"], deadline=deadline)
     return {"name": call.path("name"), "replicas": wanted["replicas"]}
 
 
 async def rollback_app(call: Call) -> RolledBack:
-    wanted = await read_json(call.request, ROLLBACK)
+    wanted = await json_of(call, ROLLBACK)
     deadline = change_deadline(call.services)
     release = await call.services.scheduler.rollback(call.path("name"), wanted.get("to"), deadline=deadline)
     return {"name": call.path("name"), "release": release}
@@ -318,7 +318,7 @@ def _count(text: str) -> int:
 
 
 async def exec_app(call: Call) -> Lines[ExecLine]:
-    wanted = await read_json(call.request, EXEC)
+    wanted = await json_of(call, EXEC)
     name = call.path("name")
     app_document(call.services, name)
     if not wanted["command"] or any("\0" in word for word in wanted["command"]):

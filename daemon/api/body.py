@@ -7,7 +7,7 @@ from types import NoneType
 from typing import Any
 
 from daemon.api.asgi import Request
-from daemon.api.operations import JSON_BODY_BYTES_MAX, NO, YES
+from daemon.api.operations import JSON_BODY_BYTES_MAX, NO, YES, Call
 from mesh.errors import ExhaustedError, UsageError
 
 TYPES: dict[str, type | tuple[type, ...]] = {
@@ -27,18 +27,24 @@ INTEGER_MAX = 2**53 - 1
 ITEMS_MAX = 1_000
 
 
-async def read_json(request: Request, schema: dict[str, Any]) -> dict[str, Any]:
+async def json_of(call: Call, schema: dict[str, Any]) -> dict[str, Any]:
+    """`read_json`, within the limit of the node that is called."""
+    return await read_json(call.request, schema, call.services.config.limits.api_body_kib << 10)
+
+
+async def read_json(request: Request, schema: dict[str, Any], bytes_max: int = JSON_BODY_BYTES_MAX) -> dict[str, Any]:
     """The body as an object that fits the schema.
 
     Raises:
-        ExhaustedError: Larger than 1 MiB.
+        ExhaustedError: Larger than `bytes_max`.
         UsageError: No JSON, or not what the operation takes; it names the field.
     """
     content = bytearray()
     async for piece in request.stream():
         content += piece
-        if len(content) > JSON_BODY_BYTES_MAX:
-            raise ExhaustedError("the request's body is too large", why="the limit is 1 MiB", code="limit.body")
+        if len(content) > bytes_max:
+            why = f"limits.api_body_kib is {bytes_max >> 10}"
+            raise ExhaustedError("the request's body is too large", why=why, code="limit.body")
     try:
         value = json.loads(content or b"{}")
     except (ValueError, RecursionError) as error:

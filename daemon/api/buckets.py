@@ -13,7 +13,7 @@ from consensus.layout.table import COPIES, PARTITIONS, Layout
 from consensus.ledger_state import LedgerState
 from daemon.api.answers import CONTENT, Content, when
 from daemon.api.auth import check_alive
-from daemon.api.body import check, read_json
+from daemon.api.body import check, json_of
 from daemon.api.conditions import matches, range_of, tags_of
 from daemon.api.digests import checked, digests_of
 from daemon.api.operations import ARCHIVE, Call, Operation, schema
@@ -116,7 +116,7 @@ async def make_bucket(call: Call) -> BucketChanged:
 
 async def change_bucket(call: Call) -> BucketChanged:
     """What is not named stays as it is."""
-    name, services, wanted = call.path("bucket"), call.services, await read_json(call.request, SETTINGS)
+    name, services, wanted = call.path("bucket"), call.services, await json_of(call, SETTINGS)
     quota, versioning, expiry = wanted.get("quota_bytes"), wanted.get("versioning"), wanted.get("expiry")
     if versioning not in (None, "on", "off"):
         raise UsageError(f"versioning is on or off, not {versioning!r}")
@@ -288,7 +288,7 @@ async def remove_object(call: Call) -> ObjectRemoved:
 
 async def rekey(call: Call) -> Rekeying:
     """Of the bucket that is named, or of all."""
-    name = (await read_json(call.request, REKEY)).get("bucket")
+    name = (await json_of(call, REKEY)).get("bucket")
     files, work = call.services.files, call.services.rekey
     await files.refresh()
     old = [bucket for bucket in ([files.bucket(name)] if name else files.buckets()) if work.old([bucket])]

@@ -6,7 +6,7 @@ import json
 from collections.abc import Awaitable, Callable
 
 from daemon.api.answers import LINES, Content, Lines
-from daemon.api.body import read_json
+from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation, schema
 from daemon.documents.database import DatabaseUrl, QueryResult
 from daemon.sql_access import OWNER, socket_url, tcp_url
@@ -22,7 +22,7 @@ JSON, CSV = "application/json", "text/csv"
 async def query(call: Call) -> Lines[QueryResult] | Content:
     from daemon.queries import Query, carry_out  # of use to nobody before
 
-    wanted = await read_json(call.request, QUERY)
+    wanted = await json_of(call, QUERY)
     accept = call.request.headers.get("accept", "")
     for name in ("sql", "role", "database"):
         if "\0" in (wanted.get(name) or ""):

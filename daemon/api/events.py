@@ -31,7 +31,7 @@ async def _tell(services: Services, follow: bool, emit: Emit[EventDocument]) -> 
         if follow:
             async for event in channel:
                 await emit(event_document(event))
-            missed = Event(services.events.last, wall_ms(), "lagged", "this listener did not keep up")
+            missed = Event(services.events.last, wall_ms(), "lagged", "this listener did not keep up (limit.event-queue)")
             await emit(event_document(missed))
 
 

@@ -6,7 +6,7 @@ from consensus.layout.table import COPIES
 from consensus.ledger_entries import RemoveMember
 from consensus.records import Member
 from daemon.api.answers import LINES, Emit, Lines
-from daemon.api.body import read_json
+from daemon.api.body import json_of
 from daemon.api.nodes import change_of
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
@@ -25,7 +25,7 @@ HERE = ("alive", "suspect")
 
 async def drain_node(call: Call) -> NodeDraining:
     member = find_member(call.services, call.path("name"))
-    wanted = await read_json(call.request, DRAIN)
+    wanted = await json_of(call, DRAIN)
     entry = change_of(member.node_id, draining=wanted["on"])
     await call.services.ledger.propose(entry, deadline=change_deadline(call.services))
     return {"name": member.name, "draining": wanted["on"]}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.ledger_entries import AddInvite, ChangeMember
 from consensus.records import Labels, Member, MemberStatus
 from daemon.api.answers import when
-from daemon.api.body import read_json
+from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
@@ -71,7 +71,7 @@ async def why_node(call: Call) -> NodeStory:
 
 
 async def create_invite(call: Call) -> Invite:
-    wanted = await read_json(call.request, INVITE)
+    wanted = await json_of(call, INVITE)
     services = call.services
     # Not refused for a full disk: it is one small entry, and a machine with room is what such a mesh lacks.
     services.headroom.check_ledger()
@@ -90,7 +90,7 @@ async def create_invite(call: Call) -> Invite:
 async def label_node(call: Call) -> NodeLabels:
     ledger, deadline = call.services.ledger, change_deadline(call.services)
     member = find_member(call.services, call.path("name"))
-    wanted = labels_of((await read_json(call.request, LABELS))["labels"])
+    wanted = labels_of((await json_of(call, LABELS))["labels"])
     check_labels((key, value) for key, value in {**dict(member.labels), **wanted}.items() if value)
     # Not all that it would have then: somebody else may set another one at this moment.
     committed = await ledger.propose(change_of(member.node_id, labels=tuple(wanted.items())), deadline=deadline)
@@ -102,7 +102,7 @@ async def reach_node(call: Call) -> NodeReached:
     """Tell this node where another one is now; it needs no quorum. When all have moved at once, nobody else could."""
     services = call.services
     member = find_member(services, call.path("name"))
-    address = check_address((await read_json(call.request, REACH))["address"])
+    address = check_address((await json_of(call, REACH))["address"])
     if member.node_id == services.identity.node_id:
         raise UsageError(f"{member.name} is this node itself", hint="where it listens, `up --listen` says")
     is_new = not await _answers(services, member)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from consensus.beginnings import epoch_number, term_in_epoch
 from consensus.recovery import Survivor
-from daemon.api.body import read_json
+from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
 from daemon.documents.recovery import Recovered, RecoveryPlan
@@ -87,7 +87,7 @@ def _absent(services: Services, survivors: tuple[Survivor, ...]) -> str:
 
 async def recover(call: Call) -> Recovered:
     services = call.services
-    wanted = await read_json(call.request, RECOVER)
+    wanted = await json_of(call, RECOVER)
     mesh = services.ledger.state.mesh
     if mesh is None or wanted["mesh_id"] != mesh.mesh_id:
         raise RefusedError("that is not the id of this mesh", hint="see `freecloud status --json`", code="recover.mesh")

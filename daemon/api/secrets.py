@@ -7,7 +7,7 @@ import re
 from consensus.ledger_entries import PutSecret, RemoveSecret
 from consensus.records import SecretRecord
 from daemon.api.answers import when
-from daemon.api.body import read_json
+from daemon.api.body import json_of
 from daemon.api.clock import wall_ms
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
@@ -40,7 +40,7 @@ async def set_secret(call: Call) -> SecretChanged:
     name = call.path("name")
     if not NAME.fullmatch(name):
         raise UsageError(f"{name!r} cannot be a secret's name", why="letters, digits and _, at most 63")
-    value = (await read_json(call.request, SET))["value"].encode()
+    value = (await json_of(call, SET))["value"].encode()
     generation, key = call.services.keys.newest(call.services.ledger.state.keys, DATA)
     record = SecretRecord(name, generation, seal_secret(key, name, value), wall_ms())
     await call.services.ledger.propose(PutSecret(record), deadline=change_deadline(call.services))

@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 from daemon.api.answers import CONTENT, Content, when
 from daemon.api.auth import LINK
-from daemon.api.body import INTEGER_MAX, read_json
+from daemon.api.body import INTEGER_MAX, json_of
 from daemon.api.buckets import contents
 from daemon.api.operations import Call, Operation, schema
 from daemon.config import is_loopback, split_address
@@ -20,7 +20,7 @@ PROOF = schema((), until="integer", proof="string")
 
 
 async def make_share(call: Call) -> Share:
-    wanted = await read_json(call.request, SHARE)
+    wanted = await json_of(call, SHARE)
     now_ms = await call.services.leaders_clock.now_ms()
     until_ms = now_ms + wanted["life_ms"]
     if not now_ms < until_ms <= INTEGER_MAX:

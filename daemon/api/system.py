@@ -7,7 +7,7 @@ import trio
 from consensus.ledger_entries import ChangeMember
 from consensus.records import MemberStatus
 from daemon.api.answers import LINES, Emit, Lines
-from daemon.api.body import read_json
+from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import CHANGE_S, change_deadline
@@ -31,7 +31,7 @@ LEDGER_GONE_S = 1.0
 
 
 async def stop(call: Call) -> Lines[StopLine]:
-    wanted = await read_json(call.request, STOP)
+    wanted = await json_of(call, STOP)
     return Lines(lambda emit: _stop(call.services, bool(wanted.get("drain")), emit))
 
 

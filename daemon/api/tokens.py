@@ -8,7 +8,7 @@ from consensus.ledger_entries import PutApiToken, RevokeApiToken
 from consensus.records import ApiToken
 from daemon.api.answers import when
 from daemon.api.auth import SCOPES, make_token
-from daemon.api.body import read_json
+from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.documents.credentials import NewToken, TokenRevoked, Tokens
@@ -37,7 +37,7 @@ async def list_tokens(call: Call) -> Tokens:
 
 
 async def create_token(call: Call) -> NewToken:
-    wanted = await read_json(call.request, CREATE)
+    wanted = await json_of(call, CREATE)
     unknown = [scope for scope in wanted["scopes"] if scope not in SCOPES]
     if unknown or not wanted["scopes"]:
         raise UsageError("a token has one or more scopes", why=f"they are {', '.join(SCOPES)}")

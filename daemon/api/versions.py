@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from daemon.api.answers import when
-from daemon.api.body import read_json
+from daemon.api.body import json_of
 from daemon.api.buckets import limit_of
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
@@ -39,7 +39,7 @@ def _document(version: Version) -> ObjectVersion:
 
 
 async def restore_version(call: Call) -> ObjectRestored:
-    services, wanted = call.services, await read_json(call.request, RESTORE)
+    services, wanted = call.services, await json_of(call, RESTORE)
     await services.files.refresh()
     bucket, key, version = call.path("bucket"), wanted["key"], wanted["version"]
     await services.versions.restore(bucket, key, version, deadline=change_deadline(services))

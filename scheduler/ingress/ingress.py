@@ -19,7 +19,7 @@ from mesh.http.relay import RelayLimits
 from mesh.http.server import HttpServer, HttpStatistics, Shed
 from mesh.http.streams import BROKEN
 from scheduler.ingress.accounts import Accounts, End, IngressStatistics, RequestRecord
-from scheduler.ingress.balance import Balancer, RetryBudget, TargetStatistics
+from scheduler.ingress.balance import IN_FLIGHT_MAX, Balancer, RetryBudget, TargetStatistics
 from scheduler.ingress.hedging import Hedging
 from scheduler.ingress.routes import RouteTable
 from scheduler.ingress.serving import Serving
@@ -39,6 +39,7 @@ class IngressConfig:
     connect_try_s: float = 2.0  # of that for one replica, or a node behind a dead wire would use up all of it
     hold_s: float = 2.0  # of that, for a replica that is coming while there is no other; gossip takes half a second
     retries_max: int = 1
+    in_flight_max: int = IN_FLIGHT_MAX  # at one replica
     http: HttpLimits = field(default_factory=HttpLimits)
     relay: RelayLimits = field(default_factory=RelayLimits)
 
@@ -56,7 +57,7 @@ class Ingress:
     ) -> None:
         self.config = config
         self.pool = UpstreamPool(upstreams, config.relay, reactor=lambda: self._server.reactor)
-        self.balancer = Balancer(rng)
+        self.balancer = Balancer(rng, in_flight_max=config.in_flight_max)
         self.budget = RetryBudget()
         self.hedging = Hedging(self.pool, self.balancer, config.relay)
         self.accounts = Accounts()

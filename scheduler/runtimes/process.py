@@ -22,7 +22,7 @@ import trio
 from mesh.errors import FailedError, ProtocolError, UnavailableError
 from scheduler.runtimes import confine, procfs, shim
 from scheduler.runtimes.cgroups import MEMORY_BYTES_MIN, NO_CONTROL_GROUPS, ControlGroups
-from scheduler.runtimes.logs import LOG_BURST_BYTES, LOG_BYTES_PER_S, LOG_FILE_BYTES_MAX, LOG_FILES, LOG_LINE_BYTES_MAX
+from scheduler.runtimes.logs import LOG_BURST_BYTES, LOG_BYTES_PER_S, LOG_FILES, LOG_LINE_BYTES_MAX
 from scheduler.runtimes.runtime import Launch, RunExit, RunFacts
 from scheduler.runtimes.sandbox import Sandbox
 from scheduler.runtimes.shim_wire import PROTOCOL_VERSION
@@ -139,7 +139,7 @@ class ProcessRuntime:
             "memory_bytes": 0 if self._groups.controls("memory") else max(launch.limits.memory_bytes, MEMORY_BYTES_MIN),
             "sockets": self._sandbox.sockets(launch),
             "log": str(launch.log),
-            "log_file_bytes_max": LOG_FILE_BYTES_MAX,
+            "log_file_bytes_max": launch.limits.log_file_bytes,
             "log_files": LOG_FILES,
             "log_line_bytes_max": LOG_LINE_BYTES_MAX,
             "log_bytes_per_s": LOG_BYTES_PER_S,

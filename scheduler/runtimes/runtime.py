@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Protocol
 
 from mesh.dataclass import dataclass
+from scheduler.runtimes.logs import LOG_FILE_BYTES_MAX
 
 RENEWAL_LIMIT_S, RENEW_EVERY_S = 60.0, 10.0
 EXCLUSIVE_LIMIT_S, EXCLUSIVE_RENEW_EVERY_S = 8.0, 1.0
@@ -31,6 +32,19 @@ class ResourceLimits:
     disk_bytes: int
     pids: int = PIDS_MAX
     descriptors: int = DESCRIPTORS_MAX
+    log_file_bytes: int = LOG_FILE_BYTES_MAX
+
+
+@dataclass(frozen=True, slots=True)
+class Allowance:
+    """Those of a replica's limits that its node's owner sets, and not its manifest."""
+
+    pids: int = PIDS_MAX
+    descriptors: int = DESCRIPTORS_MAX
+    log_file_bytes: int = LOG_FILE_BYTES_MAX
+
+    def limits(self, cpu: float, memory_bytes: int, disk_bytes: int) -> ResourceLimits:
+        return ResourceLimits(cpu, memory_bytes, disk_bytes, self.pids, self.descriptors, self.log_file_bytes)
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,21 +2,62 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 
+from consensus.group_effects import GroupConfig
+from daemon.events import EventLog
 from daemon.limits import LIMITS, NodeLimits, limits_of
-from daemon.serving_limits import for_ingress
+from daemon.mesh_limits import for_handshakes, for_ledger, for_links
+from daemon.serving_limits import for_archives, for_ingress, for_replicas, hit_in_ingress
+from mesh.budget import HandshakeLimits
 from mesh.errors import UsageError
+from mesh.mux_events import MuxConfig
+from scheduler.archive import Limits
+from scheduler.ingress.accounts import IngressStatistics
 from scheduler.ingress.ingress import IngressConfig
+from scheduler.runtimes.runtime import Allowance
 
 
-def test_an_owner_who_sets_nothing_has_the_defaults_of_the_parts() -> None:
-    assert for_ingress(NodeLimits()) == IngressConfig()
+@pytest.mark.parametrize(
+    ("make", "default", "prefixes"),
+    [
+        (for_ingress, IngressConfig(), ("http_", "websocket_", "ingress_", "connections")),
+        (for_archives, Limits(), ("archive_",)),
+        (for_replicas, Allowance(), ("app_",)),
+        (for_handshakes, HandshakeLimits(), ("handshake",)),
+        (for_links, MuxConfig(), ("link_",)),
+        (for_ledger, GroupConfig(), ("raft_", "ledger_waiting")),
+    ],
+)
+def test_a_part_has_its_defaults_until_one_of_its_settings_is_changed(
+    make: Callable[[NodeLimits], object], default: object, prefixes: tuple[str, ...]
+) -> None:
+    assert make(NodeLimits()) == default
+    for name in LIMITS:
+        changed = make(limits_of({name: getattr(NodeLimits(), name) - 1})) != default
+        assert changed == name.startswith(prefixes), name
 
 
-@pytest.mark.parametrize("name", [name for name in LIMITS if name.startswith(("http_", "websocket_", "ingress_"))])
-def test_a_setting_reaches_the_ingress(name: str) -> None:
-    assert for_ingress(limits_of({name: getattr(NodeLimits(), name) + 1})) != IngressConfig()
+@pytest.mark.parametrize("table", [{"raft_batch": 65}, {"link_queue_mib": 1}, {"handshakes": 0}])
+def test_what_would_cut_a_node_off_cannot_be_set(table: dict[str, int]) -> None:
+    with pytest.raises(UsageError, match="cannot be"):
+        limits_of(table)
+
+
+async def test_a_listener_that_lags_is_closed_and_counted() -> None:
+    events = EventLog(lambda: 0, queue_max=2)
+    with events.listen() as heard:
+        for number in range(4):
+            events.add("node.up", str(number))
+        assert [event.sequence async for event in heard] == [1, 2]
+    assert events.lagged == 1
+
+
+def test_the_limits_of_the_ingress_are_counted_by_what_its_clients_are_told() -> None:
+    figures = IngressStatistics(6, 0, 0, 0, 0, ends=(("busy", 1), ("served", 3), ("timed-out", 2)))
+    assert hit_in_ingress(figures) == {"ingress.busy": 1, "ingress.timeout": 2}
 
 
 def test_a_request_line_cannot_be_allowed_to_be_longer_than_its_head() -> None:

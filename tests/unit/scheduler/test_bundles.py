@@ -13,7 +13,6 @@ from blake3 import blake3
 
 from consensus.disk import NoSpace
 from mesh.errors import DamagedError, ExhaustedError, MissingError, UsageError
-from scheduler import bundles
 from scheduler.bundles import KEPT_S_MIN, PIECE_BYTES, BundleStore
 from tests.e2e.mounts import can_mount, small_disk
 
@@ -79,11 +78,12 @@ async def test_a_stream_that_is_not_what_was_asked_for_is_not_kept(tmp_path: Pat
     assert not list((tmp_path / "b").iterdir())
 
 
-async def test_a_stream_that_never_ends_is_cut_at_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bundles, "BUNDLE_BYTES_MAX", 100_000)
-    store = await store_in(tmp_path / "b")
-    with pytest.raises(ExhaustedError):
+async def test_a_stream_that_never_ends_is_cut_at_the_limit(tmp_path: Path) -> None:
+    store = BundleStore(tmp_path / "b", KEY, bytes_max=100_000)
+    await store.open_store()
+    with pytest.raises(ExhaustedError) as told:
         await store.put(pieces(b"x" * 100_001))
+    assert told.value.stable_code == "limit.bundle"
     assert not list((tmp_path / "b").iterdir())
 
 

@@ -53,6 +53,7 @@ class HostStatistics:
     messages_forged: int
     pulls_served: int
     lag_ms_max: int
+    stood_still: int  # how often, for longer than `LAG_S_MAX`
     read_only: bool
 
 
@@ -99,6 +100,7 @@ class Host:
         self._measured_at = 0.0
         self._unsent = self._forged = self._served = 0
         self._lag_s_max = 0.0
+        self._stood_still = 0
         self._slowness = Slowness()
         self._failure: FreecloudError | None = None  # of a group, met while a message was taken
         server.register(MESSAGE, self._take_message)
@@ -158,6 +160,7 @@ class Host:
             self._forged,
             self._served,
             int(self._lag_s_max * 1000),
+            self._stood_still,
             self._writer.read_only,
         )
 
@@ -212,6 +215,7 @@ class Host:
     def _note_lag(self, now: float, lag_s: float) -> None:
         self._lag_s_max = max(self._lag_s_max, lag_s)
         if lag_s > LAG_S_MAX:
+            self._stood_still += 1
             for group in self._groups.values():
                 group.step_down(now, "this node's loop stood still")
         elif lag_s > 0.0:

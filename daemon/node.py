@@ -252,6 +252,7 @@ class Node:
             doubt=self._registration.doubt,
             state=self._ledger_story.new_state([self._index, self._store]),
         )
+        self._refusals.ask_limits(lambda: {"limit.loop-lag": self._ledger.statistics().stood_still})
         self._peers.desk = Desk(self._ledger, self.identity, self._keys)
         self._hearsay = Hearsay(self._ledger, self._trust, self._registration.standing, self._stop_with)
         self._secrets = SealedSecrets(self._ledger, self._keys)

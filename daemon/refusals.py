@@ -60,6 +60,7 @@ API_CODES: Mapping[str, RefusalKind] = {
     "limit.auth-failures": "token",
     "scope": "scope",
     "limit.body": "size",
+    "limit.websocket-message": "size",
     "limit.bundle": "size",
     "limit.archive-entries": "size",
     "limit.archive-bytes": "size",

@@ -13,9 +13,11 @@ from daemon.api.operations import Call, Operation, schema
 from daemon.documents.system import Event as EventDocument
 from daemon.events import Event
 from daemon.services import Services
-from mesh.errors import RefusedError
+from mesh.errors import ExhaustedError, RefusedError
 
 EVENTS = schema((), follow="boolean")
+
+MESSAGE_TOO_BIG = 1009  # RFC 6455 section 7.4.1
 
 
 async def get_events(call: Call) -> Lines[EventDocument]:
@@ -31,7 +33,9 @@ async def _tell(services: Services, follow: bool, emit: Emit[EventDocument]) -> 
         if follow:
             async for event in channel:
                 await emit(event_document(event))
-            missed = Event(services.events.last, wall_ms(), "lagged", "this listener did not keep up (limit.event-queue)")
+            missed = Event(
+                services.events.last, wall_ms(), "lagged", "this listener did not keep up (limit.event-queue)"
+            )
             await emit(event_document(missed))
 
 
@@ -46,8 +50,10 @@ async def serve_websocket(services: Services, allow: Allow, receive: Receive, se
     async with trio.open_nursery() as nursery:
 
         async def watch_for_close() -> None:
-            while (await receive())["type"] != "websocket.disconnect":
+            while (message := await receive())["type"] != "websocket.disconnect":
                 continue
+            if message.get("code") == MESSAGE_TOO_BIG:
+                services.refusals.add_error(ExhaustedError("the message is too large", code="limit.websocket-message"))
             nursery.cancel_scope.cancel()
 
         async def emit(document: EventDocument) -> None:

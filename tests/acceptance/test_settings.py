@@ -24,6 +24,7 @@ SETTINGS = """[limits]
 http_request_line_kib = 1
 http_head_kib = 2
 http_fields = 20
+websocket_message_kib = 1
 api_body_kib = 4
 bundle_mib = 2
 archive_entries = 3
@@ -90,6 +91,20 @@ def test_an_archive(node: Daemon, code: str, sizes: list[int]) -> None:
     *_, last = ask(node, "POST", "/v1/apps", token=token, body=wanted).body.splitlines()
     assert json.loads(last)["problem"]["code"] == code
     check_hit(node, code)
+
+
+def test_a_message_on_a_websocket(node: Daemon) -> None:
+    head = (
+        "GET /v1/events HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+        "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
+        f"Authorization: Bearer {token_for(node, 'read')}\r\n\r\n"
+    )
+    with socket.create_connection(split_address(node.addresses["http"]), timeout=20) as raw:
+        raw.sendall(head.encode())
+        assert b" 101 " in raw.recv(4096)
+        raw.sendall(b"\x82\xfe" + (1025).to_bytes(2) + bytes(4 + 1025))
+        wait_until("it is counted", lambda: "limit.websocket-message" in node.status()["limits_hit"])
+    check_hit(node, "limit.websocket-message")
 
 
 def test_the_descriptors_of_an_app(node: Daemon, tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 from consensus.apply_members import INVITE_LIFE_MS_MAX, INVITE_USES_MAX
 from consensus.group_effects import GroupConfig
@@ -68,3 +69,17 @@ async def test_only_so_many_changes_wait(tmp_path: Path) -> None:
             for _ in range(20):
                 nursery.start_soon(propose)
         assert told == {"limit.proposals"}
+
+
+def test_a_loop_that_stood_still_is_counted(tmp_path: Path) -> None:
+    clock = MockClock(rate=1.0)
+
+    async def stand_still() -> None:
+        async with lone_ledger(tmp_path, MemoryDisk()) as ledger:
+            await trio.testing.wait_all_tasks_blocked()
+            before = ledger.statistics().stood_still
+            clock.jump(600)
+            await ledger.propose(Noop(), deadline=soon())
+            assert ledger.statistics().stood_still > before
+
+    trio.run(stand_still, clock=clock)

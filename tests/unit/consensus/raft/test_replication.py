@@ -410,3 +410,10 @@ def test_a_leader_without_followers_and_writes_wakes_nobody() -> None:
     talk.wrote()
     assert talk.raft.next_deadline() == float("inf")
     talk.says_nothing_of(PreVoteRequest)
+
+
+def test_the_window_is_bounded_in_bytes_too() -> None:
+    talk = Dialogue(config=RaftConfig(batch_entries_max=1, inflight_bytes_max=2000))
+    talk.become_ready_leader()
+    talk.propose(*[b"x" * 1000] * 5)
+    assert len(talk.said_to(2, Append)) == 2

@@ -1,0 +1,46 @@
+"""docs/limits.md is true: its settings and their defaults, its codes, its metrics and its tests."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import get_args, get_type_hints
+
+from daemon.documents.status import RefusalKind, Status
+from daemon.limits import LIMITS, NodeLimits
+
+ROOT = Path(__file__).resolve().parents[2]
+LINES = (ROOT / "docs" / "limits.md").read_text().splitlines()
+ROWS = [line[2:-2].split(" | ") for line in LINES if line.startswith("| ") and not line.startswith("| what |")]
+
+OF_FILES = {"limit.disk", "limit.offers", "limit.quota", "limit.room"}
+"""Room for files is told of in docs/errors.md."""
+
+
+def test_every_setting_stands_there_with_its_default() -> None:
+    told = {(setting, default) for _, default, setting, *_ in ROWS if setting != "fixed"}
+    names = [name for name in LIMITS if not name.startswith(("sql_", "files_", "guests_"))]
+    assert told == {(f"`{name}`", f"{getattr(NodeLimits(), name):,}") for name in names}
+
+
+def test_its_codes_are_those_of_the_program() -> None:
+    packages = ("mesh", "gossip", "consensus", "scheduler", "daemon")
+    program = "".join(path.read_text() for package in packages for path in (ROOT / package).rglob("*.py"))
+    told = {beyond.strip("`") for _, _, _, beyond, _, _ in ROWS if beyond.startswith("`")}
+    assert not {code for code in told if f'"{code}"' not in program}
+    assert set(re.findall(r'"(limit\.[a-z-]+)"', program)) - told == OF_FILES | {"limit.hit"}  # that is the event
+
+
+def test_its_metrics_are_in_the_status() -> None:
+    fields = get_type_hints(Status)
+    for metric in {metric.strip("`") for *_, metric, _ in ROWS if metric.startswith("`")}:
+        field, _, part = metric.partition(".")
+        assert field in fields
+        assert not part or part in (get_args(RefusalKind) if field == "refused" else get_type_hints(fields[field]))
+
+
+def test_its_tests_exist_and_every_limit_with_an_error_has_one() -> None:
+    for what, _, _, beyond, _, test in ROWS:
+        if test != "none" or beyond.startswith("`"):
+            path, _, name = test.strip("`").partition("::")
+            assert f"def {name}(" in (ROOT / "tests" / path).read_text(), what

@@ -39,7 +39,7 @@ give up would otherwise fill an app that hangs with requests that nobody waits f
 class RelayLimits:
     """How long an upstream is waited for; source: nginx's proxy_read_timeout, 60 s, and more where silence is usual."""
 
-    answer_s: float = 60.0  # from the request's end to the response's head
+    answer_s: float = 60.0  # from the request's end to the response's head, and to take one piece of a body
     idle_s: float = 300.0  # between two pieces of a response: event streams are silent for long
     upgraded_idle_s: float = 3600.0  # in a WebSocket, both ways
     http: HttpLimits = DEFAULT_LIMITS
@@ -62,7 +62,7 @@ class Outcome:
     fate: Fate
     status: int = 0
     bytes_sent: int = 0  # of the body, to the client
-    answered_s: float = 0.0  # from the first byte written to the response's head
+    answered_s: float = 0.0  # from the last piece written to the response's head
     upgraded: bool = False
     detail: str = ""
 
@@ -221,6 +221,7 @@ class _Relaying:
         self._body = body
         self._limits = limits
         self._began = trio.current_time()
+        self._is_sending = False  # a body is on its way, each piece within a deadline of its own
         self._all_sent = False
         self._client_fault: HttpRefused | PeerGone | None = None
         self.outcome = Outcome(Fate.SERVED)
@@ -255,6 +256,7 @@ class _Relaying:
 
     async def _both_ways(self, head: bytes) -> None:
         failure: UpstreamFailed | None = None
+        self._is_sending = True
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._send_body, head, nursery.cancel_scope)
             try:
@@ -279,10 +281,11 @@ class _Relaying:
         try:
             await self._send(head + b"".join(_framed(piece, chunked) for piece in kept))
             while piece := await self._body.next():
+                self._began = trio.current_time()
                 await self._send(_framed(piece, chunked))
             if chunked:
                 await self._send(b"0\r\n\r\n")
-            self._all_sent = True
+            self._all_sent, self._began = True, trio.current_time()
         except (HttpRefused, PeerGone) as error:
             self._client_fault = error
             scope.cancel()
@@ -291,6 +294,8 @@ class _Relaying:
             scope.cancel()
         except UpstreamFailed:
             return
+        finally:
+            self._is_sending = False
 
     async def _answer(self) -> None:
         exchange = self._exchange
@@ -325,6 +330,8 @@ class _Relaying:
             if isinstance(piece, bytes):
                 self.outcome.bytes_sent += len(piece)
                 await self._exchange.send(piece)
+            elif self._is_sending:
+                await self._listen()
             else:
                 await self._fill(trio.current_time() + self._limits.idle_s)
 
@@ -337,7 +344,6 @@ class _Relaying:
     async def _next_head(self) -> ResponseHead:
         """The final head; informational ones are the relay's own to send, so the upstream's end here."""
         method = self._exchange.request.method
-        deadline: float | None = None
         while True:
             try:
                 head = self._reader.next_response(method)
@@ -350,10 +356,16 @@ class _Relaying:
                     return head
             elif head is Signal.CLOSED:
                 raise UpstreamFailed(Fate.NO_ANSWER, "it closed the connection without an answer")
+            elif self._is_sending:
+                await self._listen()
             else:
-                if deadline is None:
-                    deadline = (self._began if self._all_sent else trio.current_time()) + self._limits.answer_s
-                await self._fill(deadline)
+                await self._fill(self._began + self._limits.answer_s)
+
+    async def _listen(self) -> None:
+        """A short read from an upstream that owes nothing yet, for it has not got all of the request."""
+        failure = await self._read(trio.current_time() + WATCH_AFTER_S)
+        if failure is not None and failure.fate is not Fate.TIMED_OUT:
+            raise failure
 
     async def _fill(self, deadline: float) -> None:
         """One read from the upstream; one that takes long is given up as soon as the client is."""

@@ -143,6 +143,8 @@ class _Cycle:
                 await self._send_body(body, more=more)
         except (PeerGone, *BROKEN) as error:
             self.told_gone = True
+            if isinstance(error, PeerGone):
+                raise
             raise PeerGone("the client left") from error
 
     def _disconnect(self) -> Message:

@@ -18,7 +18,7 @@ from mesh.failures import leaves_of
 from mesh.http.exchange import Exchange, Handler, Underway, date, linger, see_off, send_bounded
 from mesh.http.http1 import RequestReader
 from mesh.http.limits import HttpLimits
-from mesh.http.messages import AnswerFields, Endpoints, HttpRefused, PeerGone, RequestHead, Signal
+from mesh.http.messages import AnswerFields, Endpoints, HttpRefused, PeerGone, RequestHead, Signal, StoppedReading
 from mesh.http.reactor import ReactorStream
 from mesh.http.responses import BadAnswer, ResponseWriter, refusal, whole_answer
 from mesh.http.slow_lane import UNWELCOME, SlowLane
@@ -109,8 +109,11 @@ class HttpConnection:
         try:
             await self._serve()
             await see_off(self._stream, self.limits)
-        except (PeerGone, *BROKEN):
+        except (PeerGone, *BROKEN) as error:
             self._counts.gone += 1
+            if isinstance(error, StoppedReading):
+                self._counts.refused[error.code] += 1
+                self._lane.send(self._address)
         finally:
             if self._underway is not None:
                 self._underway.abandon()
@@ -173,6 +176,8 @@ class HttpConnection:
         except Exception as error:
             # Two tasks of one handler may meet it at once; then it is a group.
             has_left = all(isinstance(leaf, LEFT) for leaf in leaves_of(error))
+            if has_left and any(isinstance(leaf, StoppedReading) for leaf in leaves_of(error)):
+                raise StoppedReading from None
             if exchange.client_gone or has_left:
                 raise PeerGone("the client left while it was answered") from None
             self._counts.failed += 1

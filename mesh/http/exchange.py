@@ -12,7 +12,16 @@ import trio
 
 from mesh.http.http1 import RequestReader
 from mesh.http.limits import SEND_PIECE_BYTES, HttpLimits
-from mesh.http.messages import AnswerHeaders, Endpoints, Headers, HttpRefused, PeerGone, RequestHead, Signal
+from mesh.http.messages import (
+    AnswerHeaders,
+    Endpoints,
+    Headers,
+    HttpRefused,
+    PeerGone,
+    RequestHead,
+    Signal,
+    StoppedReading,
+)
 from mesh.http.reactor import ReactorStream
 from mesh.http.responses import ResponseWriter, encode_fields, problem, refusal
 from mesh.http.streams import BROKEN, ByteStream, finish_sending, receive_much, receive_until, send_within
@@ -284,12 +293,12 @@ async def send_bounded(stream: ByteStream, blocks: Sequence[bytes], limits: Http
     size = sum(map(len, blocks))
     if isinstance(stream, ReactorStream) and size > SEND_PIECE_BYTES:
         if not await send_large(stream, blocks, limits.body_idle_s):
-            raise PeerGone("the client has stopped reading")
+            raise StoppedReading
         return
     for block in blocks if size > SEND_PIECE_BYTES else (b"".join(blocks),):
         for start in range(0, len(block), SEND_PIECE_BYTES):
             if not await send_within(stream, block[start : start + SEND_PIECE_BYTES], limits.body_idle_s):
-                raise PeerGone("the client has stopped reading")
+                raise StoppedReading
 
 
 async def send_large(stream: ReactorStream, blocks: Sequence[bytes], idle_s: float) -> bool:
@@ -323,7 +332,7 @@ async def see_off(stream: ByteStream, limits: HttpLimits) -> None:
         PeerGone: It takes nothing any more.
     """
     if isinstance(stream, ReactorStream) and not await send_within(stream, b"", limits.body_idle_s):
-        raise PeerGone("the client has stopped reading")
+        raise StoppedReading
 
 
 async def linger(stream: ByteStream, limits: HttpLimits) -> bool:

@@ -133,6 +133,15 @@ class PeerGone(ConnectionError):
     """The other side of an HTTP connection went away in the middle; an OSError, as ASGI asks of `send`."""
 
 
+class StoppedReading(PeerGone):
+    """The client took nothing for `body_idle_s`. It cannot be told so, and is only counted by this code."""
+
+    code = "limit.send-time"
+
+    def __init__(self) -> None:
+        super().__init__("the client has stopped reading")
+
+
 def first_value(headers: Headers, name: bytes) -> bytes | None:
     for field, value in headers:
         if field == name:

@@ -21,7 +21,8 @@ from mesh.http.http1 import ResponseReader
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
 from mesh.http.messages import Framing, HttpRefused, PeerGone, ResponseHead, Signal
 from mesh.http.reactor import ReactorStream
-from mesh.http.streams import BROKEN, ByteStream, finish_sending, receive_until, send_within
+from mesh.http.streams import BROKEN, ByteStream, receive_until, send_within
+from mesh.http.upgraded import converse
 
 T = TypeVar("T")
 
@@ -401,39 +402,14 @@ class _Relaying:
         """Bytes both ways after a 101, until both sides have finished."""
         self.outcome.upgraded = True
         client = await self._exchange.upgrade(upgrade_headers(head))
-        first = self._reader.take_rest()
-        idle = _Idle(self._limits.upgraded_idle_s)
-        with idle.scope:
-            try:
-                if first:
-                    await client.send_all(first)
-                async with trio.open_nursery() as nursery:
-                    nursery.start_soon(_pump, client, self._upstream.stream, idle, nursery.cancel_scope)
-                    nursery.start_soon(_pump, self._upstream.stream, client, idle, nursery.cancel_scope)
-            except BROKEN:
-                return
-
-
-class _Idle:
-    """One deadline for both directions, moved on by every byte."""
-
-    def __init__(self, idle_s: float) -> None:
-        self._idle_s = idle_s
-        self.scope = trio.CancelScope(deadline=trio.current_time() + idle_s)
-
-    def moved(self) -> None:
-        self.scope.deadline = trio.current_time() + self._idle_s
-
-
-async def _pump(source: ByteStream, sink: ByteStream, idle: _Idle, both: trio.CancelScope) -> None:
-    """Carry one direction to its end; a side that breaks ends both."""
-    try:
-        while piece := await source.receive_some(64 * 1024):
-            idle.moved()
-            await sink.send_all(bytes(piece))
-        await finish_sending(sink)
-    except BROKEN:
-        both.cancel()
+        await converse(
+            client,
+            self._upstream.stream,
+            first=self._reader.take_rest(),
+            idle_s=self._limits.upgraded_idle_s,
+            client_s=self._exchange.limits.body_idle_s,
+            upstream_s=self._limits.idle_s,
+        )
 
 
 def _framed(piece: bytes, chunked: bool) -> bytes:

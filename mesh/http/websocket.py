@@ -13,7 +13,7 @@ from typing import Any
 import trio
 
 from mesh.http.exchange import Exchange, send_bounded
-from mesh.http.messages import PeerGone
+from mesh.http.messages import PeerGone, StoppedReading
 from mesh.http.responses import BadAnswer, problem
 from mesh.http.streams import BROKEN, ByteStream, finish_sending
 from mesh.http.wsframes import (
@@ -71,6 +71,7 @@ class _Conversation:
         self._accepted = trio.Event()
         self._over = trio.Event()
         self._connect_told = False
+        self._stopped_reading = False
         self._closed_told: Closed | None = None
         self._denial: tuple[int, list[tuple[bytes, bytes]]] | None = None
 
@@ -84,6 +85,8 @@ class _Conversation:
                 failure = error
             await self._part(1000 if failure is None else 1011)
             nursery.cancel_scope.cancel()
+        if self._stopped_reading:
+            raise StoppedReading
         if failure is not None and not self._over.is_set():
             raise failure
 
@@ -215,7 +218,13 @@ class _Conversation:
             return
         assert self._stream is not None
         async with self._sending:
-            await send_bounded(self._stream, (block,), self._limits)
+            if self._stopped_reading:
+                raise StoppedReading  # half a frame may have left, and the close would be waited for as long again
+            try:
+                await send_bounded(self._stream, (block,), self._limits)
+            except StoppedReading:
+                self._stopped_reading = True
+                raise
 
 
 def _size(received: Received) -> int:

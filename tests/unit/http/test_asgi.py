@@ -223,13 +223,26 @@ async def test_a_silent_websocket_is_pinged_and_given_up_without_an_answer() -> 
 
 
 @pytest.mark.autojump
-async def test_a_slow_application_holds_a_websocket_client_back() -> None:
+async def test_a_websocket_whose_client_stops_reading_is_dropped_and_counted() -> None:
+    async with wire_to(asgi_handler(SOCKETS), HttpLimits(body_idle_s=7), lockstep=True) as wire:
+        await wire.send(OPEN)
+        await wire.receive_until(END)
+        began = trio.current_time()
+        await wire.send(frame(1, b"hello"))
+        await wire.ended.wait()
+        assert trio.current_time() - began == pytest.approx(7)
+        assert wire.server.statistics().refused == (("limit.send-time", 1),)
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize(("limits", "queued"), [(HttpLimits(), 64), (HttpLimits(websocket_queue_max=8), 8)])
+async def test_a_slow_application_holds_a_websocket_client_back(limits: HttpLimits, queued: int) -> None:
     async def deaf(socket: WebSocket) -> None:
         await socket.accept()
         await trio.sleep_forever()
 
     app = Starlette(routes=[WebSocketRoute("/ws", deaf)])
-    async with wire_to(asgi_handler(app), lockstep=True) as wire:
+    async with wire_to(asgi_handler(app), limits, lockstep=True) as wire:
         with trio.move_on_after(1):
             await wire.send(OPEN)
         await wire.receive_until(END)
@@ -238,7 +251,7 @@ async def test_a_slow_application_holds_a_websocket_client_back() -> None:
             while sent < 1000:
                 await wire.send(frame(1, b"x"))
                 sent += 1
-        assert blocked.cancelled_caught and 64 <= sent < 70
+        assert blocked.cancelled_caught and queued <= sent < queued + 6
 
 
 @pytest.mark.autojump

@@ -14,6 +14,7 @@ from mesh.http.relay import Fate, Outcome, RelayLimits, RequestBody, Upstream, r
 from scheduler.ingress.routes import Asked, find_app
 from scheduler.ingress.shortcut import address_of
 from tests.unit.http.served import END, Wire, wire_to
+from tests.unit.http.test_asgi import OPEN
 from tests.unit.ingress.replicas import target_of
 
 pytestmark = pytest.mark.autojump
@@ -79,3 +80,43 @@ async def test_an_app_that_is_silent_after_the_last_piece_it_took_is_given_up(ta
             await client.send(PIECE)
         assert (await client.receive()).startswith(b"HTTP/1.1 504 ")
         assert trio.current_time() - began == pytest.approx(LIMITS.answer_s, abs=1)
+
+
+@asynccontextmanager
+async def upgraded() -> AsyncIterator[tuple[Wire, Wire]]:
+    fields = b"Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
+    async with relayed(OPEN) as (client, app, _):
+        await app.send(b"HTTP/1.1 101 Switching Protocols\r\n" + fields)
+        await client.receive_until(END)
+        yield client, app
+
+
+async def test_a_websocket_whose_client_stops_reading_is_dropped_though_it_talks() -> None:
+    async with upgraded() as (client, app):
+        began = trio.current_time()
+        await app.send(b"never read")
+        await trio.sleep(20)
+        await client.send(b"still here")
+        assert await app.receive() == b"still here"
+        await client.ended.wait()
+        assert trio.current_time() - began == pytest.approx(LIMITS.http.body_idle_s)
+        assert client.server.statistics().refused == (("limit.send-time", 1),)
+
+
+async def test_a_websocket_whose_app_stops_reading_is_dropped_and_its_client_not_blamed() -> None:
+    async with upgraded() as (client, _):
+        began = trio.current_time()
+        await client.send(b"never read")
+        await client.ended.wait()
+        assert trio.current_time() - began == pytest.approx(LIMITS.idle_s)
+        assert not client.server.statistics().refused
+
+
+async def test_a_websocket_ends_when_nothing_has_passed_for_its_idle_time() -> None:
+    async with upgraded() as (client, app):
+        await trio.sleep(400)
+        await app.send(b"news")
+        assert await client.receive() == b"news"
+        began = trio.current_time()
+        await client.ended.wait()
+        assert trio.current_time() - began == pytest.approx(LIMITS.upgraded_idle_s)

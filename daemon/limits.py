@@ -31,7 +31,7 @@ class NodeLimits:
         disk_copies_percent: Of the home's disk in use; from there on it takes no copies of sources from other nodes.
         disk_writes_percent: From there on nothing but invites is added through this node.
         disk_lead_percent: From there on this node hands over leadership.
-        connections: To the API, and as many to the ingress; when there are more, idle ones give way.
+        connections: To the API, and as many to the ingress; when there are more, idle and stalled ones give way.
         connections_an_address: Of these from one address; loopback is exempt.
         auth_failures: Wrong API tokens that an address may offer within a minute before it has to wait.
         streams_a_token: Answers that one API token may follow at once: events, logs, deploys.

@@ -87,6 +87,7 @@ class HttpConnection:
         self._shortcut = shortcut
         self._request: RequestHead | None = None  # read while the task rested
         self._underway: Underway | None = None
+        self._exchange: Exchange | None = None  # the one that is handled now
         self.draining = False
 
     @property
@@ -95,6 +96,14 @@ class HttpConnection:
         resting = self._resting
         rests = resting is not None and self._underway is None and not resting.busy
         return (rests or self._idle is not None) and not self.draining
+
+    @property
+    def keeps_waiting(self) -> bool:
+        """Is nothing owed to the client, who has yet to finish a head, or lags with a body?"""
+        if self._exchange is not None:
+            return self._exchange.lag_bytes > 0
+        is_sending = isinstance(self._stream, ReactorStream) and self._stream.busy
+        return self._request is None and self._underway is None and not is_sending
 
     def drain(self) -> None:
         """Answer what has begun, take no further request: an idle connection ends at once."""
@@ -131,7 +140,7 @@ class HttpConnection:
             if request is None:
                 return
             self._counts.requests += 1
-            exchange = Exchange(self, self._stream, self._reader, request)
+            exchange = self._exchange = Exchange(self, self._stream, self._reader, request)
             exchange.underway, self._underway = self._underway, None
             if exchange.underway is None and (
                 self._ahead > self.limits.ahead_max
@@ -148,7 +157,7 @@ class HttpConnection:
                     self._lane.send(self._address)
                 break
             self._ahead = self._ahead + 1 if self._has_more() else 0
-            first = False
+            first, self._exchange = False, None
 
     def _judge(self, exchange: Exchange) -> None:
         """Whether the next request from there has to wait. What an app says is its own affair."""

@@ -55,6 +55,8 @@ class Exchange:
     handler's pace; `send` returns when the kernel took the bytes, so that the handler is held back to the client's.
     """
 
+    _asked_at: float | None = None  # since when a piece of the body is waited for
+
     def __init__(self, connection: Carrier, stream: ByteStream, reader: RequestReader, request: RequestHead) -> None:
         self.request = request
         self.underway: Underway | None = None
@@ -92,6 +94,14 @@ class Exchange:
     def body_complete(self) -> bool:
         """Has the request's body been read to its end?"""
         return self._reader.complete
+
+    @property
+    def lag_bytes(self) -> float:
+        """By how much a body that is waited for now is behind the slowest pace, with no time of grace; else 0."""
+        if self._asked_at is None:
+            return 0.0
+        waited_s = self._waited_s + trio.current_time() - self._asked_at
+        return max(0.0, waited_s * self.limits.body_bytes_a_second_min - self._received)
 
     async def receive(self) -> bytes:
         """The next piece of the request's body, b"" after the last.
@@ -227,7 +237,7 @@ class Exchange:
         # One byte more than there can be: who gets all that he asks for has to take it that there is more, and this
         # client for one who has sent his next request already.
         bytes_max = max(limits.read_bytes, left + 1 if left <= limits.body_read_bytes else limits.body_read_bytes)
-        asked_at = trio.current_time()
+        asked_at = self._asked_at = trio.current_time()
         try:
             if isinstance(self._stream, ReactorStream) and bytes_max > limits.read_bytes:
                 piece = await receive_much(self._stream, bytes_max, asked_at + limits.body_idle_s)
@@ -235,6 +245,8 @@ class Exchange:
                 piece = await receive_until(self._stream, bytes_max, asked_at + limits.body_idle_s)
         except BROKEN as error:
             raise self._reader.fail(PeerGone("the client broke off its request")) from error
+        finally:
+            self._asked_at = None
         if piece is not None:
             passed = self._reader.receive_body(piece)
         self._waited_s += trio.current_time() - asked_at

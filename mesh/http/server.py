@@ -1,22 +1,21 @@
 """The HTTP server: listeners, a task per connection, limits on how many, and an orderly end.
 
-A connection is served by `connection.HttpConnection`; here is only who gets in and when all is over.
+A connection is served by `connection.HttpConnection`; who gets in is decided in `admission`.
 """
 
 from __future__ import annotations
 
 import socket
 import ssl
-from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 
 import trio
 
 from mesh.accepting import accept_all
 from mesh.budget import source_of
 from mesh.dataclass import dataclass
-from mesh.descriptors import is_for_outsiders
+from mesh.http.admission import Admission, Visitor
 from mesh.http.connection import Counts, HttpConnection, Shortcut
 from mesh.http.exchange import Exchange, Handler, Underway
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
@@ -24,9 +23,6 @@ from mesh.http.messages import Endpoints, HttpRefused, RequestHead
 from mesh.http.reactor import Reactor, reacting
 from mesh.http.slow_lane import SlowLane
 from mesh.http.streams import ByteStream, SocketByteStream, TlsStream, endpoints_of
-
-LOOKED_AT_MAX = 32
-"""Connections that are looked at for one that is idle, when there are as many as there may be."""
 
 LOOPBACK = frozenset(("127.0.0.1", "::1"))
 
@@ -76,11 +72,9 @@ class HttpServer:
         """Runs while the server does, for connections that its handler needs; None where there can be none."""
         self._counts = Counts()
         self._lane = SlowLane()
-        self._connections: OrderedDict[HttpConnection, None] = OrderedDict()  # longest not looked at first
-        self._by_address: Counter[str] = Counter()
+        self._connections: dict[HttpConnection, None] = {}
+        self._admission = Admission(limits, self._counts.refused)
         self._accepted = 0
-        self._turned_away = 0
-        self._open = 0
         self._draining = False
         self._accepting = trio.CancelScope()
         self._empty = trio.Event()
@@ -97,7 +91,8 @@ class HttpServer:
         Raises:
             OSError: A listener itself is broken.
         """
-        with self._scope:
+        is_public = any(listener.socket.family != socket.AF_UNIX for listener in listeners)
+        with self._scope, self._admission.for_outsiders() if is_public else nullcontext():
             try:
                 async with self._reacting(), trio.open_nursery() as nursery:
                     nursery.start_soon(self._accept_all, listeners, nursery)
@@ -125,7 +120,7 @@ class HttpServer:
         for connection in tuple(self._connections):
             connection.drain()
         with trio.move_on_at(deadline):
-            while self._open:
+            while self._admission.open:
                 self._empty = trio.Event()
                 await self._empty.wait()
         self._scope.cancel()
@@ -133,9 +128,9 @@ class HttpServer:
     def statistics(self) -> HttpStatistics:
         counts = self._counts
         return HttpStatistics(
-            self._open,
+            self._admission.open,
             self._accepted,
-            self._turned_away,
+            self._admission.turned_away,
             counts.requests,
             tuple(sorted(counts.refused.items())),
             self._lane.turns,
@@ -144,8 +139,8 @@ class HttpServer:
             counts.failed,
         )
 
-    async def serve_stream(self, stream: ByteStream, endpoints: Endpoints) -> None:
-        """Serve one connection that came some other way than by a listener, to its end."""
+    async def serve_stream(self, stream: ByteStream, endpoints: Endpoints, *, visitor: Visitor | None = None) -> None:
+        """Serve one connection to its end; without a `visitor` it came some other way than by a listener."""
         connection = HttpConnection(
             stream,
             endpoints,
@@ -157,6 +152,8 @@ class HttpServer:
             address=_counted(endpoints),
         )
         self._connections[connection] = None
+        if visitor is not None:
+            visitor.connection = connection
         if self._draining:
             connection.drain()
         try:
@@ -167,11 +164,7 @@ class HttpServer:
     async def _accept_all(self, listeners: Sequence[trio.SocketListener], nursery: trio.Nursery) -> None:
         def admit(listener: trio.SocketListener, stream: trio.SocketStream) -> None:
             self._accepted += 1
-            if listener.socket.family != socket.AF_UNIX and not is_for_outsiders(stream.socket.fileno()):
-                self._turned_away += 1
-                stream.socket.close()
-            else:
-                nursery.start_soon(self._admit, stream)
+            nursery.start_soon(self._admit, stream)
 
         with self._accepting:
             await accept_all(listeners, admit)
@@ -182,22 +175,24 @@ class HttpServer:
         except OSError:
             stream.socket.close()
             return
-        address = _counted(endpoints)
-        if not self._enter(address):
-            self._turned_away += 1
+        visitor = self._admission.enter(_counted(endpoints), stream.socket.fileno())
+        if visitor is None:
             stream.socket.close()
             return
         try:
-            try:
-                secured = await self._secure(stream)
-            except OSError:  # the kernel watches no more connections for this user
-                self._turned_away += 1
-                stream.socket.close()
-                return
-            if secured is not None:
-                await self.serve_stream(secured, endpoints)
+            with visitor.scope:
+                try:
+                    secured = await self._secure(stream)
+                except OSError:  # the kernel watches no more connections for this user
+                    self._admission.turn_away("limit.descriptors")
+                    return
+                if secured is not None:
+                    await self.serve_stream(secured, endpoints, visitor=visitor)
         finally:
-            self._leave(address)
+            stream.socket.close()  # still open if it gave way in its handshake
+            self._admission.leave(visitor)
+            if not self._admission.open:
+                self._empty.set()
 
     async def _secure(self, stream: trio.SocketStream) -> ByteStream | None:
         """The stream itself, or TLS over it; None when the handshake came to nothing."""
@@ -214,44 +209,10 @@ class HttpServer:
             return None
         if scope.cancelled_caught:
             self._counts.timed_out += 1
+            self._counts.refused["limit.head-time"] += 1
             await trio.aclose_forcefully(wrapped)
             return None
         return TlsStream(wrapped)
-
-    def _enter(self, address: str) -> bool:
-        """Is there room for one more? A connection over a limit is closed at once: the edge sheds, it doesn't queue."""
-        limits = self._limits
-        if address and self._by_address[address] >= limits.connections_an_address_max:
-            return False
-        if self._open >= limits.connections_max and not self._make_room():
-            return False
-        self._open += 1
-        if address:
-            self._by_address[address] += 1
-        return True
-
-    def _make_room(self) -> bool:
-        """Have one that is idle end, so that those who ask for nothing keep nobody from being served.
-
-        Source: nginx, `ngx_drain_connections`. A client that keeps a connection for later has to expect its end anyway
-        (RFC 9112 section 9.5).
-        """
-        for _ in range(min(LOOKED_AT_MAX, len(self._connections))):
-            connection = next(iter(self._connections))
-            self._connections.move_to_end(connection)
-            if connection.is_idle:
-                connection.drain()
-                return True
-        return False
-
-    def _leave(self, address: str) -> None:
-        self._open -= 1
-        if self._by_address.get(address):
-            self._by_address[address] -= 1
-            if not self._by_address[address]:
-                del self._by_address[address]
-        if not self._open:
-            self._empty.set()
 
 
 def _counted(endpoints: Endpoints) -> str:

@@ -332,28 +332,6 @@ async def test_work_that_outlasts_the_drain_is_ended() -> None:
         assert await stream.receive_some(10) == b""
 
 
-async def test_connections_over_the_limit_are_turned_away() -> None:
-    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    address = listeners[0].socket.getsockname()
-    server = HttpServer(hello, HttpLimits(connections_max=2))
-    async with trio.open_nursery() as nursery:
-        await nursery.start(server.run, listeners)
-        kept = [await trio.open_tcp_stream(*address) for _ in range(2)]
-        for stream in kept:
-            await stream.send_all(GET + GET[:10])  # the next request has begun
-            assert (await stream.receive_some(1000)).startswith(b"HTTP/1.1 200 ")
-        third = await trio.open_tcp_stream(*address)
-        assert await third.receive_some(10) == b""
-        assert server.statistics().turned_away == 1
-        await kept[0].aclose()
-        while server.statistics().connections == 2:
-            await trio.testing.wait_all_tasks_blocked()
-        fourth = await trio.open_tcp_stream(*address)
-        await fourth.send_all(GET)
-        assert (await fourth.receive_some(1000)).startswith(b"HTTP/1.1 200 ")
-        nursery.cancel_scope.cancel()
-
-
 @pytest.mark.parametrize("asked", [b"", GET])
 async def test_idle_connections_give_way_to_those_who_ask(asked: bytes) -> None:
     """Else whoever opens as many as there may be, and says nothing, has everybody else met with a reset."""

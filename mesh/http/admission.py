@@ -1,0 +1,145 @@
+"""Who gets into a server, and who gives way when connections or descriptors run out.
+
+Whoever only keeps the server waiting (for a handshake, a request, or a body that lags) keeps nobody else from being
+served: the oldest of them goes. Only when all are at work is a newcomer closed: the edge sheds, it doesn't queue.
+
+Source: nginx, `ngx_drain_connections`. A client that keeps a connection for later has to expect its end anyway
+(RFC 9112 section 9.5).
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from math import inf
+
+import trio
+
+from mesh.descriptors import is_for_outsiders
+from mesh.http.connection import HttpConnection
+from mesh.http.limits import HttpLimits
+
+LOOKED_AT_MAX = 32
+"""Connections that are looked at for one that gives way."""
+
+SPARE = 32
+"""Room is made so many descriptors before the last one for outsiders: a request needs another to reach its app."""
+
+SCARCE_S = 5.0
+"""For so long after descriptors were scarce, each newcomer takes the place of another."""
+
+
+class Visitor:
+    """One connection from the moment it was accepted; it is served within `scope`."""
+
+    __slots__ = ("address", "connection", "scope")
+
+    def __init__(self, address: str) -> None:
+        self.address = address
+        self.connection: HttpConnection | None = None  # None during the handshake
+        self.scope = trio.CancelScope()
+
+
+class Admission:
+    """One server's connections. Every `enter` that lets in is followed by one `leave`.
+
+    Args:
+        refused: Added to, by the code of the limit, for each that is turned away or cut short.
+    """
+
+    def __init__(self, limits: HttpLimits, refused: Counter[str]) -> None:
+        self._limits = limits
+        self._refused = refused
+        self._by_address: Counter[str] = Counter()
+        self._descriptors: _Descriptors | None = None
+        self.staying: OrderedDict[Visitor, None] = OrderedDict()
+        """Those who were not asked to give way, the longest not looked at first."""
+        self.open = 0
+        self.turned_away = 0
+
+    @contextmanager
+    def for_outsiders(self) -> Iterator[None]:
+        """Meanwhile it shares with the other such servers of this process the descriptors that are not kept."""
+        shared = self._descriptors = _DESCRIPTORS.get(None) or _Descriptors()
+        _DESCRIPTORS.set(shared)
+        shared.doors.append(self)
+        try:
+            yield
+        finally:
+            shared.doors.remove(self)
+
+    def enter(self, address: str, descriptor: int) -> Visitor | None:
+        """Let one more in, if there is room or somebody gives way; the address "" has no limit of its own."""
+        if address and self._by_address[address] >= self._limits.connections_an_address_max:
+            self.turn_away("limit.connections-an-address")
+        elif self._descriptors is not None and not self._descriptors.allow(descriptor):
+            self.turn_away("limit.descriptors")
+        elif len(self.staying) >= self._limits.connections_max and not self.make_room("limit.connections"):
+            self.turn_away("limit.connections")
+        else:
+            visitor = Visitor(address)
+            self.staying[visitor] = None
+            self._by_address[address] += 1
+            self.open += 1
+            return visitor
+        return None
+
+    def leave(self, visitor: Visitor) -> None:
+        """Its connection is closed."""
+        self.open -= 1
+        self.staying.pop(visitor, None)
+        self._by_address[visitor.address] -= 1
+        if not self._by_address[visitor.address]:
+            del self._by_address[visitor.address]
+
+    def turn_away(self, code: str) -> None:
+        """Count one that is closed without a word."""
+        self.turned_away += 1
+        self._refused[code] += 1
+
+    def make_room(self, code: str) -> bool:
+        """Have one end, for the limit of this code; False when all that were looked at are at work."""
+        for _ in range(min(LOOKED_AT_MAX, len(self.staying))):
+            visitor, _ = self.staying.popitem(last=False)
+            connection = visitor.connection
+            if connection is not None and connection.is_idle:
+                connection.drain()  # it has asked for nothing, so nothing is refused
+                return True
+            if connection is None or connection.keeps_waiting:
+                self._refused[code] += 1
+                visitor.scope.cancel()
+                return True
+            self.staying[visitor] = None
+        return False
+
+
+class _Descriptors:
+    """Descriptors belong to the process: a crowd at one server gives way to a newcomer at another.
+
+    A high number tells that they are scarce, but a low one, which somebody has just given back, does not tell that they
+    are plenty. So it is remembered for a while how many connections there was room for.
+    """
+
+    def __init__(self) -> None:
+        self.doors: list[Admission] = []
+        self._room = 0
+        self._scarce_until = -inf
+
+    def allow(self, descriptor: int) -> bool:
+        """Whether a newcomer may keep this one; makes room for the next."""
+        now = trio.current_time()
+        is_high = not is_for_outsiders(descriptor + SPARE)
+        if not is_high and now >= self._scarce_until:
+            return True
+        if is_high:
+            self._room = max(SPARE, sum(door.open for door in self.doors) - SPARE)
+            self._scarce_until = now + SCARCE_S
+        fullest_first = sorted(self.doors, key=lambda door: -len(door.staying))
+        for _ in range(sum(len(door.staying) for door in self.doors) + 1 - self._room):
+            if not any(door.make_room("limit.descriptors") for door in fullest_first):
+                break
+        return is_for_outsiders(descriptor)
+
+
+_DESCRIPTORS: trio.lowlevel.RunVar[_Descriptors | None] = trio.lowlevel.RunVar("descriptors")

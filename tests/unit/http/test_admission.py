@@ -1,0 +1,121 @@
+"""Who gets in when connections or descriptors run out, and who gives way."""
+
+from __future__ import annotations
+
+import socket
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from mesh.http.exchange import Exchange
+from mesh.http.limits import HttpLimits
+from mesh.http.server import HttpServer
+from mesh.identity import create_identity
+from tests.unit.http.served import wire_to
+
+GET = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"
+POST = b"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1000000\r\n\r\n"
+TWO = HttpLimits(connections_max=2, head_time_s=100)
+
+
+async def answer(exchange: Exchange) -> None:
+    while await exchange.receive():
+        continue
+    if exchange.request.path == b"/work":
+        await trio.sleep_forever()
+    await exchange.respond(200, [], b"hello")
+
+
+@dataclass
+class Door:
+    server: HttpServer
+    address: tuple[str, int]
+    sockets: ExitStack
+
+    async def enter(self, said: bytes, source: str = "127.0.0.1") -> trio.SocketStream:
+        """A connection that has said this, once the server has done with it what it can."""
+        sock = self.sockets.enter_context(socket.create_connection(self.address, source_address=(source, 0)))
+        sock.sendall(said)
+        accepted = self.server.statistics().accepted
+        while self.server.statistics().accepted == accepted:
+            await trio.testing.wait_all_tasks_blocked()
+        return trio.SocketStream(trio.socket.from_stdlib_socket(sock))
+
+
+@asynccontextmanager
+async def door_of(limits: HttpLimits, tls: ssl.SSLContext | None = None) -> AsyncIterator[Door]:
+    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    server = HttpServer(answer, limits, tls=tls)
+    with ExitStack() as sockets, trio.fail_after(20):
+        async with trio.open_nursery() as nursery:
+            await nursery.start(server.run, listeners)
+            yield Door(server, listeners[0].socket.getsockname(), sockets)
+            nursery.cancel_scope.cancel()
+
+
+async def heard(stream: trio.abc.ReceiveStream) -> bytes:
+    with suppress(trio.BrokenResourceError):
+        return bytes(await stream.receive_some(1000))
+    return b""
+
+
+@pytest.mark.parametrize("said", [b"G", POST], ids=["head", "body"])
+async def test_the_oldest_that_does_not_finish_its_request_gives_way(said: bytes) -> None:
+    async with door_of(TWO) as door:
+        oldest, _ = await door.enter(said), await door.enter(said)
+        assert (await heard(await door.enter(GET))).endswith(b"hello")
+        assert await heard(oldest) == b""
+        assert door.server.statistics().refused == (("limit.connections", 1),)
+
+
+async def test_who_does_not_finish_a_handshake_gives_way(tmp_path: Path) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(create_identity(tmp_path).pem_path)
+    trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+    async with door_of(TWO, context) as door:
+        oldest, _ = await door.enter(b"\x16\x03"), await door.enter(b"\x16\x03")
+        client = trio.SSLStream(await door.enter(b""), trusting)
+        await client.send_all(GET)
+        assert (await heard(client)).endswith(b"hello")
+        assert await heard(oldest) == b""
+
+
+@pytest.mark.parametrize("said", [GET.replace(b"/", b"/work", 1), POST + bytes(30_000)], ids=["waits", "uploads"])
+async def test_those_at_work_stay_and_a_newcomer_is_turned_away(said: bytes) -> None:
+    async with door_of(TWO) as door:
+        for _ in range(2):
+            await door.enter(said)
+        assert await heard(await door.enter(GET)) == b""
+        figures = door.server.statistics()
+        assert (figures.connections, figures.turned_away, figures.refused) == (2, 1, (("limit.connections", 1),))
+
+
+async def test_an_address_has_its_share_and_gets_back_what_it_closes() -> None:
+    async with door_of(HttpLimits(connections_an_address_max=1)) as door:
+        first = await door.enter(b"", "127.1.1.1")
+        assert await heard(await door.enter(GET, "127.1.1.1")) == b""
+        assert door.server.statistics().refused == (("limit.connections-an-address", 1),)
+        await first.aclose()
+        while door.server.statistics().connections:
+            await trio.testing.wait_all_tasks_blocked()
+        for source in ("127.1.1.1", "127.1.2.1", "127.0.0.1", "127.0.0.1"):
+            assert (await heard(await door.enter(GET, source))).endswith(b"hello")
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize(("slowest", "told"), [(10_000, b"hello"), (20_000, b"limit.body-time")])
+async def test_a_body_has_to_keep_the_pace_that_is_set(slowest: int, told: bytes) -> None:
+    async with wire_to(answer, HttpLimits(body_bytes_a_second_min=slowest)) as wire:
+        await wire.send(POST)
+        with suppress(trio.BrokenResourceError):
+            for _ in range(100):
+                await trio.sleep(1)
+                await wire.send(bytes(10_000))
+        assert told in await wire.receive()

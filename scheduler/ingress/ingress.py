@@ -24,6 +24,7 @@ from scheduler.ingress.hedging import Hedging
 from scheduler.ingress.routes import RouteTable
 from scheduler.ingress.serving import Serving
 from scheduler.ingress.shortcut import Shortcut, Taken
+from scheduler.ingress.uploads import Uploads
 from scheduler.ingress.upstreams import UpstreamPool, Upstreams
 
 HELD_MAX = 100
@@ -58,6 +59,7 @@ class Ingress:
         self.config = config
         self.pool = UpstreamPool(upstreams, config.relay, reactor=lambda: self._server.reactor)
         self.balancer = Balancer(rng, in_flight_max=config.in_flight_max)
+        self.uploads = Uploads()
         self.budget = RetryBudget()
         self.hedging = Hedging(self.pool, self.balancer, config.relay)
         self.accounts = Accounts()

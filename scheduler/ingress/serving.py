@@ -132,7 +132,11 @@ class Serving:
                 self._ingress.balancer.begin(target)
             latency_s, fault = None, True
             try:
-                outcome = await self._try(target, body, asked)
+                if body.complete:
+                    outcome = await self._try(target, body, asked)
+                else:
+                    with self._ingress.uploads.place(target, self._exchange):
+                        outcome = await self._try(target, body, asked)
                 if outcome is not None and outcome.fate in (Fate.SERVED, Fate.BROKEN):
                     latency_s = outcome.answered_s
             except BaseException:
@@ -175,7 +179,11 @@ class Serving:
             return None
         balancer, has_room = self._ingress.balancer, self._ingress.pool.has_room
         for targets in (route.ready, route.suspected):
-            chosen = balancer.choose(now, [target for target in targets if has_room(target)], self._tried)
+            reachable = [target for target in targets if has_room(target)]
+            chosen = None
+            if len(reachable) > 1 and not self._exchange.body_complete:
+                chosen = balancer.choose(now, list(filter(self._ingress.uploads.has_room, reachable)), self._tried)
+            chosen = chosen or balancer.choose(now, reachable, self._tried)
             if chosen is not None:
                 return chosen
         return None

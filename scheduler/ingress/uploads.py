@@ -1,0 +1,88 @@
+"""The share of a replica's places that requests may hold while their bodies are still on the way.
+
+A body too large to be read beforehand is streamed, so its client decides for how long it holds a place. Such uploads
+never get all places. When they have their share, one that lags gives way to a newcomer; else one of an address that has
+most of them; else the newcomer is refused. nginx spools bodies to disk instead, which ends streaming.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import trio
+
+from mesh.budget import source_of
+from mesh.http.exchange import Exchange
+from mesh.http.messages import HttpRefused
+from scheduler.ingress.routes import Target
+
+UPLOADS_MAX = 64
+"""Of a replica's hundred places."""
+
+LEAVING_MAX = 16
+"""Those that were told to give way hold their places for a few more turns of the loop."""
+
+
+class Uploads:
+    """Who uploads to which replica."""
+
+    def __init__(self) -> None:
+        self._at: dict[Target, dict[Exchange, trio.CancelScope]] = {}
+
+    def has_room(self, target: Target) -> bool:
+        """Whether one more can begin there with nobody giving way."""
+        return len(self._unfinished(target)) < UPLOADS_MAX
+
+    @contextmanager
+    def place(self, target: Target, exchange: Exchange) -> Iterator[None]:
+        """Hold a place within this block; it counts until the body has ended or the answer has begun.
+
+        Raises:
+            HttpRefused: There is none, or it had to give way.
+        """
+        self._make_room(target, _source(exchange))
+        here = self._at.setdefault(target, {})
+        scope = here[exchange] = trio.CancelScope()
+        try:
+            with scope:
+                yield
+        finally:
+            del here[exchange]
+            if not here:
+                del self._at[target]
+        if scope.cancelled_caught:
+            raise _refused("this upload gave way to another", 408)
+
+    def _unfinished(self, target: Target) -> list[Exchange]:
+        return [each for each in self._at.get(target, ()) if not each.body_complete and not each.started]
+
+    def _make_room(self, target: Target, source: str) -> None:
+        unfinished = self._unfinished(target)
+        staying = [each for each in unfinished if not self._at[target][each].cancel_called]
+        if len(staying) < UPLOADS_MAX:
+            return
+        leaver = _who_gives_way(staying, source) if len(unfinished) < UPLOADS_MAX + LEAVING_MAX else None
+        if leaver is None:
+            raise _refused("too many uploads are under way", 503)
+        self._at[target][leaver].cancel()
+
+
+def _who_gives_way(uploads: list[Exchange], newcomer: str) -> Exchange | None:
+    slowest = max(uploads, key=lambda each: each.lag_bytes)
+    if slowest.lag_bytes > 0:
+        return slowest
+    ((greediest, held),) = Counter(map(_source, uploads)).most_common(1)
+    if greediest == newcomer or 2 * held <= len(uploads):
+        return None
+    return next(each for each in reversed(uploads) if _source(each) == greediest)  # the latest has least to lose
+
+
+def _source(exchange: Exchange) -> str:
+    client = exchange.endpoints.client
+    return "" if client is None else source_of(client[0])
+
+
+def _refused(what: str, status: int) -> HttpRefused:
+    return HttpRefused(what, status=status, why=f"the limit is {UPLOADS_MAX} a replica", code="limit.uploads")

@@ -1,0 +1,78 @@
+"""Uploads that do not end take neither a replica out of service, nor the places of uploads that do."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager
+
+import pytest
+import trio
+import trio.testing
+
+from mesh.http.exchange import Exchange
+from scheduler.ingress.balance import IN_FLIGHT_MAX
+from tests.unit.ingress.replicas import Answer, Field, field_of, table_of, target_of
+
+ONE = target_of("web-1")
+POST = b"POST / HTTP/1.1\r\nHost: web.localhost\r\n"
+LARGE = POST + b"Content-Length: 1000000\r\n\r\n"
+CHUNKED = POST + b"Transfer-Encoding: chunked\r\n\r\n"
+EXPECTING = POST + b"Expect: 100-continue\r\nContent-Length: 1000000\r\n\r\n"
+AT_PACE = LARGE + bytes(30_000)
+
+
+async def read_all(exchange: Exchange) -> None:
+    while await exchange.receive():
+        continue
+    await exchange.respond(200, [])
+
+
+@asynccontextmanager
+async def crowded(said: bytes, addresses: int, answer: Answer = read_all) -> AsyncIterator[Field]:
+    """One replica, for which as many as it has places have said this, and no more."""
+    with ExitStack() as sockets, trio.fail_after(25):
+        async with field_of() as field:
+            await field.replica(ONE, answer)
+            field.ingress.set_routes(table_of(ONE))
+            for number in range(IN_FLIGHT_MAX):
+                source = (f"127.1.{1 + number % addresses}.1", 0)
+                sockets.enter_context(socket.create_connection(("127.0.0.1", field.port), 10, source)).sendall(said)
+                while field.ingress.http_statistics().requests <= number:
+                    await trio.testing.wait_all_tasks_blocked()
+            yield field
+
+
+@pytest.mark.parametrize(
+    ("said", "addresses"),
+    [(LARGE, 1), (CHUNKED, 100), (EXPECTING, 100), (AT_PACE, 1)],
+    ids=["declared", "chunked", "expecting", "one address that keeps the pace"],
+)
+async def test_others_ask_and_upload_beside_bodies_that_never_arrive(said: bytes, addresses: int) -> None:
+    async with crowded(said, addresses) as field:
+        async with field.ask() as page:
+            assert page.status == 200
+        async with field.ask(method="POST", body=bytes(200_000)) as upload:
+            assert upload.status == 200
+        assert dict(field.ingress.http_statistics().refused).keys() == {"limit.uploads"}
+        assert [replica.failures for replica in field.ingress.target_statistics()] == [0]
+
+
+async def test_uploads_that_keep_the_pace_stay_and_one_more_is_refused_before_it_sends() -> None:
+    async with crowded(AT_PACE, 100) as field, await field.connect() as late:
+        await late.send_all(EXPECTING)
+        told = await late.receive_some(1000)
+        assert told.startswith(b"HTTP/1.1 503 ") and b"limit.uploads" in told
+        async with field.ask() as page:
+            assert page.status == 200
+
+
+@pytest.mark.parametrize("said", [CHUNKED, CHUNKED + b"0\r\n\r\n"], ids=["answer has begun", "body has ended"])
+async def test_what_is_no_longer_an_upload_is_not_limited_as_one(said: bytes) -> None:
+    async def stay(exchange: Exchange) -> None:
+        if said == CHUNKED:
+            await exchange.start(200, [])
+        await trio.sleep_forever()
+
+    async with crowded(said, 1, stay) as field:
+        assert field.ingress.statistics().in_flight == IN_FLIGHT_MAX

@@ -1,31 +1,33 @@
 """Claim: under attack a node serves others at most twice as slowly as while the same attack goes elsewhere.
 
-Two hundred addresses attack the API or the ingress, from a processor of their own; the daemon and those who call it
-share the other one. Beside it the same attackers have a server of another process, on their own processor. What they
-do: `tests.e2e.attackers`.
+Two hundred addresses attack one port of a node with default limits (`tests.e2e.attackers`). They and the app that they
+ask for have one processor; the daemon, an honest caller and another app share the other one. The caller has an ordinary
+address and uses the attacked door: its app through the ingress, else the API with a token. Beside it the same attack
+goes to a node of another mesh, on the attackers' processor. Each sample is of one second of an attack that has set in.
 """
 
 from __future__ import annotations
 
-import http.client
 import os
 import sys
 import time
-from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
 
-from bench.etcd import free_port
-from bench.harness import Claim, Run, alternate, main
-from bench.http import serving
-from bench.meshes import mesh, scratch
+from bench.harness import Claim, Figure, Run, alternate, main
+from bench.meshes import moment, scratch, unmeasured
+from bench.processes import cpu_s, pss_mib
 from bench.samples import NotMeasuredError, median, percentile
-from tests.e2e.attackers import KINDS, attacked
-from tests.e2e.cluster import Daemon
+from tests.e2e.attacked_node import MEMORY_MIB_MAX, OTHER_APP, AttackedNode, attacked_node
+from tests.e2e.attackers import ATTACKS, Attack, attacked
 
-CONNECTIONS = {"idle": 2000}
-FEWER = 200
-ASKED = 300
+ASKED_MIN = 100
+ASKING_S = 1.0
 TIMES_MAX = 2.0
-DOORS = ("http", "ingress")
+
+REST_S = 0.1
+"""A daemon that has used a fifth of this or less has cleared up after the last attack."""
 
 
 def measure(run: Run) -> None:
@@ -33,52 +35,64 @@ def measure(run: Run) -> None:
     if len(cores) < 2:
         raise NotMeasuredError("one core is for the attackers, another for those who are attacked")
     theirs, ours = cores[-1], cores[0]
-    os.sched_setaffinity(0, {ours})  # and so all daemons that are started from here
-    other = free_port()
-    with scratch() as folder, mesh(folder, 1) as nodes:
-        (node,) = nodes.nodes
-        command = [sys.executable, "-m", "bench.hosted", "asgi", str(other)]
-        with serving(command, theirs, other):
-            for kind in run.parts:
-                for door in DOORS:
-                    if kind == "guesses" and door == "ingress":
-                        continue  # it knows no tokens
-                    sides = [under_attack(kind, address, node, theirs) for address in (node.addresses[door], at(other))]
-                    attacked_s, spared_s = alternate(run.count, sides)
-                    name = f"p99 of others' requests, {kind} at the {door} port"
-                    run.medians(name, attacked_s, target=TIMES_MAX * median(spared_s), peer=("another port", spared_s))
+    with scratch() as folder, unmeasured(), ExitStack() as stack:
+        stack.callback(os.sched_setaffinity, 0, cores)
+        os.sched_setaffinity(0, {theirs})  # and so all that is started from here
+        node, other = (stack.enter_context(attacked_node(folder / name, {})) for name in ("ours", "other"))
+        for thread in (0, *(int(task.name) for task in Path(f"/proc/{pid_of(node)}/task").iterdir())):
+            os.sched_setaffinity(thread, {ours})
+        node.deploy(OTHER_APP)
+        for attack in (each for each in ATTACKS if each.kind in run.parts):
+            run.note(str(attack))
+            try:
+                compare(run, attack, node=node, other=other, core=theirs)
+            except (AssertionError, OSError, NotMeasuredError) as error:
+                run.figure(Figure(f"failures, {attack}", 1, "failure", str(error), target=1, counted=True))
 
 
-def at(port: int) -> str:
-    return f"127.0.0.1:{port}"
+def compare(run: Run, attack: Attack, *, node: AttackedNode, other: AttackedNode, core: int) -> None:
+    memory_mib: list[float] = []
+
+    def sample(victim: AttackedNode) -> float:
+        moment("both nodes to be at rest", lambda: at_rest(node, other))
+        address = victim.daemon.addresses[attack.door]
+        with attacked(attack, address, victim.stolen_token, prefix=("taskset", "-c", str(core))) as tally:
+            moment("the attack to set in", lambda: attack.is_under_way(tally()))
+            p99_s = percentile(latencies_s(node, attack.door), 0.99)
+            memory_mib.append(pss_mib(pid_of(node)))
+            if unexpected := attack.unexpected(tally()):
+                raise NotMeasuredError(f"the attack missed its aim: it met {sorted(unexpected)}")
+        return p99_s
+
+    attacked_s, spared_s = alternate(run.count, [partial(sample, node), partial(sample, other)])
+    target_s = TIMES_MAX * median(spared_s)
+    run.medians(f"p99 of others' requests, {attack}", attacked_s, target=target_s, peer=("another port", spared_s))
+    run.figure(Figure(f"the daemon's memory, {attack}", max(memory_mib), "MiB", "the most seen", MEMORY_MIB_MAX))
 
 
-def under_attack(kind: str, address: str, node: Daemon, core: int) -> Callable[[], float]:
-    """The 99th percentile of an honest client's requests, while this address is attacked."""
-
-    def take() -> float:
-        prefix = ("taskset", "-c", str(core))
-        with attacked(kind, address, CONNECTIONS.get(kind, FEWER), prefix=prefix):
-            return percentile([ask(node) for _ in range(ASKED)], 0.99)
-
-    return take
+def latencies_s(node: AttackedNode, door: str) -> list[float]:
+    taken: list[float] = []
+    until = time.monotonic() + ASKING_S
+    while (began := time.monotonic()) < until or len(taken) < ASKED_MIN:
+        node.ask(door, OTHER_APP)
+        taken.append(time.monotonic() - began)
+    return taken
 
 
-def ask(node: Daemon) -> float:
-    """One request on a connection of its own, as a page makes it."""
-    host, _, port = node.addresses["ingress"].rpartition(":")
-    began = time.monotonic()
-    connection = http.client.HTTPConnection(host, int(port), timeout=30)
-    try:
-        connection.request("GET", "/", headers={"Host": "nothing.localhost"})
-        if connection.getresponse().status != 404:
-            raise NotMeasuredError("an honest client was not answered")
-    finally:
-        connection.close()
-    return time.monotonic() - began
+def at_rest(*nodes: AttackedNode) -> bool:
+    before_s = sum(cpu_s(pid_of(node)) for node in nodes)
+    time.sleep(REST_S)
+    return sum(cpu_s(pid_of(node)) for node in nodes) - before_s <= REST_S / 5
 
 
-CLAIM = Claim("attacks", __doc__ or "", measure, smoke=3, full=5, parts=tuple(KINDS))
+def pid_of(node: AttackedNode) -> int:
+    if (pid := node.daemon.pid) is None:
+        raise NotMeasuredError("a daemon has ended")
+    return pid
+
+
+KINDS = tuple(dict.fromkeys(attack.kind for attack in ATTACKS))
+CLAIM = Claim("attacks", __doc__ or "", measure, smoke=3, full=5, realtime=False, parts=KINDS)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -1,113 +1,69 @@
-"""Two hundred hostile addresses at each door of a node: others are served, and nothing has to be mended after."""
+"""Two hundred hostile addresses at each door of a node: they meet its limit, others are served through the same door,
+and nothing has to be mended after."""
 
 from __future__ import annotations
 
-import shutil
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from tests.e2e.attackers import attacked
-from tests.e2e.cluster import Cluster, Daemon, wait_until
+from bench.meshes import scratch
+from bench.processes import pss_mib
+from tests.e2e.attacked_node import MEMORY_MIB_MAX, OTHER_APP, AttackedNode, attacked_node
+from tests.e2e.attackers import ADDRESSES, APP, ATTACKS, CLOSED, Attack, attacked
+from tests.e2e.cluster import wait_until
 
-ASKED = 30
-MEMORY_MIB_MAX = 256
-"""The daemon sheds at 512; two hundred connections are worth no such sum."""
-
-
-FLOOD = """
-import asyncio, base64, hashlib, os
-
-async def answer(reader, writer):
-    head = (await reader.readuntil(b"\\r\\n\\r\\n")).decode()
-    if "upgrade: websocket" not in head.lower():
-        writer.write(b"HTTP/1.1 200 OK\\r\\nContent-Length: 2\\r\\nConnection: close\\r\\n\\r\\nok")
-        return writer.close()
-    key = next(line.split(": ")[1] for line in head.split("\\r\\n") if line.lower().startswith("sec-websocket-key"))
-    proof = base64.b64encode(hashlib.sha1((key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11").encode()).digest())
-    upgrade = b"HTTP/1.1 101 Switching Protocols\\r\\nConnection: Upgrade\\r\\nUpgrade: websocket\\r\\n"
-    writer.write(upgrade + b"Sec-WebSocket-Accept: " + proof + b"\\r\\n\\r\\n")
-    while True:
-        writer.write(b"\\x82\\x7f" + (65536).to_bytes(8, "big") + bytes(65536))
-        await writer.drain()
-
-async def main():
-    server = await asyncio.start_server(answer, "127.0.0.1", int(os.environ["PORT"]))
-    await server.serve_forever()
-
-asyncio.run(main())
-"""
-"""An app that sends without an end to whoever opens a WebSocket."""
+ASKED = 10
+SOON = {"http_head_s": 2, "http_body_idle_s": 2, "http_body_mib": 1, "websocket_ping_s": 1, "auth_failures": 2}
+IDLE = [attack for attack in ATTACKS if attack.kind == "idle"]
 
 
 @pytest.fixture(scope="module")
-def node() -> Iterator[Daemon]:
-    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
-    made = Cluster(folder)
-    try:
-        (first,) = made.start(1)
-        yield first
-    finally:
-        made.stop()
-        shutil.rmtree(folder, ignore_errors=True)
+def node() -> Iterator[AttackedNode]:
+    with scratch() as folder, attacked_node(folder, SOON | {"streams_a_token": len(ADDRESSES)}) as made:
+        made.deploy(OTHER_APP)
+        yield made
 
 
-def memory_mib(pid: int) -> float:
-    for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
-        if line.startswith("Pss:"):
-            return int(line.split()[1]) / 1024
-    raise AssertionError("no such line")
+@pytest.fixture(scope="module")
+def patient_node() -> Iterator[AttackedNode]:
+    """It closes no connection for its silence alone, so that ten thousand are there at once on any machine."""
+    with scratch() as folder, attacked_node(folder, {"http_head_s": 600}) as made:
+        yield made
 
 
-@pytest.mark.parametrize(
-    ("kind", "door", "connections", "answers"),
-    [
-        ("slow-loris", "ingress", 400, {"408"}),
-        ("slow-loris", "http", 400, {"408"}),
-        ("giant-heads", "ingress", 200, {"431"}),
-        ("giant-heads", "http", 200, {"431"}),
-        ("endless-bodies", "ingress", 200, {"404"}),
-        ("endless-bodies", "http", 200, {"401", "429"}),
-        ("idle", "ingress", 10_000, set()),
-        ("idle", "http", 10_000, set()),
-        ("deaf", "ingress", 200, set()),
-        ("deaf", "http", 200, set()),
-        ("guesses", "http", 200, {"401", "429"}),
-    ],
-)
-def test_others_are_served(node: Daemon, kind: str, door: str, connections: int, answers: set[str]) -> None:
-    pid = node.pid
-    assert pid is not None
-    refused = node.status()["refused"]["http"]
-    with attacked(kind, node.addresses[door], connections) as tally:
-        for _ in range(ASKED):
-            assert node.get("nothing")[0] == 404
-            assert node.status()["node"]["name"] == node.name
-        assert memory_mib(pid) < MEMORY_MIB_MAX
-        if kind == "slow-loris":
-            wait_until("they are thrown out", lambda: node.status()["refused"]["http"] - refused > 100)
-    assert tally.arrived >= connections
-    assert tally.told.keys() <= {*answers, "closed"}
-    assert not answers or tally.told.keys() & answers
-    assert node.pid == pid, "nobody had to start it again"
-    assert node.run("nodes", "label", node.name, "after=attack").status == 0
+def serves(node: AttackedNode, attack: Attack, pid: int | None) -> None:
+    # Two hundred whole requests at once are more than one replica has places for, whoever sends them.
+    app = OTHER_APP if attack.kind in ("deaf", "mute-websockets") else APP
+    for _ in range(ASKED):
+        node.ask(attack.door, app)
+    assert pid is not None and node.daemon.pid == pid, "nobody had to start it again"
+    assert pss_mib(pid) < MEMORY_MIB_MAX
+    node.daemon.client.post("/v1/invites", {"uses": 1, "life_ms": 60_000})  # its ledger decides
 
 
-def test_websockets_that_stop_reading_take_no_memory_and_harm_nobody(node: Daemon, tmp_path: Path) -> None:
-    pid = node.pid
-    assert pid is not None
-    (tmp_path / "src").mkdir()
-    (tmp_path / "src" / "flood.py").write_text(FLOOD)
-    manifest = tmp_path / "app.yaml"
-    manifest.write_text("name: flood\nsource: ./src\ncommand: python3 flood.py\nhealth: {path: /}\n")
-    done = node.run("deploy", "--manifest", str(manifest))
-    assert done.status == 0, done.err
-    with attacked("mute-websockets", node.addresses["ingress"], 100) as tally:
-        for _ in range(ASKED):
-            assert node.get("flood")[2] == b"ok"
-            assert node.status()["node"]["name"] == node.name
-        assert memory_mib(pid) < MEMORY_MIB_MAX
-    assert tally.told.keys() == {"101"} and tally.arrived == 100
-    assert node.run("apps", "remove", "flood").status == 0
+@pytest.mark.parametrize("attack", [attack for attack in ATTACKS if attack not in IDLE], ids=str)
+def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, attack: Attack) -> None:
+    pid = node.daemon.pid
+    with attacked(attack, node.daemon.addresses[attack.door], node.stolen_token) as tally:
+        wait_until("the attack is under way", lambda: attack.is_under_way(tally()))
+        serves(node, attack, pid)
+        wait_until(f"they meet {attack.at_last}", lambda: tally()[attack.at_last] >= len(ADDRESSES))
+        assert not attack.unexpected(tally())
+    serves(node, attack, pid)
+
+
+@pytest.mark.parametrize("attack", IDLE, ids=str)
+def test_as_many_idle_connections_as_there_may_be_give_way(patient_node: AttackedNode, attack: Attack) -> None:
+    node, pid = patient_node, patient_node.daemon.pid
+    with attacked(attack, node.daemon.addresses[attack.door], node.stolen_token) as tally:
+        wait_until("all are there", lambda: attack.is_under_way(tally()))
+
+        def one_gave_way() -> bool:
+            node.ask(attack.door)
+            return tally()[CLOSED] > 0
+
+        wait_until("the limit is reached", one_gave_way)
+        serves(node, attack, pid)
+        assert not attack.unexpected(tally())
+    serves(node, attack, pid)

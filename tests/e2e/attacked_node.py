@@ -1,0 +1,68 @@
+"""A node with something to attack behind each door, and the honest caller who goes through the same doors."""
+
+from __future__ import annotations
+
+import http.client
+import shutil
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.e2e.attackers import APP
+from tests.e2e.cluster import Daemon, cluster, wait_until
+
+OTHER_APP = "page"
+HONEST = "127.9.9.1"
+"""An address like any other: 127.0.0.1 is exempt from limits."""
+
+MEMORY_MIB_MAX = 256
+"""Half of what the daemon sheds at."""
+
+
+@dataclass(frozen=True, slots=True)
+class AttackedNode:
+    daemon: Daemon
+    token: str
+    stolen_token: str
+
+    def deploy(self, app: str) -> None:
+        """Run `attacked_app` under this name."""
+        folder = self.daemon.home.parent / app
+        (folder / "src").mkdir(parents=True)
+        shutil.copy(Path(__file__).with_name("attacked_app.py"), folder / "src" / f"{app}.py")
+        settings = "source: ./src\nhealth: {path: /}\nresources: {cpu: 0.4, memory: 256Mi}\n"
+        (folder / "app.yaml").write_text(f"name: {app}\ncommand: python3 {app}.py\n{settings}")
+        done = self.daemon.run("deploy", "--manifest", str(folder / "app.yaml"))
+        assert done.status == 0, done.err
+        wait_until("it serves", lambda: self.daemon.get(app)[0] == 200)
+
+    def ask(self, door: str, app: str = APP) -> None:
+        """One honest request on a connection of its own: to the app at the ingress, else to the API with a token."""
+        if door == "ingress":
+            path, headers = "/", {"Host": f"{app}.localhost"}
+        else:
+            door, path, headers = "http", "/v1/nodes", {"Authorization": f"Bearer {self.token}"}
+        address = self.daemon.addresses[door]
+        with closing(http.client.HTTPConnection(address, timeout=30, source_address=(HONEST, 0))) as connection:
+            connection.request("GET", path, headers=headers)
+            response = connection.getresponse()
+            body = response.read()
+        assert response.status == 200, f"an honest caller was told {body!r}"
+
+
+@contextmanager
+def attacked_node(folder: Path, limits: Mapping[str, int]) -> Iterator[AttackedNode]:
+    """A mesh of one with these `[limits]`, which runs the app that attackers ask for."""
+    with cluster(folder) as mesh:
+        (folder / "n1").mkdir()
+        settings = "".join(f"{name} = {value}\n" for name, value in limits.items())
+        (folder / "n1" / "freecloud.toml").write_text(f"[limits]\n{settings}")
+        (daemon,) = mesh.start(1)
+        honest, stolen = (
+            daemon.client.post("/v1/tokens", {"name": name, "scopes": ["read", "deploy"], "life_ms": 86_400_000})
+            for name in ("honest", "stolen")
+        )
+        node = AttackedNode(daemon, honest["token"], stolen["token"])
+        node.deploy(APP)
+        yield node

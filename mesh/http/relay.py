@@ -71,6 +71,9 @@ class Outcome:
 class RequestBody:
     """A request's body for one or more tries: what was read is kept for the next, up to REPLAY_BYTES_MAX."""
 
+    pace: Callable[[int], Awaitable[None]] | None = None
+    """Waited for with the size of each piece beyond those that are kept."""
+
     def __init__(self, exchange: Exchange) -> None:
         self._exchange = exchange
         self._kept: list[bytes] = []
@@ -110,6 +113,8 @@ class RequestBody:
         self._kept_bytes += len(piece)
         if self._kept_bytes > REPLAY_BYTES_MAX:
             self.replayable, self._kept = False, []
+            if self.pace is not None:
+                await self.pace(len(piece))
         elif self.replayable:
             self._kept.append(piece)
         return piece

@@ -82,6 +82,10 @@ class Accounts:
     def begin(self) -> None:
         self._in_flight += 1
 
+    def begun(self) -> int:
+        """How many requests have begun since the start."""
+        return self._ends.total() + self._in_flight
+
     def end(self, record: RequestRecord) -> None:
         """Close one request's account."""
         self._in_flight -= 1

@@ -59,10 +59,10 @@ class Ingress:
         self.config = config
         self.pool = UpstreamPool(upstreams, config.relay, reactor=lambda: self._server.reactor)
         self.balancer = Balancer(rng, in_flight_max=config.in_flight_max)
-        self.uploads = Uploads()
         self.budget = RetryBudget()
         self.hedging = Hedging(self.pool, self.balancer, config.relay)
         self.accounts = Accounts()
+        self.uploads = Uploads(self.accounts.begun)
         self.routes = RouteTable()
         self.held = 0
         self._rerouted = trio.Event()

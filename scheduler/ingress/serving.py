@@ -124,6 +124,8 @@ class Serving:
         body = RequestBody(self._exchange)
         if body.small:
             await body.whole()  # a slow client holds no replica's place meanwhile
+        else:
+            body.pace = self._ingress.uploads.pace
         self._allow_search()
         while (target := self._taken.target if self._taken else await self._find()) is not None:
             self._target = target

@@ -8,8 +8,9 @@ most of them; else the newcomer is refused. nginx spools bodies to disk instead,
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from math import inf
 
 import trio
 
@@ -24,11 +25,25 @@ UPLOADS_MAX = 64
 LEAVING_MAX = 16
 """Those that were told to give way hold their places for a few more turns of the loop."""
 
+CROWD = 8
+CROWD_BYTES_A_SECOND = 64 << 20
+"""More uploads than `CROWD` share this pace while others ask, too. A request needs some twenty turns of the loop, and
+in each of them every upload would move all that has come for it."""
+
+OTHERS_REMEMBERED_S = 10.0
+
 
 class Uploads:
-    """Who uploads to which replica."""
+    """Who uploads to which replica.
 
-    def __init__(self) -> None:
+    Args:
+        requests: How many of any kind have begun at this ingress.
+    """
+
+    def __init__(self, requests: Callable[[], int]) -> None:
+        self._requests = requests
+        self._begun = self._others = 0
+        self._others_until = self._next_at = -inf
         self._at: dict[Target, dict[Exchange, trio.CancelScope]] = {}
 
     def has_room(self, target: Target) -> bool:
@@ -42,6 +57,7 @@ class Uploads:
         Raises:
             HttpRefused: There is none, or it had to give way.
         """
+        self._begun += 1
         self._make_room(target, _source(exchange))
         here = self._at.setdefault(target, {})
         scope = here[exchange] = trio.CancelScope()
@@ -54,6 +70,17 @@ class Uploads:
                 del self._at[target]
         if scope.cancelled_caught:
             raise _refused("this upload gave way to another", 408)
+
+    async def pace(self, size_bytes: int) -> None:
+        """Wait until a piece of this size may pass."""
+        now, others = trio.current_time(), self._requests() - self._begun
+        if others > self._others:
+            self._others_until = now + OTHERS_REMEMBERED_S
+        self._others = others
+        if now < self._others_until and sum(map(len, self._at.values())) > CROWD:
+            turn_at = max(now, self._next_at)
+            self._next_at = turn_at + size_bytes / CROWD_BYTES_A_SECOND
+            await trio.sleep_until(turn_at)
 
     def _unfinished(self, target: Target) -> list[Exchange]:
         return [each for each in self._at.get(target, ()) if not each.body_complete and not each.started]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 
 import pytest
 import trio
@@ -12,6 +12,8 @@ import trio.testing
 
 from mesh.http.exchange import Exchange
 from scheduler.ingress.balance import IN_FLIGHT_MAX
+from scheduler.ingress.uploads import CROWD, CROWD_BYTES_A_SECOND, OTHERS_REMEMBERED_S, Uploads
+from tests.unit.http.served import wire_to
 from tests.unit.ingress.replicas import Answer, Field, field_of, table_of, target_of
 
 ONE = target_of("web-1")
@@ -76,3 +78,24 @@ async def test_what_is_no_longer_an_upload_is_not_limited_as_one(said: bytes) ->
 
     async with crowded(said, 1, stay) as field:
         assert field.ingress.statistics().in_flight == IN_FLIGHT_MAX
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize(("uploading", "others", "takes_s"), [(CROWD + 1, 1, 2), (CROWD + 1, 0, 0), (CROWD, 1, 0)])
+async def test_only_a_crowd_is_paced_and_only_while_others_ask(uploading: int, others: int, takes_s: int) -> None:
+    uploads = Uploads(lambda: uploading + others)
+
+    async def hold(exchange: Exchange) -> None:
+        with uploads.place(ONE, exchange):
+            await trio.sleep_forever()
+
+    async with AsyncExitStack() as wires:
+        for _ in range(uploading):
+            await (await wires.enter_async_context(wire_to(hold))).send(LARGE)
+        await trio.testing.wait_all_tasks_blocked()
+        for expected_s in (takes_s, 0):
+            began = trio.current_time()
+            for _ in range(3):
+                await uploads.pace(CROWD_BYTES_A_SECOND)
+            assert trio.current_time() - began == pytest.approx(expected_s)
+            await trio.sleep(OTHERS_REMEMBERED_S)

@@ -30,6 +30,9 @@ SHORTCUT_S = 1.0
 """A request that a shortcut has taken goes to the connection's task after this: only there it is noticed that a client
 has given up."""
 
+REQUEST_BYTES = 1024
+"""What a request is taken to have, to tell from unread bytes how far ahead a client is."""
+
 Shortcut = Callable[["HttpConnection", RequestHead], Underway | None]
 """Takes a request without a body, to `HttpConnection.answer` it from a callback, or to leave it to the handler."""
 
@@ -147,6 +150,8 @@ class HttpConnection:
                 or (self._lane.held and not first and self._lane.holds(self._address))
             ):
                 await self._lane.take_turn(self._address)
+                if isinstance(self._stream, ReactorStream) and self._stream.ending:
+                    self._stream.send_now((b"",))  # raises if the client is gone, and not just done with asking
             try:
                 await self._handle(exchange)
             finally:
@@ -156,7 +161,7 @@ class HttpConnection:
                 if exchange.sent_on:
                     self._lane.send(self._address)
                 break
-            self._ahead = self._ahead + 1 if self._has_more() else 0
+            self._ahead = max(self._ahead + 1, self._reader.unread // REQUEST_BYTES) if self._has_more() else 0
             first, self._exchange = False, None
 
     def _judge(self, exchange: Exchange) -> None:

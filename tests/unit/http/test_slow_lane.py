@@ -13,6 +13,7 @@ from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Endpoints
 from mesh.http.server import HttpServer
 from mesh.http.slow_lane import ADDRESSES_MAX, DEBT, REMEMBERED_S, TURN_EVERY_S, SlowLane
+from tests.unit.http.test_server import connected
 
 GET = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"
 LAST = b"GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
@@ -184,3 +185,20 @@ async def test_the_time_for_a_head_does_not_run_while_its_sender_waits_for_a_tur
         await client.send_all(LAST[20:])
         assert b" 200 " in await client.receive_some(65536)
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.autojump
+async def test_who_is_far_ahead_takes_turns_from_the_second_request_on() -> None:
+    server = HttpServer(answer)
+    await ask(server, "192.0.2.1", 1000 * GET + LAST)
+    assert server.statistics().slowed == 1000
+
+
+async def test_what_a_client_has_asked_ahead_takes_no_more_turns_once_it_is_gone() -> None:
+    async with connected(answer) as (server, client):
+        await client.send_all(1000 * GET)
+        await client.receive_some(1)
+        await client.aclose()
+        while server.statistics().connections:
+            await trio.testing.wait_all_tasks_blocked()
+        assert server.statistics().slowed < 100

@@ -127,6 +127,7 @@ class HttpConnection:
                 self._counts.refused[error.code] += 1
                 self._lane.send(self._address)
         finally:
+            self._exchange = self._reader.failure = None  # both lead back here, and would keep the buffers for long
             if self._underway is not None:
                 self._underway.abandon()
             with trio.CancelScope(shield=True, deadline=trio.current_time() + self.limits.linger_s):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import socket
 import ssl
 from collections.abc import AsyncIterator
@@ -14,6 +15,7 @@ import trio
 import trio.testing
 
 from mesh.http.exchange import Exchange
+from mesh.http.http1 import RequestReader
 from mesh.http.limits import HttpLimits
 from mesh.http.server import HttpServer
 from mesh.identity import create_identity
@@ -119,3 +121,20 @@ async def test_a_body_has_to_keep_the_pace_that_is_set(slowest: int, told: bytes
                 await trio.sleep(1)
                 await wire.send(bytes(10_000))
         assert told in await wire.receive()
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize("said", [GET[:-2] + b"X: " + b"x" * 40_000, POST], ids=["head", "body"])
+async def test_a_refused_connection_is_freed_without_the_collector(said: bytes) -> None:
+    def readers() -> int:
+        return sum(type(each) is RequestReader for each in gc.get_objects(0))
+
+    gc.disable()
+    try:
+        before = readers()
+        async with wire_to(answer) as wire:
+            await wire.send(said)
+            await wire.ended.wait()
+        assert readers() == before
+    finally:
+        gc.enable()

@@ -169,7 +169,7 @@ class HttpConnection:
         """Whether the next request from there has to wait. What an app says is its own affair."""
         own = exchange.refused or self.limits.speaks_for_itself
         if own and exchange.status in UNWELCOME:
-            self._lane.send(self._address)
+            self._lane.send(self._address, exchange.received_bytes)
         elif exchange.status < 400 or not own:
             self._lane.redeem(self._address)
 

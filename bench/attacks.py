@@ -52,21 +52,24 @@ def measure(run: Run) -> None:
 
 def compare(run: Run, attack: Attack, *, node: AttackedNode, other: AttackedNode, core: int) -> None:
     memory_mib: list[float] = []
+    slowest_s: dict[bool, list[float]] = {True: [], False: []}  # by whether the node itself was attacked
 
     def sample(victim: AttackedNode) -> float:
         moment("both nodes to be at rest", lambda: at_rest(node, other))
         address = victim.daemon.addresses[attack.door]
         with attacked(attack, address, victim.stolen_token, prefix=("taskset", "-c", str(core))) as tally:
             moment("the attack to set in", lambda: attack.is_under_way(tally()))
-            p99_s = percentile(latencies_s(node, attack.door), 0.99)
+            taken_s = latencies_s(node, attack.door)
             memory_mib.append(pss_mib(pid_of(node)))
             if unexpected := attack.unexpected(tally()):
                 raise NotMeasuredError(f"the attack missed its aim: it met {sorted(unexpected)}")
-        return p99_s
+        slowest_s[victim is node].append(max(taken_s))
+        return percentile(taken_s, 0.99)
 
     attacked_s, spared_s = alternate(run.count, [partial(sample, node), partial(sample, other)])
     target_s = TIMES_MAX * median(spared_s)
     run.medians(f"p99 of others' requests, {attack}", attacked_s, target=target_s, peer=("another port", spared_s))
+    run.medians(f"the slowest of them, {attack}", slowest_s[True], peer=("another port", slowest_s[False]))
     run.figure(Figure(f"the daemon's memory, {attack}", max(memory_mib), "MiB", "the most seen", MEMORY_MIB_MAX))
 
 

@@ -62,7 +62,7 @@ class Ingress:
         self.budget = RetryBudget()
         self.hedging = Hedging(self.pool, self.balancer, config.relay)
         self.accounts = Accounts()
-        self.uploads = Uploads(self.accounts.begun)
+        self.uploads = Uploads(self.accounts.begun, config.in_flight_max)
         self.routes = RouteTable()
         self.held = 0
         self._rerouted = trio.Event()

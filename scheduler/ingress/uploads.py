@@ -19,10 +19,10 @@ from mesh.http.exchange import Exchange
 from mesh.http.messages import HttpRefused
 from scheduler.ingress.routes import Target
 
-UPLOADS_MAX = 64
-"""Of a replica's hundred places."""
+UPLOADS_PERCENT = 64
+"""Of a replica's places."""
 
-LEAVING_MAX = 16
+LEAVING_PERCENT = 16
 """Those that were told to give way hold their places for a few more turns of the loop."""
 
 CROWD = 8
@@ -38,9 +38,12 @@ class Uploads:
 
     Args:
         requests: How many of any kind have begun at this ingress.
+        places: Of one replica, for requests of any kind.
     """
 
-    def __init__(self, requests: Callable[[], int]) -> None:
+    def __init__(self, requests: Callable[[], int], places: int) -> None:
+        self._uploads_max = max(1, places * UPLOADS_PERCENT // 100)
+        self._with_leaving_max = self._uploads_max + max(1, places * LEAVING_PERCENT // 100)
         self._requests = requests
         self._begun = self._others = 0
         self._others_until = self._next_at = -inf
@@ -48,7 +51,7 @@ class Uploads:
 
     def has_room(self, target: Target) -> bool:
         """Whether one more can begin there with nobody giving way."""
-        return len(self._unfinished(target)) < UPLOADS_MAX
+        return len(self._unfinished(target)) < self._uploads_max
 
     @contextmanager
     def place(self, target: Target, exchange: Exchange) -> Iterator[None]:
@@ -69,7 +72,7 @@ class Uploads:
             if not here:
                 del self._at[target]
         if scope.cancelled_caught:
-            raise _refused("this upload gave way to another", 408)
+            raise self._refused("this upload gave way to another", 408)
 
     async def pace(self, size_bytes: int) -> None:
         """Wait until a piece of this size may pass."""
@@ -88,12 +91,15 @@ class Uploads:
     def _make_room(self, target: Target, source: str) -> None:
         unfinished = self._unfinished(target)
         staying = [each for each in unfinished if not self._at[target][each].cancel_called]
-        if len(staying) < UPLOADS_MAX:
+        if len(staying) < self._uploads_max:
             return
-        leaver = _who_gives_way(staying, source) if len(unfinished) < UPLOADS_MAX + LEAVING_MAX else None
+        leaver = _who_gives_way(staying, source) if len(unfinished) < self._with_leaving_max else None
         if leaver is None:
-            raise _refused("too many uploads are under way", 503)
+            raise self._refused("too many uploads are under way", 503)
         self._at[target][leaver].cancel()
+
+    def _refused(self, what: str, status: int) -> HttpRefused:
+        return HttpRefused(what, status=status, why=f"the limit is {self._uploads_max} a replica", code="limit.uploads")
 
 
 def _who_gives_way(uploads: list[Exchange], newcomer: str) -> Exchange | None:
@@ -109,7 +115,3 @@ def _who_gives_way(uploads: list[Exchange], newcomer: str) -> Exchange | None:
 def _source(exchange: Exchange) -> str:
     client = exchange.endpoints.client
     return "" if client is None else source_of(client[0])
-
-
-def _refused(what: str, status: int) -> HttpRefused:
-    return HttpRefused(what, status=status, why=f"the limit is {UPLOADS_MAX} a replica", code="limit.uploads")

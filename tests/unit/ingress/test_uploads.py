@@ -11,12 +11,13 @@ import trio
 import trio.testing
 
 from mesh.http.exchange import Exchange
-from scheduler.ingress.balance import IN_FLIGHT_MAX
+from scheduler.ingress.ingress import IngressConfig
 from scheduler.ingress.uploads import CROWD, CROWD_BYTES_A_SECOND, OTHERS_REMEMBERED_S, Uploads
 from tests.unit.http.served import wire_to
 from tests.unit.ingress.replicas import Answer, Field, field_of, table_of, target_of
 
 ONE = target_of("web-1")
+PLACES = 20
 POST = b"POST / HTTP/1.1\r\nHost: web.localhost\r\n"
 LARGE = POST + b"Content-Length: 1000000\r\n\r\n"
 CHUNKED = POST + b"Transfer-Encoding: chunked\r\n\r\n"
@@ -34,10 +35,10 @@ async def read_all(exchange: Exchange) -> None:
 async def crowded(said: bytes, addresses: int, answer: Answer = read_all) -> AsyncIterator[Field]:
     """One replica, for which as many as it has places have said this, and no more."""
     with ExitStack() as sockets, trio.fail_after(25):
-        async with field_of() as field:
+        async with field_of(IngressConfig(in_flight_max=PLACES)) as field:
             await field.replica(ONE, answer)
             field.ingress.set_routes(table_of(ONE))
-            for number in range(IN_FLIGHT_MAX):
+            for number in range(PLACES):
                 source = (f"127.1.{1 + number % addresses}.1", 0)
                 sockets.enter_context(socket.create_connection(("127.0.0.1", field.port), 10, source)).sendall(said)
                 while field.ingress.http_statistics().requests <= number:
@@ -47,7 +48,7 @@ async def crowded(said: bytes, addresses: int, answer: Answer = read_all) -> Asy
 
 @pytest.mark.parametrize(
     ("said", "addresses"),
-    [(LARGE, 1), (CHUNKED, 100), (EXPECTING, 100), (AT_PACE, 1)],
+    [(LARGE, 1), (CHUNKED, PLACES), (EXPECTING, PLACES), (AT_PACE, 1)],
     ids=["declared", "chunked", "expecting", "one address that keeps the pace"],
 )
 async def test_others_ask_and_upload_beside_bodies_that_never_arrive(said: bytes, addresses: int) -> None:
@@ -61,7 +62,7 @@ async def test_others_ask_and_upload_beside_bodies_that_never_arrive(said: bytes
 
 
 async def test_uploads_that_keep_the_pace_stay_and_one_more_is_refused_before_it_sends() -> None:
-    async with crowded(AT_PACE, 100) as field, await field.connect() as late:
+    async with crowded(AT_PACE, PLACES) as field, await field.connect() as late:
         await late.send_all(EXPECTING)
         told = await late.receive_some(1000)
         assert told.startswith(b"HTTP/1.1 503 ") and b"limit.uploads" in told
@@ -77,13 +78,13 @@ async def test_what_is_no_longer_an_upload_is_not_limited_as_one(said: bytes) ->
         await trio.sleep_forever()
 
     async with crowded(said, 1, stay) as field:
-        assert field.ingress.statistics().in_flight == IN_FLIGHT_MAX
+        assert field.ingress.statistics().in_flight == PLACES
 
 
 @pytest.mark.autojump
 @pytest.mark.parametrize(("uploading", "others", "takes_s"), [(CROWD + 1, 1, 2), (CROWD + 1, 0, 0), (CROWD, 1, 0)])
 async def test_only_a_crowd_is_paced_and_only_while_others_ask(uploading: int, others: int, takes_s: int) -> None:
-    uploads = Uploads(lambda: uploading + others)
+    uploads = Uploads(lambda: uploading + others, PLACES)
 
     async def hold(exchange: Exchange) -> None:
         with uploads.place(ONE, exchange):

@@ -209,7 +209,6 @@ class HttpServer:
             return None
         if scope.cancelled_caught:
             self._counts.timed_out += 1
-            self._counts.refused["limit.head-time"] += 1
             await trio.aclose_forcefully(wrapped)
             return None
         return TlsStream(wrapped)

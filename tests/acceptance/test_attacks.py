@@ -50,6 +50,8 @@ def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, atta
         serves(node, attack, pid)
         wait_until(f"they meet {attack.at_last}", lambda: tally()[attack.at_last] >= len(ADDRESSES))
         assert not attack.unexpected(tally())
+    if (attack.kind, attack.door) == ("mute-websockets", "ingress"):
+        assert node.daemon.status()["limits_hit"]["limit.send-time"] >= len(ADDRESSES)
     serves(node, attack, pid)
 
 

@@ -24,4 +24,4 @@ def test_an_app_is_served_while_silent_connections_at_either_door_would_take_eve
                 for _ in range(2 * DESCRIPTORS):
                     flood.enter_context(socket.create_connection((host, int(port)), timeout=10)).sendall(said)
                 assert [node.get(APP)[0] for _ in range(10)] == [200] * 10
-            assert node.status()["refused"]["http"] >= DESCRIPTORS
+            assert node.status()["limits_hit"]["limit.descriptors"] >= DESCRIPTORS

@@ -7,14 +7,16 @@ import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from itertools import cycle
 from pathlib import Path
 
 from tests.e2e.attackers import APP
 from tests.e2e.cluster import Daemon, cluster, wait_until
 
 OTHER_APP = "page"
-HONEST = "127.9.9.1"
-"""An address like any other: 127.0.0.1 is exempt from limits."""
+HONEST = cycle(f"127.9.{number}.1" for number in range(1, 101))
+"""Addresses like any other, for 127.0.0.1 is exempt from limits. One alone would soon have half of its ports in
+TIME_WAIT, and the kernel's search for a free one would take longer than the request."""
 
 MEMORY_MIB_MAX = 256
 """Half of what the daemon sheds at."""
@@ -44,7 +46,7 @@ class AttackedNode:
         else:
             door, path, headers = "http", "/v1/nodes", {"Authorization": f"Bearer {self.token}"}
         address = self.daemon.addresses[door]
-        with closing(http.client.HTTPConnection(address, timeout=30, source_address=(HONEST, 0))) as connection:
+        with closing(http.client.HTTPConnection(address, timeout=30, source_address=(next(HONEST), 0))) as connection:
             connection.request("GET", path, headers=headers)
             response = connection.getresponse()
             body = response.read()

@@ -23,8 +23,8 @@ CONNECTION_ERRORS = frozenset(
 )
 """What accept(2) tells of one connection that is already gone; the next is another one."""
 
-IN_A_ROW, REST_S = 64, 0.01
-"""A flood leaves most of the time to others, and a full queue of the kernel's is still gone through in a second."""
+IN_A_ROW, REST_S = 8, 0.003
+"""A flood leaves most of the time to others, and a full queue of the kernel's is still gone through in two seconds."""
 
 T = TypeVar("T")
 Admit = Callable[[trio.SocketListener, trio.SocketStream], None]

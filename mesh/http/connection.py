@@ -21,7 +21,7 @@ from mesh.http.limits import HttpLimits
 from mesh.http.messages import AnswerFields, Endpoints, HttpRefused, PeerGone, RequestHead, Signal, StoppedReading
 from mesh.http.reactor import ReactorStream
 from mesh.http.responses import BadAnswer, ResponseWriter, refusal, whole_answer
-from mesh.http.slow_lane import UNWELCOME, SlowLane
+from mesh.http.slow_lane import COSTLY_TURNS, UNWELCOME, SlowLane
 from mesh.http.streams import BROKEN, ByteStream, SocketByteStream
 
 logger = logging.getLogger(__name__)
@@ -160,7 +160,7 @@ class HttpConnection:
                     self._judge(exchange)
             if exchange.upgraded or not (exchange.settled or await exchange.settle()):
                 if exchange.sent_on:
-                    self._lane.send(self._address)
+                    self._lane.send(self._address, COSTLY_TURNS)
                 break
             self._ahead = max(self._ahead + 1, self._reader.unread // REQUEST_BYTES) if self._has_more() else 0
             first, self._exchange = False, None
@@ -169,7 +169,7 @@ class HttpConnection:
         """Whether the next request from there has to wait. What an app says is its own affair."""
         own = exchange.refused or self.limits.speaks_for_itself
         if own and exchange.status in UNWELCOME:
-            self._lane.send(self._address, exchange.received_bytes)
+            self._lane.send(self._address, COSTLY_TURNS if exchange.status in (408, 413) else 1)
         elif exchange.status < 400 or not own:
             self._lane.redeem(self._address)
 

@@ -70,7 +70,7 @@ class Exchange:
         self._writer = ResponseWriter(request, keep_alive=request.keep_alive and not connection.draining)
         self._continue_due = request.expects_continue
         self._waited_s = 0.0
-        self.received_bytes = 0
+        self._received = 0
         self.finished = False
         """Has all of the answer been sent?"""
         self.status = 0
@@ -101,7 +101,7 @@ class Exchange:
         if self._asked_at is None:
             return 0.0
         waited_s = self._waited_s + trio.current_time() - self._asked_at
-        return max(0.0, waited_s * self.limits.body_bytes_a_second_min - self.received_bytes)
+        return max(0.0, waited_s * self.limits.body_bytes_a_second_min - self._received)
 
     async def receive(self) -> bytes:
         """The next piece of the request's body, b"" after the last.
@@ -115,13 +115,13 @@ class Exchange:
             if piece is Signal.END:
                 return b""
             if isinstance(piece, bytes):
-                self.received_bytes += len(piece)
+                self._received += len(piece)
                 return piece
             if self._continue_due:
                 self._continue_due = False
                 await send_bounded(self._stream, (CONTINUE,), self.limits)
             if piece := await self._fill():
-                self.received_bytes += len(piece)
+                self._received += len(piece)
                 return piece
 
     async def wait_disconnect(self) -> None:
@@ -251,7 +251,7 @@ class Exchange:
             passed = self._reader.receive_body(piece)
         self._waited_s += trio.current_time() - asked_at
         bytes_due = (self._waited_s - limits.body_idle_s) * limits.body_bytes_a_second_min
-        too_slow = self.received_bytes + len(passed) + self._reader.unread < bytes_due
+        too_slow = self._received + len(passed) + self._reader.unread < bytes_due
         if piece is None or too_slow:
             why = f"the limits are {limits.body_idle_s:g} s between pieces and {limits.body_bytes_a_second_min} bytes/s"
             raise self._reader.fail(

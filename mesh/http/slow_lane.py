@@ -17,8 +17,8 @@ import trio
 TURN_EVERY_S = 0.004
 """Refusing a request takes the API up to a millisecond, the rest of its body included."""
 
-TURN_BYTES, TURNS_OWED_MAX = 256 * 1024, 4
-"""To read so much of a body that is refused in the end takes as long as to refuse a request."""
+COSTLY_TURNS = 5
+"""What it counts for when a body was begun in vain: up to a megabyte was read, or an app was connected to."""
 
 REMEMBERED_S = 10.0
 ADDRESSES_MAX = 10_000
@@ -47,15 +47,15 @@ class SlowLane:
         """By address, the oldest first. It is nearly always empty, which is cheap to see."""
         self._next = trio.Lock()
         self._next_at = -inf
-        self._turns_owed = 0
+        self._next_counts = 1  # for so many turns
         self.turns = 0
         self.is_open = False
         """Nobody waits any more: the server ends."""
 
-    def send(self, address: str, wasted_bytes: int = 0) -> None:
+    def send(self, address: str, turns: int = 1) -> None:
         """For ten seconds, or until it is out of debt, this address takes its turns here. "" is nobody's."""
         if address:
-            self._turns_owed = min(self._turns_owed + wasted_bytes // TURN_BYTES, TURNS_OWED_MAX)
+            self._next_counts = max(self._next_counts, turns)
             held = self.held.pop(address, None) or _Held()
             held.until = trio.current_time() + REMEMBERED_S
             held.debt = min(held.debt + DEBT, DEBT_MAX)
@@ -90,7 +90,7 @@ class SlowLane:
                 async with self._next:
                     if not self.is_open and (held is None or self.holds(address)):
                         await trio.sleep_until(self._next_at)
-                        self._next_at = trio.current_time() + (1 + self._turns_owed) * TURN_EVERY_S
-                        self._turns_owed = 0
+                        self._next_at = trio.current_time() + self._next_counts * TURN_EVERY_S
+                        self._next_counts = 1
                         self.turns += 1
         return trio.current_time() - began

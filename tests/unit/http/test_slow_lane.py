@@ -207,11 +207,11 @@ async def test_what_a_client_has_asked_ahead_takes_no_more_turns_once_it_is_gone
 @pytest.mark.autojump
 async def test_a_large_body_that_was_read_in_vain_costs_more_than_one_turn() -> None:
     async def read_and_refuse(exchange: Exchange) -> None:
-        while exchange.received_bytes < 1 << 20:
-            await exchange.receive()
+        while await exchange.receive():
+            continue
         await exchange.respond(413, [])
 
     server, began = HttpServer(read_and_refuse, OWN), trio.current_time()
     for _ in range(3):
-        await ask(server, "192.0.2.1", ENDLESS)
+        await ask(server, "192.0.2.1", ENDLESS + b"0\r\n\r\n")
     assert trio.current_time() - began == pytest.approx(5 * TURN_EVERY_S)

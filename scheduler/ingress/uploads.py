@@ -30,7 +30,11 @@ CROWD_BYTES_A_SECOND = 64 << 20
 """More uploads than `CROWD` share this pace while others ask, too. A request needs some twenty turns of the loop, and
 in each of them every upload would move all that has come for it."""
 
-OTHERS_REMEMBERED_S = 10.0
+OVERRUN_BYTES_A_SECOND = 16 << 20
+"""Their pace while more want to upload than a replica has places for: a tenth of a processor."""
+
+REMEMBERED_S = 10.0
+"""For so long it counts that somebody else has asked, or that places ran out."""
 
 
 class Uploads:
@@ -46,7 +50,7 @@ class Uploads:
         self._with_leaving_max = self._uploads_max + max(1, places * LEAVING_PERCENT // 100)
         self._requests = requests
         self._begun = self._others = 0
-        self._others_until = self._next_at = -inf
+        self._others_until = self._overrun_until = self._next_at = -inf
         self._at: dict[Target, dict[Exchange, trio.CancelScope]] = {}
 
     def has_room(self, target: Target) -> bool:
@@ -78,11 +82,12 @@ class Uploads:
         """Wait until a piece of this size may pass."""
         now, others = trio.current_time(), self._requests() - self._begun
         if others > self._others:
-            self._others_until = now + OTHERS_REMEMBERED_S
+            self._others_until = now + REMEMBERED_S
         self._others = others
         if now < self._others_until and sum(map(len, self._at.values())) > CROWD:
             turn_at = max(now, self._next_at)
-            self._next_at = turn_at + size_bytes / CROWD_BYTES_A_SECOND
+            rate = OVERRUN_BYTES_A_SECOND if now < self._overrun_until else CROWD_BYTES_A_SECOND
+            self._next_at = turn_at + size_bytes / rate
             await trio.sleep_until(turn_at)
 
     def _unfinished(self, target: Target) -> list[Exchange]:
@@ -93,6 +98,7 @@ class Uploads:
         staying = [each for each in unfinished if not self._at[target][each].cancel_called]
         if len(staying) < self._uploads_max:
             return
+        self._overrun_until = trio.current_time() + REMEMBERED_S
         leaver = _who_gives_way(staying, source) if len(unfinished) < self._with_leaving_max else None
         if leaver is None:
             raise self._refused("too many uploads are under way", 503)

@@ -45,10 +45,12 @@ def serves(node: AttackedNode, attack: Attack, pid: int | None) -> None:
 @pytest.mark.parametrize("attack", [attack for attack in ATTACKS if attack not in IDLE], ids=str)
 def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, attack: Attack) -> None:
     pid = node.daemon.pid
+    needs_place = attack.door == "ingress" and attack.kind.endswith("bodies")  # a replica has 64 for them
+    meeting = 50 if needs_place else len(ADDRESSES)
     with attacked(attack, node.daemon.addresses[attack.door], node.stolen_token) as tally:
         wait_until("the attack is under way", lambda: attack.is_under_way(tally()))
         serves(node, attack, pid)
-        wait_until(f"they meet {attack.at_last}", lambda: tally()[attack.at_last] >= len(ADDRESSES))
+        wait_until(f"they meet {attack.at_last}", lambda: tally()[attack.at_last] >= meeting)
         assert not attack.unexpected(tally())
     if (attack.kind, attack.door) == ("mute-websockets", "ingress"):
         assert node.daemon.status()["limits_hit"]["limit.send-time"] >= len(ADDRESSES)

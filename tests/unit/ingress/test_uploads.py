@@ -12,7 +12,7 @@ import trio.testing
 
 from mesh.http.exchange import Exchange
 from scheduler.ingress.ingress import IngressConfig
-from scheduler.ingress.uploads import CROWD, CROWD_BYTES_A_SECOND, OTHERS_REMEMBERED_S, Uploads
+from scheduler.ingress.uploads import CROWD, CROWD_BYTES_A_SECOND, REMEMBERED_S, Uploads
 from tests.unit.http.served import wire_to
 from tests.unit.ingress.replicas import Answer, Field, field_of, table_of, target_of
 
@@ -82,7 +82,9 @@ async def test_what_is_no_longer_an_upload_is_not_limited_as_one(said: bytes) ->
 
 
 @pytest.mark.autojump
-@pytest.mark.parametrize(("uploading", "others", "takes_s"), [(CROWD + 1, 1, 2), (CROWD + 1, 0, 0), (CROWD, 1, 0)])
+@pytest.mark.parametrize(
+    ("uploading", "others", "takes_s"), [(CROWD + 1, 1, 2), (PLACES, 1, 8), (CROWD + 1, 0, 0), (CROWD, 1, 0)]
+)
 async def test_only_a_crowd_is_paced_and_only_while_others_ask(uploading: int, others: int, takes_s: int) -> None:
     uploads = Uploads(lambda: uploading + others, PLACES)
 
@@ -99,4 +101,4 @@ async def test_only_a_crowd_is_paced_and_only_while_others_ask(uploading: int, o
             for _ in range(3):
                 await uploads.pace(CROWD_BYTES_A_SECOND)
             assert trio.current_time() - began == pytest.approx(expected_s)
-            await trio.sleep(OTHERS_REMEMBERED_S)
+            await trio.sleep(REMEMBERED_S)

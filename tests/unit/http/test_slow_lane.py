@@ -190,8 +190,9 @@ async def test_the_time_for_a_head_does_not_run_while_its_sender_waits_for_a_tur
 @pytest.mark.autojump
 async def test_who_is_far_ahead_takes_turns_from_the_second_request_on() -> None:
     server = HttpServer(answer)
-    await ask(server, "192.0.2.1", 1000 * GET + LAST)
-    assert server.statistics().slowed == 1000
+    request = GET[:-2] + b"X: " + 1000 * b"x" + b"\r\n\r\n"
+    await ask(server, "192.0.2.1", 20 * request + LAST)
+    assert server.statistics().slowed == 20
 
 
 async def test_what_a_client_has_asked_ahead_takes_no_more_turns_once_it_is_gone() -> None:

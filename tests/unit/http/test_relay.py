@@ -19,7 +19,7 @@ from tests.unit.ingress.replicas import target_of
 
 pytestmark = pytest.mark.autojump
 
-LIMITS = RelayLimits(upgraded_idle_s=500)
+LIMITS = RelayLimits(answer_s=4, idle_s=15, upgraded_idle_s=500)
 PIECE = b"x" * 49_999 + b"."
 UPLOAD = b"POST / HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: 1000000\r\n\r\n"
 
@@ -48,7 +48,7 @@ async def relayed(head: bytes) -> AsyncIterator[tuple[Wire, Wire, list[Outcome]]
 
 async def upload_slowly(client: Wire, app: Wire, pieces: int = 20) -> None:
     for _ in range(pieces):
-        await trio.sleep(20)
+        await trio.sleep(1)
         await client.send(PIECE)
         await app.receive_until(b".")
 

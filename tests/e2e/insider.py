@@ -64,10 +64,10 @@ class Insider:
 
 
 @asynccontextmanager
-async def insider(of: Daemon, folder: Path) -> AsyncIterator[Insider]:
-    """Join by an invite of this node, and serve links until the block ends."""
+async def insider(of: Daemon, folder: Path, *flags: str) -> AsyncIterator[Insider]:
+    """Join by an invite of this node, made with these flags, and serve links until the block ends."""
     identity = create_identity(folder / "insider")
-    invited = await trio.to_thread.run_sync(of.run, "invite")
+    invited = await trio.to_thread.run_sync(of.run, "invite", *flags)
     assert invited.status == 0, invited.err
     answer = await join(decode_token(invited.out.strip()), identity, honest(identity), deadline=soon())
     welcome = WELCOME.decode(answer, Welcome)

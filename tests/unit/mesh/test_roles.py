@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import ast
-import importlib
-import pkgutil
+from dataclasses import replace
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -17,9 +15,10 @@ from mesh.names import NodeId, Role
 from mesh.rpc import Caller, Method, RpcServer, Shape
 from mesh.trust import TrustedPeer, TrustStore
 from mesh.tunnel import Tunnel, local_tunnel
-
-ROOT = Path(__file__).resolve().parents[3]
-PACKAGES = ("mesh", "gossip", "consensus", "scheduler", "storage", "daemon")
+from tests.tools.declared import methods, tunnels
+from tests.tools.examples import example_of
+from tests.unit.mesh.nodes import make_nodes, running
+from tests.unit.mesh.ways_in import WAYS, is_meant, ways_in
 
 FOR_UNTRUSTED = {"gossip.stream-probe"}
 """The only thing that a member which is not trusted may ask: whether this node is there."""
@@ -44,45 +43,17 @@ ENOUGH = {
 }
 
 
-def methods() -> dict[str, Method[Any, Any]]:
-    """Every method that stands in the code, by the name of its constant."""
-    found: dict[str, Method[Any, Any]] = {}
-    for package in PACKAGES:
-        for module in pkgutil.walk_packages([str(ROOT / package)], f"{package}."):
-            if module.name.endswith("__main__"):
-                continue
-            values = vars(importlib.import_module(module.name)).items()
-            found |= {name: value for name, value in values if isinstance(value, Method)}
-    return found
-
-
 METHODS = methods()
+"""That these are what real nodes answer is seen in `acceptance/test_who_may_call.py`."""
 
 
-def calls_of(name: str) -> list[tuple[str, ast.Call]]:
-    """(file, call) of each call of a method of this name on something that is called a server."""
-    found = []
-    for package in PACKAGES:
-        for path in sorted((ROOT / package).rglob("*.py")):
-            for node in ast.walk(ast.parse(path.read_text())):
-                if not isinstance(node, ast.Call) or not isinstance(node.func, ast.Attribute):
-                    continue
-                if node.func.attr == name and ast.unparse(node.func.value).endswith("server"):
-                    found.append((path.name, node))
-    return found
-
-
-def test_what_is_registered_is_a_method_with_a_role_and_none_is_for_anyone() -> None:
-    calls = [*calls_of("register"), *calls_of("register_prompt")]
-    registered = {ast.unparse(call.args[0]) for _, call in calls}
-    assert registered == set(METHODS), "what is registered, and what stands in the code, are the same"
-    assert len(METHODS) > 10
+def test_every_method_has_a_role_and_none_is_for_anyone() -> None:
+    assert {"bundle.fetch", "chunks.fetch"} <= METHODS.keys(), "though their constants have one name"
     assert not [method.name for method in METHODS.values() if method.role is Role.ANYONE]
     assert {method.name for method in METHODS.values() if method.role is Role.MEMBER} == FOR_UNTRUSTED
     assert {method.name for method in METHODS.values() if method.for_guests} == OF_UNTRUSTED
-    tunnels = {ast.unparse(call.args[0]): ast.unparse(call.args[1]) for _, call in calls_of("register_tunnel")}
-    assert tunnels
-    assert set(tunnels.values()) <= {"Role.TRUSTED", "Role.VOTER"}
+    assert tunnels()
+    assert set(tunnels().values()) <= {Role.TRUSTED, Role.VOTER}
 
 
 def test_every_method_bounds_its_messages() -> None:
@@ -99,23 +70,57 @@ def trust_of(caller: str) -> TrustStore:
     return TrustStore([TrustedPeer(NodeId("caller"), b"k" * 32, b"c", "caller", *who)])
 
 
+def register(server: RpcServer, method: Method[Any, Any], asked: list[str]) -> None:
+    """Answer it, and note its name each time."""
+
+    def take(_caller: Caller, _request: Any) -> Any:
+        asked.append(method.name)
+        return method.response and example_of(method.response, method.codec)
+
+    async def unary(caller: Caller, request: Any) -> Any:
+        return take(caller, request)
+
+    async def stream(caller: Caller, request: Any) -> Any:
+        yield take(caller, request)
+
+    handlers: dict[Shape, Any] = {Shape.UNARY: unary, Shape.STREAM: stream, Shape.NOTICE: take}
+    if method.name == "ledger.proposals":
+        server.register_prompt(method, lambda caller, request, give: give(take(caller, request)))
+    else:
+        server.register(method, handlers[method.shape])
+
+
+@pytest.mark.parametrize("caller", CALLERS)
+async def test_no_way_over_the_wire_leads_past_the_role(caller: str, tmp_path: Path) -> None:
+    """The caller was a voter when its link and its line were opened: what counts is what it is now."""
+    first, second = make_nodes(tmp_path, 2)
+    asked: list[str] = []
+    known = (*METHODS.values(), replace(METHODS["chunks.fetch"], name="for.voters", role=Role.VOTER))
+    for method in known:
+        register(second.server, method, asked)
+    async with running([first, second]), ways_in(first, second.id, second.address) as ways:
+        who = CALLERS[caller]
+        second.trust.update([first.member(trusted=who[0], voter=who[1])] if who else [])
+        for method in (*known, replace(METHODS["chunks.fetch"], name="not.declared")):
+            may = method in known and caller in ENOUGH[method.role]
+            request = example_of(method.request, method.codec)
+            assert ways.link.notify(method.lane, method.encode_notice(request))  # the question comes behind it
+            served = int(may and method.shape is Shape.NOTICE)
+            for way in WAYS:
+                code = await ways.ask(way, method, method.codec.encode(request))
+                assert (code == "") == is_meant(way, method) if may else code == "refused", (method.name, way, code)
+                served += code == ""
+                assert asked == [method.name] * served, way
+            asked.clear()
+
+
 @pytest.mark.parametrize("caller", CALLERS)
 @pytest.mark.parametrize("name", METHODS)
 async def test_a_method_is_refused_to_whoever_is_too_little(name: str, caller: str) -> None:
     method = METHODS[name]
     asked: list[str] = []
     server = RpcServer()
-
-    async def unary(_caller: Caller, _request: Any) -> str:
-        asked.append(name)
-        return "answer"
-
-    async def stream(_caller: Caller, _request: Any) -> Any:
-        asked.append(name)
-        yield "answer"
-
-    handlers = {Shape.UNARY: unary, Shape.STREAM: stream, Shape.NOTICE: lambda _caller, _request: asked.append(name)}
-    server.register(method, handlers[method.shape])
+    register(server, method, asked)
     trust, who = trust_of(caller), Caller(NodeId("caller"), inf)
     try:
         match method.shape:

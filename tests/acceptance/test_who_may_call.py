@@ -1,0 +1,88 @@
+"""What real daemons answer to other nodes: the methods of the documents and no others, each to its role alone."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from gossip.service import STREAM_PROBE
+from mesh.errors import RefusedError
+from mesh.names import Role
+from tests.e2e import strace
+from tests.e2e.cluster import Daemon, cluster
+from tests.e2e.insider import insider, refused
+from tests.e2e.tabled import TABLE
+from tests.tools.declared import methods, tunnels
+from tests.unit.mesh.nodes import soon
+from tests.unit.mesh.ways_in import WAYS, is_meant, ways_in
+
+NO_MESSAGE = b"\xc1"
+"""Whoever is told so has got past the check of its role, and has changed nothing."""
+
+
+def start(node: Daemon, started: ExitStack) -> None:
+    process = strace.start((), node.home, f"--home={node.home}", f"--name={node.name}", module="tests.e2e.tabled")
+    started.callback(strace.release, process)
+    assert process.wait_ready(), process.lines
+
+
+@pytest.fixture(scope="module")
+def nodes() -> Iterator[list[Daemon]]:
+    """A trusted one and a guest."""
+    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
+    with ExitStack() as started, cluster(folder) as made:
+        first, guest = made.nodes = [Daemon(name, folder / name) for name in ("first", "guest")]
+        start(first, started)
+        assert guest.join(first.run("invite", "--untrusted").out.strip()).status == 0
+        guest.kill_daemon()
+        start(guest, started)
+        yield made.nodes
+    shutil.rmtree(folder, ignore_errors=True)
+
+
+def table_of(node: Daemon, part: str) -> dict[str, Role]:
+    return {name: Role(role) for name, role in json.loads((node.home / TABLE).read_text())[part].items()}
+
+
+def test_what_nodes_answer_is_what_stands_in_the_code(nodes: list[Daemon]) -> None:
+    trusted, guest = (table_of(node, "methods") for node in nodes)
+    assert guest == {name: method.role for name, method in methods().items() if method.for_guests}
+    assert trusted | guest == {name: method.role for name, method in methods().items()}
+    assert trusted.keys() & guest.keys() == {STREAM_PROBE.name}
+    assert table_of(nodes[0], "tunnels") == tunnels()
+    assert table_of(nodes[1], "tunnels") == {"mesh.bridge": Role.TRUSTED}
+
+
+@pytest.mark.parametrize(
+    ("flags", "roles"),
+    [(("--untrusted",), {Role.MEMBER}), ((), {Role.MEMBER, Role.TRUSTED})],
+    ids=["untrusted", "observer"],
+)
+async def test_a_daemon_answers_each_method_in_each_way_to_its_role_alone(
+    nodes: list[Daemon], flags: tuple[str, ...], roles: set[Role], tmp_path: Path
+) -> None:
+    node = nodes[0]
+    table, count = table_of(node, "methods"), refused(node, "method")
+    (row,) = [row for row in node.client.get("/v1/nodes")["nodes"] if row["name"] == node.name]
+    asked, address = row["id"], row["addresses"]["mesh"]
+    async with insider(node, tmp_path, *flags) as member, ways_in(member.node, asked, address) as ways:
+        for method in (*methods().values(), replace(STREAM_PROBE, name="not.declared")):
+            for way in WAYS:
+                code = await ways.ask(way, method, NO_MESSAGE)
+                count += code == "refused"
+                if table.get(method.name) not in roles:
+                    assert code == "refused", (method.name, way)
+                elif is_meant(way, method):
+                    assert code == "protocol", (method.name, way)
+        for kind in (*tunnels(), "not.declared"):
+            if tunnels().get(kind) not in roles:
+                with pytest.raises(RefusedError, match="opens no tunnel"):
+                    await member.node.peers.open_tunnel(asked, kind, b"", deadline=soon())
+    assert refused(node, "method") > count

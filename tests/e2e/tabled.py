@@ -1,0 +1,34 @@
+"""A daemon that writes down what it answers once it is ready: `python -m tests.e2e.tabled`, as `python -m daemon`."""
+
+from __future__ import annotations
+
+import gc
+import json
+import sys
+from pathlib import Path
+from typing import Any, cast
+
+from daemon.__main__ import _flags, main
+from daemon.ready import Ready
+from mesh.rpc import RpcServer
+
+TABLE = "table.json"
+"""In its home: the role of each method, and of each kind of tunnel."""
+
+
+def write_when_ready(path: Path) -> None:
+    tell = Ready.tell
+
+    def write_and_tell(*arguments: Any) -> None:
+        (server,) = [each for each in gc.get_objects() if isinstance(each, RpcServer)]
+        methods = {method.name: method.role.value for method in server.methods()}
+        tunnels = {kind: role.value for kind, (role, _) in server._tunnels.items()}
+        path.write_text(json.dumps({"methods": methods, "tunnels": tunnels}))
+        tell(*arguments)
+
+    cast(Any, Ready).tell = write_and_tell
+
+
+if __name__ == "__main__":
+    write_when_ready(Path(_flags(sys.argv[1:])["home"]) / TABLE)
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,58 @@
+"""Each way in which a call comes over the wire, taken by hand: who means harm does not choose as `mesh.calls` does."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from mesh.bulk_line import BulkLine, begin_line, call_head
+from mesh.calls import _ask, _ask_at_length
+from mesh.lanes import Lane
+from mesh.link import Link
+from mesh.methods import FAILURE, FOREVER, Method, Shape, rebuilt
+from mesh.names import NodeId
+from mesh.tls import ALPN_BULK, TlsContexts, TlsStream
+from mesh.transports.tcp import dial_tcp
+from tests.unit.mesh.nodes import Node, soon
+
+WAYS = ("question", "stream", "line")
+"""Of those that are answered."""
+
+
+@dataclass(frozen=True, slots=True)
+class WaysIn:
+    """A link and a line from one node to another."""
+
+    link: Link
+    line: BulkLine
+
+    async def ask(self, way: str, method: Method[Any, Any], request: bytes) -> str:
+        """The code of the error that it is answered with; "" for none."""
+        reply: bytes | memoryview | None
+        if way == "line":
+            await self.line.send(call_head(method.name_on_the_wire, FOREVER), request)
+            reply = await self.line.message(await self.line.next_length() or 0)
+        else:
+            reply = await (_ask if way == "question" else _ask_at_length)(self.link, method, request, soon())
+        assert reply is not None
+        return rebuilt(reply[1:]).stable_code if reply[:1] == FAILURE else ""
+
+
+@asynccontextmanager
+async def ways_in(node: Node, other: NodeId, address: str) -> AsyncIterator[WaysIn]:
+    link = await node.peers._ways.link_to(other, soon())
+    # Once it has answered, the other end has the link in its table, and gives a line.
+    await link.questions.ask(Lane.CONTROL, b"\7nothing", b"", FOREVER)
+    context = TlsContexts(node.identity, node.trust).dial(link.certificate, protocol=ALPN_BULK)
+    tls = TlsStream(await dial_tcp(address), context, server_side=False)
+    async with aclosing(await begin_line(tls, link.certificate, node.boot_nonce)) as line:
+        yield WaysIn(link, line)
+
+
+def is_meant(way: str, method: Method[Any, Any]) -> bool:
+    """Whether this method may come in this way at all."""
+    if way == "stream":
+        return method.shape is not Shape.NOTICE
+    return method.shape is Shape.UNARY and (way == "question" or method.lane is Lane.BULK)

@@ -1,5 +1,5 @@
 """Rewrites the generated parts of docs/: the code map (of the modules' first lines), what the API does and answers,
-what the SQL database can do.
+what nodes ask of each other, what the SQL database can do.
 
 It writes the index of the SQL functions as well, which the program reads.
 
@@ -49,6 +49,19 @@ def operations() -> str:
     return "\n".join(rows)
 
 
+def methods() -> str:
+    """Every method and every kind of tunnel between nodes, with the role it asks."""
+    from tests.tools import declared
+
+    rows = ["| method | role | shape | lane | asked of guests |", "|---|---|---|---|---|"]
+    for name, method in declared.methods().items():
+        lane, guests = method.lane.name.lower(), "yes" if method.for_guests else "no"
+        rows.append(f"| `{name}` | {method.role.value} | {method.shape.value} | {lane} | {guests} |")
+    rows += ["", "| tunnel | role |", "|---|---|"]
+    rows += [f"| `{kind}` | {role.value} |" for kind, role in declared.tunnels().items()]
+    return "\n".join(rows)
+
+
 def documents() -> str:
     """Every document with its fields."""
     from tests.tools import documents_page
@@ -70,6 +83,7 @@ FUNCTIONS = "query/functions/index.tsv"
 GENERATED = {
     "docs/architecture.md": ("code map", code_map),
     "docs/api.md": ("operations", operations),
+    "docs/methods.md": ("methods", methods),
     "docs/sql.md": ("abilities", abilities),
     DOCUMENTS: ("documents", documents),
 }

@@ -146,7 +146,10 @@ class Codec:
             )
         except (ValueError, msgpack.exceptions.UnpackException, RecursionError) as error:
             raise ProtocolError("not a message", why=str(error) or type(error).__name__) from error
-        message: T = self._message_of(raw) if expected is None else self._by_class[expected].decode(raw)
+        try:
+            message: T = self._message_of(raw) if expected is None else self._by_class[expected].decode(raw)
+        except RecursionError:  # msgpack goes deeper than Python does
+            raise ProtocolError("not a message", why="it is nested too deeply") from None
         if expected is not None and type(message) is not expected:
             raise ProtocolError(f"expected a {expected.__name__} and got a {type(message).__name__}")
         return message
@@ -171,7 +174,10 @@ class Codec:
             upgrade = entry.upgrades.get(old)
             if upgrade is None:
                 raise ProtocolError(f"{kind!r} version {old} is no longer readable")
-            fields = upgrade(fields)
+            try:
+                fields = upgrade(fields)  # nobody has checked them yet
+            except (LookupError, TypeError, ValueError) as error:
+                raise ProtocolError(f"damaged {kind!r} of version {old}", why=str(error)) from error
         return entry.decode([kind, entry.version, fields])
 
     def _encode_first(self, message: object) -> Any:

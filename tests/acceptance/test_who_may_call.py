@@ -10,11 +10,12 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
+import msgpack
 import pytest
 
 from gossip.service import STREAM_PROBE
 from mesh.errors import RefusedError
-from mesh.names import Role
+from mesh.names import NodeId, Role
 from tests.e2e import strace
 from tests.e2e.cluster import Daemon, cluster
 from tests.e2e.insider import insider, refused
@@ -47,6 +48,11 @@ def nodes() -> Iterator[list[Daemon]]:
     shutil.rmtree(folder, ignore_errors=True)
 
 
+def place_of(node: Daemon) -> tuple[NodeId, str]:
+    (row,) = [row for row in node.client.get("/v1/nodes")["nodes"] if row["name"] == node.name]
+    return row["id"], row["addresses"]["mesh"]
+
+
 def table_of(node: Daemon, part: str) -> dict[str, Role]:
     return {name: Role(role) for name, role in json.loads((node.home / TABLE).read_text())[part].items()}
 
@@ -70,8 +76,7 @@ async def test_a_daemon_answers_each_method_in_each_way_to_its_role_alone(
 ) -> None:
     node = nodes[0]
     table, count = table_of(node, "methods"), refused(node, "method")
-    (row,) = [row for row in node.client.get("/v1/nodes")["nodes"] if row["name"] == node.name]
-    asked, address = row["id"], row["addresses"]["mesh"]
+    asked, address = place_of(node)
     async with insider(node, tmp_path, *flags) as member, ways_in(member.node, asked, address) as ways:
         for method in (*methods().values(), replace(STREAM_PROBE, name="not.declared")):
             for way in WAYS:
@@ -86,3 +91,21 @@ async def test_a_daemon_answers_each_method_in_each_way_to_its_role_alone(
                 with pytest.raises(RefusedError, match="opens no tunnel"):
                     await member.node.peers.open_tunnel(asked, kind, b"", deadline=soon())
     assert refused(node, "method") > count
+
+
+@pytest.mark.parametrize(
+    ("flags", "name", "message"),
+    [
+        (("--untrusted",), "gossip.stream-probe", msgpack.packb(["push-pull", 1, [None]])[:-1] * 500 + b"\xc0"),
+        ((), "chunks.ask", msgpack.packb(["chunk.ask", 1, []])),
+    ],
+    ids=["nested without end", "an old version without its fields"],
+)
+async def test_a_malformed_request_of_a_member_ends_no_daemon(
+    nodes: list[Daemon], flags: tuple[str, ...], name: str, message: bytes, tmp_path: Path
+) -> None:
+    node, pid = nodes[0], nodes[0].pid
+    async with insider(node, tmp_path, *flags) as member, ways_in(member.node, *place_of(node)) as ways:
+        for way in ("question", "stream"):
+            assert await ways.ask(way, methods()[name], message) == "protocol"
+    assert node.pid == pid

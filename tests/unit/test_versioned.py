@@ -119,6 +119,22 @@ def test_deep_nesting_is_refused_not_overflowed() -> None:
         CODEC.decode(b"\x91" * 4000)
 
 
+def test_messages_within_messages_are_refused_not_overflowed() -> None:
+    codec = Codec()
+    codec.message("test.stem", version=2, upgrades={1: lambda fields: [*fields, None]})(Stem)
+    before_child = msgpack.packb(["test.stem", 1, [[], ["a", b"b"], [], None]])[:-1]
+    with pytest.raises(ProtocolError, match="too deeply"):
+        codec.decode(before_child * 500 + b"\xc0")
+
+
+@pytest.mark.parametrize("fields", [[], [None], ["x"]])
+def test_fields_that_an_upgrade_cannot_use_are_the_senders_fault(fields: list[Any]) -> None:
+    codec = Codec()
+    codec.message("test.leaf", version=2, upgrades={1: lambda old: [str(int(old[0]))]})(Leaf)
+    with pytest.raises(ProtocolError, match="of version 1"):
+        codec.decode(msgpack.packb(["test.leaf", 1, fields]))
+
+
 def test_threads_that_are_the_first_to_write_a_kind_do_not_trip_over_each_other(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -1,5 +1,5 @@
-"""The HTTP/1.1 and WebSocket cases of shared/data/http-ws, each whole and byte by byte, on the server and through the
-relay before it.
+"""The HTTP/1.1 and WebSocket cases of shared/data/http-ws at each of the `doors`: whole, byte by byte, and whole on a
+connection that has had an answer before.
 
 Format: SOURCES.md beside the data. A case of level MUST (or of our own policy) that fails is a bug; what is SHOULD or
 MAY is held to as well, for the data allows every answer that the RFC allows.
@@ -10,42 +10,48 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+import shutil
+import tempfile
 import zlib
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 import trio
-import trio.testing
 
-from mesh.http.asgi import asgi_handler
-from mesh.http.exchange import Exchange, Handler
-from mesh.http.forwarding import Address
+from daemon.home import Home
 from mesh.http.http1 import ResponseReader
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import PeerGone, ResponseHead, Signal
-from mesh.http.relay import Fate, RelayLimits, RequestBody, Upstream, relay
-from mesh.http.server import HttpServer
-from mesh.http.websocket import refused_handshake
-from scheduler.ingress.local import open_loopback
+from tests.acceptance.test_who_may import ask
+from tests.conformance.doors import BUCKET, Door, transmit
+from tests.e2e.cluster import cluster
 
 DATA = Path(__file__).resolve().parents[3] / "shared" / "data" / "http-ws"
 if not DATA.is_dir():
     pytest.skip(f"SKIPPED conformance http-ws: no cases at {DATA}", allow_module_level=True)
 
-LIMITS = HttpLimits(linger_s=0.5)
 READER_LIMITS = HttpLimits()
-RELAY_LIMITS = RelayLimits()
-PAUSE_S = 0.01
-"""Between the parts of a case: long enough for the server to have read the part and to wait for the next."""
 
 
-def cases(name: str, *, kind: str | None = None) -> list[Any]:
+def doors_for(case: dict[str, Any]) -> tuple[str, ...]:
+    """What is to be refused needs no echo, and goes to the daemon itself. That refuses any handshake of a stranger."""
+    if case["expect"] not in ("reject", "close"):
+        return "relay", "server"
+    return ("relay", "server", "daemon") if case.get("kind") == "handshake" else ("relay", "daemon")
+
+
+def cases(name: str, *, kind: str | None = None) -> Any:
     with (DATA / name).open() as file:
-        return [pytest.param(case, id=case["id"]) for case in map(json.loads, file) if case.get("kind") == kind]
+        found = [
+            pytest.param(case, door, id=f"{case['id']}-{door}")
+            for case in map(json.loads, file)
+            if case.get("kind") == kind
+            for door in doors_for(case)
+        ]
+    return pytest.mark.parametrize(("case", "door"), found, indirect=["door"])
 
 
 @dataclass(slots=True)
@@ -63,95 +69,40 @@ class Told:
     closed: bool
 
 
-async def echo(scope: Any, receive: Any, send: Any) -> None:
-    """Reads the whole body and tells its size and hash; echoes WebSocket messages."""
-    if scope["type"] == "websocket":
-        await receive()
-        await send({"type": "websocket.accept"})
-        while (message := await receive())["type"] == "websocket.receive":
-            await send({**message, "type": "websocket.send"})
-        return
-    body = b""
-    more = True
-    while more:
-        message = await receive()
-        if message["type"] == "http.disconnect":
-            return
-        body += message["body"]
-        more = message["more_body"]
-    told = [(b"x-length", b"%d" % len(body)), (b"x-digest", hashlib.sha256(body).hexdigest().encode())]
-    await send({"type": "http.response.start", "status": 200, "headers": told})
-    await send({"type": "http.response.body", "body": b"served"})
+@pytest.fixture(scope="module")
+def daemon() -> Iterator[Door]:
+    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
+    with cluster(folder) as made:
+        node = made.add()
+        token = node.client.post("/v1/tokens", {"name": "cases", "scopes": ["data"], "life_ms": 86_400_000})["token"]
+        assert ask(node, "PUT", BUCKET, token=token).status == 200
+        yield Door("daemon", int(node.addresses["http"].rpartition(":")[2]), token)
+        assert "Traceback" not in Home(node.home).daemon_log.read_text()
+    shutil.rmtree(folder, ignore_errors=True)
 
 
-def relaying_to(port: int) -> Handler:
-    """A handler that passes every request to the server on a port, each over a connection of its own."""
-
-    async def pass_on(exchange: Exchange) -> None:
-        if await refused_handshake(exchange):
-            return
-        upstream = Upstream(await open_loopback(port, deadline=trio.current_time() + 5), RELAY_LIMITS)
-        try:
-            body = RequestBody(exchange)
-            outcome = await relay(exchange, upstream, body, Address(exchange.request.target), RELAY_LIMITS)
-            assert outcome.fate is Fate.SERVED, outcome
-        finally:
-            await upstream.aclose()
-
-    return pass_on
-
-
-async def listening(nursery: trio.Nursery, handler: Handler) -> int:
-    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    await nursery.start(HttpServer(handler, LIMITS).run, listeners)
-    return int(listeners[0].socket.getsockname()[1])
-
-
-@asynccontextmanager
-async def connected(through: str) -> AsyncIterator[trio.SocketStream]:
-    async with trio.open_nursery() as nursery:
-        port = await listening(nursery, asgi_handler(echo))
-        if through == "relay":
-            port = await listening(nursery, relaying_to(port))
-        async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
-            yield stream
-        nursery.cancel_scope.cancel()
+@pytest.fixture
+def door(request: pytest.FixtureRequest) -> Door:
+    found: Door = request.getfixturevalue("daemon") if request.param == "daemon" else Door(request.param)
+    return found
 
 
 def every_way(test: Any) -> Any:
-    """Whole and byte by byte, on the server and through the relay."""
-    test = pytest.mark.parametrize("bytewise", [False, True], ids=["whole", "bytewise"])(test)
-    return pytest.mark.deadline(60)(pytest.mark.parametrize("through", ["server", "relay"])(test))
+    return pytest.mark.deadline(60)(pytest.mark.parametrize("way", ["whole", "bytewise", "warm"])(test))
 
 
-def parts_of(case: dict[str, Any], kind: str, *, bytewise: bool) -> list[bytes]:
+def parts_of(case: dict[str, Any], kind: str, way: str, door: Door) -> list[bytes]:
     if f"{kind}_b64" in case:
         parts = [base64.b64decode(case[f"{kind}_b64"])]
     elif f"{kind}_zlib_b64" in case:
         parts = [zlib.decompress(base64.b64decode(case[f"{kind}_zlib_b64"]))]
     else:
         parts = [base64.b64decode(part) for part in case["parts_b64"]]
-    if bytewise:
+    parts[0] = door.addressed(parts[0])
+    if way == "bytewise":
         whole = b"".join(parts)
         return [whole[at : at + 1] for at in range(len(whole))]
     return parts
-
-
-async def transmit(
-    stream: trio.SocketStream, parts: list[bytes], sent: trio.Event, *, half_close: bool = False
-) -> None:
-    """Send the parts; a server that has refused already may not be listening any more."""
-    try:
-        for at, part in enumerate(parts):
-            if at and len(part) > 1:
-                await trio.sleep(PAUSE_S)
-            await stream.send_all(part)
-        if half_close:
-            await stream.send_eof()
-    except trio.BrokenResourceError:
-        return
-    finally:
-        sent.set()
 
 
 async def collect(stream: trio.SocketStream, methods: list[str], count: int, *, to_the_end: bool) -> Told:
@@ -203,17 +154,16 @@ async def is_open(stream: trio.SocketStream) -> bool:
 
 
 @every_way
-@pytest.mark.parametrize("case", cases("http1-cases.jsonl"))
-async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], bytewise: bool, through: str) -> None:
+@cases("http1-cases.jsonl")
+async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     expect = case["expect"]
     count = case["max_responses"]
     to_the_end = expect in ("reject", "close") or bool(case.get("close_after")) or "canary" in case
     sent = trio.Event()
-    async with connected(through) as stream, trio.open_nursery() as nursery:
-        parts = parts_of(case, "request", bytewise=bytewise)
+    async with door.connected(way) as stream, trio.open_nursery() as nursery:
+        parts = parts_of(case, "request", way, door)
         nursery.start_soon(lambda: transmit(stream, parts, sent, half_close=bool(case.get("half_close"))))
         told = await collect(stream, case.get("methods", []), count, to_the_end=to_the_end)
-        nursery.cancel_scope.cancel()
         served = [answer for answer in told.answers if answer.head.status < 400]
         assert len(told.answers) <= max(count, 1)
         if expect == "accept":
@@ -230,15 +180,14 @@ async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], byte
         assert all(status in case.get("statuses", [400]) for status in refused), refused
         if "canary" in case:
             assert len(served) <= 1 and told.closed
+        nursery.cancel_scope.cancel()  # last: a wait behind it would end the test, and pass it
 
 
 @every_way
-@pytest.mark.parametrize("case", cases("websocket-cases.jsonl", kind="handshake"))
-async def test_websocket_handshake_is_answered_as_the_rfc_says(
-    case: dict[str, Any], bytewise: bool, through: str
-) -> None:
-    async with connected(through) as stream:
-        await transmit(stream, parts_of(case, "request", bytewise=bytewise), trio.Event())
+@cases("websocket-cases.jsonl", kind="handshake")
+async def test_websocket_handshake_is_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
+    async with door.connected(way) as stream:
+        await transmit(stream, parts_of(case, "request", way, door), trio.Event())
         head = await next_head(stream, ResponseReader(READER_LIMITS), "GET")
         assert head is not None
         assert head.status in case["statuses"]
@@ -319,19 +268,16 @@ async def close_codes(frames: Frames) -> tuple[list[int | None], bool]:
 
 
 @every_way
-@pytest.mark.parametrize("case", cases("websocket-cases.jsonl", kind="frames"))
-async def test_websocket_frames_are_answered_as_the_rfc_says(
-    case: dict[str, Any], bytewise: bool, through: str
-) -> None:
-    large = case.get("frames_length", 0) > 10_000
+@cases("websocket-cases.jsonl", kind="frames")
+async def test_websocket_frames_are_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     sent = trio.Event()
-    async with connected(through) as stream, trio.open_nursery() as nursery:
+    async with door.connected(way) as stream, trio.open_nursery() as nursery:
         await stream.send_all(HANDSHAKE)
         reader = ResponseReader(READER_LIMITS)
         head = await next_head(stream, reader, "GET")
         assert head is not None and head.status == 101
         frames = Frames(stream, reader.take_rest())
-        parts = parts_of(case, "frames", bytewise=bytewise and not large)
+        parts = parts_of(case, "frames", way, door)
         nursery.start_soon(lambda: transmit(stream, parts, sent, half_close=bool(case.get("half_close"))))
         if case["expect"] == "ok":
             await expect_echo(frames, case)

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 import trio
+import trio.testing
 
+from scheduler.ingress.shortcut import Taken
+from tests.conformance.doors import warm_up
 from tests.conformance.smuggling import CASES
 from tests.unit.ingress.replicas import Field, field_of, table_of, target_of
 
@@ -20,6 +23,7 @@ class ByLength(BaseHTTPRequestHandler):
     """The standard library's server, which knows no chunks: what follows a head that has no length is the next one."""
 
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
     seen: list[str]
 
     def answer(self) -> None:
@@ -114,21 +118,28 @@ async def before(kind: str) -> AsyncIterator[tuple[Field, list[str]]]:
             yield field, seen
 
 
-def in_pieces(request: bytes) -> list[bytes]:
-    return [request[at : at + 1] for at in range(len(request))]
+def pieces_of(request: bytes, way: str) -> list[bytes]:
+    if way == "bytewise":
+        return [request[at : at + 1] for at in range(len(request))]
+    if way == "warm-get":  # what the shortcut takes: the head of a GET, and nothing behind it
+        head, end, body = request.replace(b"POST ", b"GET ", 1).partition(b"\r\n\r\n")
+        return [head + end, body]
+    return [request]
 
 
-@pytest.mark.parametrize("cut", [lambda request: [request], in_pieces], ids=["whole", "bytewise"])
+@pytest.mark.parametrize("way", ["whole", "bytewise", "warm", "warm-get"])
 @pytest.mark.parametrize("kind", ["by-length", "by-chunks"])
 @pytest.mark.parametrize("request_bytes", CASES.values(), ids=CASES.keys())
-async def test_a_hidden_request_stays_hidden(
-    request_bytes: bytes, kind: str, cut: Callable[[bytes], list[bytes]]
-) -> None:
+async def test_a_hidden_request_stays_hidden(request_bytes: bytes, kind: str, way: str) -> None:
     async with before(kind) as (field, seen):
         async with await field.connect() as attacker:
+            if way.startswith("warm"):
+                assert await warm_up(attacker, "web.localhost") == 200
             try:
-                for piece in cut(request_bytes):
+                for piece in pieces_of(request_bytes, way):
                     await attacker.send_all(piece)
+                    if way.startswith("warm"):
+                        await trio.testing.wait_all_tasks_blocked()
                 await attacker.send_eof()
                 while await attacker.receive_some(65536):
                     continue
@@ -137,7 +148,23 @@ async def test_a_hidden_request_stays_hidden(
         for _ in range(2):
             async with field.ask("/victim") as response:
                 assert (response.status, await response.read(1000)) == (200, b"/victim")
-        assert set(seen) <= {"/first", "/victim"}, seen
+        assert set(seen) <= {"/warm", "/first", "/victim"}, seen
+
+
+async def test_a_warm_connection_leads_to_the_shortcut_and_the_pool(monkeypatch: pytest.MonkeyPatch) -> None:
+    send, sent = Taken.send, []
+
+    def noted(taken: Taken) -> bool:
+        sent.append(send(taken))
+        return sent[-1]
+
+    monkeypatch.setattr(Taken, "send", noted)
+    async with before("by-chunks") as (field, _), await field.connect() as client:
+        await warm_up(client, "web.localhost")
+        sent.clear()
+        await warm_up(client, "web.localhost")
+        assert sent == [True]
+        assert field.upstreams.opened == [ONE]
 
 
 def test_there_are_enough() -> None:

@@ -7,19 +7,21 @@ another as none has gone yet. Source: AFL's edge coverage (Zalewski, technical w
 from __future__ import annotations
 
 import ast
+import importlib
 import json
 import random
 import sys
 import tempfile
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from pathlib import Path
 from types import CodeType, FrameType
 from typing import Any
 
 import coverage
 
-from tests.fuzz.changes import changed
 from tests.fuzz.targets import ROOT, Target
+from tests.tools.declared import codecs
 
 FOLDER = Path(__file__).with_name("inputs")
 Step = tuple[CodeType, int, int]
@@ -40,15 +42,28 @@ def keep(target: Target, inputs: Iterable[bytes]) -> None:
 
 
 def files_of(target: Target) -> set[str]:
-    return {str(ROOT / parser.partition(":")[0]) for parser in target.parsers}
+    return {str(ROOT / file) for file in target.parsers}
+
+
+def forget(target: Target) -> None:
+    """Have its parsers do again what they do only once, or their branches would depend on what ran before."""
+    for file in target.parsers:
+        for value in vars(importlib.import_module(file.removesuffix(".py").replace("/", "."))).values():
+            if hasattr(value, "cache_clear"):
+                value.cache_clear()
+    if "mesh/record_maker.py" in target.parsers:
+        for codec in codecs():
+            for cls, kind in codec._by_class.items():
+                kind.encode, kind.decode = codec._encode_first, codec._decode_first(cls)
 
 
 def grow(target: Target, count: int, rng: random.Random) -> tuple[bytes, ...]:
     """Try so many changes of what is known; returns all that is worth keeping."""
+    forget(target)
     follower = Follower(files_of(target))
-    found = [each for each in kept(target) if follower.goes_anew(target.parse, each)]
+    found = [each for each in kept(target) if follower.goes_anew(target.parse, each) or each in target.examples]
     for _ in range(count):
-        candidate = changed(rng.choice(found), found, target.words, rng)
+        candidate = target.another(found, rng)
         if follower.goes_anew(target.parse, candidate):
             found.append(candidate)
     return tuple(found)
@@ -88,8 +103,22 @@ class Follower:
         return step
 
 
-def branches(target: Target) -> tuple[int, int, list[str]]:
-    """(taken, all, where others are) of the branches of its parsers, by what is kept alone."""
+@dataclass(frozen=True, slots=True)
+class Branches:
+    """Of one file."""
+
+    file: str
+    taken: int
+    missing: tuple[str, ...]  # from which line to which
+
+    @property
+    def total(self) -> int:
+        return self.taken + len(self.missing)
+
+
+def branches(target: Target) -> list[Branches]:
+    """Of each file of its parsers, by what is kept alone."""
+    forget(target)
     tracer = coverage.Coverage(branch=True, config_file=False, data_file=None, include=sorted(files_of(target)))
     inputs = kept(target)
     tracer.start()
@@ -99,13 +128,13 @@ def branches(target: Target) -> tuple[int, int, list[str]]:
     with tempfile.NamedTemporaryFile(suffix=".json") as out:
         tracer.json_report(outfile=out.name, morfs=sorted(files_of(target)))
         report = json.loads(Path(out.name).read_text())["files"]
-    taken = total = 0
-    missing = []
-    for parser in target.parsers:
-        file, _, name = parser.partition(":")
-        one = next(found for path, found in report.items() if Path(path).resolve() == ROOT / file)
-        part = one["functions"][name] if name else one
-        taken += part["summary"]["covered_branches"]
-        total += part["summary"]["num_branches"]
-        missing += [f"{file}:{begin}→{end}" for begin, end in part["missing_branches"]]
-    return taken, total, missing
+    functions = {Path(path).resolve(): found["functions"] for path, found in report.items()}
+    return [_counted(file, functions[ROOT / file], others.split()) for file, others in target.parsers.items()]
+
+
+def _counted(file: str, functions: dict[str, Any], left_out: list[str]) -> Branches:
+    counted = [
+        found for name, found in functions.items() if name and not any(f".{each}." in f".{name}." for each in left_out)
+    ]
+    missing = tuple(f"{begin}→{end}" for found in counted for begin, end in found["missing_branches"])
+    return Branches(file, sum(found["summary"]["covered_branches"] for found in counted), missing)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import gc
+import math
 import multiprocessing
 import os
 import random
@@ -16,17 +17,19 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.fuzz.changes import changed
 from tests.fuzz.corpus import branches, grow, keep, kept
 from tests.fuzz.targets import TARGETS, Target
 
 SLOW_S = 0.1
 GROWTH_MIB_MAX = 64.0
+"""Of all targets together. Each has one process for all its inputs, so the smallest leak adds up."""
+
 FLOOR = 0.85
+"""Of the branches of each file."""
+
 WARM_UP = 2_000
 """Caches with a bound are filled by then."""
 
-BATCH = 20_000
 FINDINGS_MAX = 5
 SHARE_MIN = 0.2
 """Of tries to find new inputs, for a parser that is slow."""
@@ -34,7 +37,7 @@ SHARE_MIN = 0.2
 
 @dataclass(slots=True)
 class Found:
-    """What one batch came to."""
+    """What all inputs of one target came to."""
 
     target: str
     inputs: int
@@ -48,27 +51,26 @@ def resident_mib() -> float:
     return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
-def hammer(name: str, count: int, seed: int) -> Found:
+def hammer(target: Target, count: int, seed: int) -> Found:
     """So many changes of what is kept; every exception is a finding."""
-    target = next(each for each in TARGETS if each.name == name)
-    rng, inputs = random.Random(f"{name}:{seed}"), kept(target)
-    found = Found(name, count, 0.0, 0.0, [])
+    rng, inputs = random.Random(f"{target.name}:{seed}"), kept(target)
+    found = Found(target.name, 0, 0.0, 0.0, [])
     before = resident_mib()
     for number in range(count):
         if number == WARM_UP:
             gc.collect()
             before = resident_mib()
-        raw = changed(rng.choice(inputs), inputs, target.words, rng)
+        raw = target.another(inputs, rng)
+        found.inputs += 1
         began = time.perf_counter()
         try:
             target.parse(raw)
         except Exception as error:
             found.findings.append(f"{type(error).__name__}: {error}: {raw!r}")
         taken = time.perf_counter() - began
-        if taken > found.slowest_s:
-            found.slowest_s = cpu_s(target, raw) if taken > SLOW_S else taken
-            if found.slowest_s > SLOW_S:
-                found.findings.append(f"{found.slowest_s:.3f} s: {raw!r}")
+        if taken > SLOW_S and (taken := cpu_s(target, raw)) > SLOW_S:
+            found.findings.append(f"{taken:.3f} s: {raw!r}")
+        found.slowest_s = max(found.slowest_s, taken)
         if len(found.findings) >= FINDINGS_MAX:
             break
     gc.collect()
@@ -86,15 +88,10 @@ def cpu_s(target: Target, raw: bytes) -> float:
     return min(costs)
 
 
-def batches(inputs: int) -> list[tuple[str, int, int]]:
-    """All inputs, shared out among the targets."""
+def shared_out(inputs: int, seed: int) -> list[tuple[Target, int, int]]:
+    """The arguments of `hammer` for each target."""
     shares = sum(target.share for target in TARGETS)
-    made = []
-    for target in TARGETS:
-        left = round(inputs * target.share / shares)
-        size = max(1, round(BATCH * target.share))
-        made += [(target.name, min(size, left - start), start) for start in range(0, left, size)]
-    return made
+    return [(target, math.ceil(inputs * target.share / shares), seed) for target in TARGETS]
 
 
 def main() -> int:
@@ -109,22 +106,23 @@ def main() -> int:
                 target,
                 grow(target, round(arguments.grow * max(target.share, SHARE_MIN)), random.Random(arguments.seed)),
             )
-    with multiprocessing.get_context("forkserver").Pool() as pool:
-        results = pool.starmap(hammer, batches(arguments.inputs), chunksize=1)
-    failed = False
+    context = multiprocessing.get_context("forkserver")
+    context.set_forkserver_preload(["tests.fuzz.corpus"])
+    with context.Pool(maxtasksperchild=1) as pool:
+        results = pool.starmap(hammer, shared_out(arguments.inputs, arguments.seed), chunksize=1)
+    failed = sum(found.growth_mib for found in results) > GROWTH_MIB_MAX
     print(f"{'parser':<12}{'inputs':>10}{'slowest':>10}{'growth':>10}  branches by what is kept")
-    for target in TARGETS:
-        mine = [result for result in results if result.target == target.name]
-        taken, total, missing = branches(target)
-        slowest, growth = max(result.slowest_s for result in mine), max(result.growth_mib for result in mine)
-        findings = [finding for result in mine for finding in result.findings][:FINDINGS_MAX]
-        failed |= bool(findings) or growth > GROWTH_MIB_MAX or taken < FLOOR * total
-        count = sum(result.inputs for result in mine)
-        print(f"{target.name:<12}{count:>10}{slowest * 1000:>7.1f} ms{growth:>6.1f} MiB  {taken} of {total}")
-        for finding in findings:
+    for target, found in zip(TARGETS, results, strict=True):
+        files = branches(target)
+        short = [each for each in files if each.taken < FLOOR * each.total]
+        failed |= bool(found.findings or short)
+        counts = ", ".join(f"{Path(each.file).stem} {each.taken}/{each.total}" for each in files)
+        cost = f"{found.slowest_s * 1000:>7.1f} ms{found.growth_mib:>6.1f} MiB"
+        print(f"{target.name:<12}{found.inputs:>10}{cost}  {counts}")
+        for finding in found.findings:
             print(f"FOUND {finding}")
-        if taken < FLOOR * total:
-            print(f"  not taken: {' '.join(missing)}")
+        for each in short:
+            print(f"  not taken in {each.file}: {' '.join(each.missing)}")
     return 1 if failed else 0
 
 

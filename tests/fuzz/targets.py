@@ -1,4 +1,4 @@
-"""What is fuzzed without an end: each parser that reads what others wrote, with examples, words and its functions.
+"""What is fuzzed without an end: each parser that reads what others wrote, with examples, words and its files.
 
 A target takes any bytes and raises nothing. What is sealed on its way (datagrams, log records) is sealed here, so that
 changes reach what lies behind the seal as well: a node that holds the key may be the one that lies (attack 11).
@@ -6,14 +6,25 @@ changes reach what lies behind the seal as well: a node that holds the key may b
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import random
+import zlib
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from consensus.ledger_entries import LEDGER, ChangeMember, Proposal, PutSecret
-from consensus.log_records import STORED, GroupLog, StoredHardState
-from consensus.records import SecretRecord
-from consensus.segments import HEADER_BYTES, Record, RecordKind, SegmentCipher, SegmentHeader, encode_header
+from consensus.log_records import STORED, GroupLog, StoredEntries, StoredHardState
+from consensus.segments import (
+    _CRC,
+    _SEGMENT,
+    HEADER_BYTES,
+    Record,
+    RecordKind,
+    SegmentCipher,
+    SegmentHeader,
+    decode_header,
+    encode_header,
+)
 from gossip.messages import (
     GOSSIP,
     Ack,
@@ -30,23 +41,16 @@ from gossip.messages import (
     decode_packet,
 )
 from gossip.seal import GossipKey, KeyRing, Seal
-from mesh.bulk_line import call_head, read_call
-from mesh.errors import FreecloudError, ProtocolError, UpgradeNeeded
-from mesh.framing import FrameDecoder, FrameKind, encode_frame
-from mesh.http.http1 import RequestReader, ResponseReader
-from mesh.http.limits import HttpLimits
-from mesh.http.messages import HttpRefused, PeerGone, RequestHead, ResponseHead
-from mesh.http.wsframes import WebSocketMachine
-from mesh.invite import InvitePin, InviteToken, decode_token, encode_token
-from mesh.lanes import Lane
+from mesh.bulk_line import call_head
+from mesh.errors import DamagedError, FreecloudError, ProtocolError, UpgradeNeeded
 from mesh.methods import FOREVER
-from mesh.names import MeshId, NodeId, node_id_of
-from mesh.questions import read_notice
+from mesh.names import node_id_of
 from scheduler.manifest import parse
 from storage import packed_records
 from storage.chunk_index import NewChunk
 from storage.packed_segments import PackedSegments
-from tests.fuzz import wire
+from tests.fuzz import links, messages, web, wire
+from tests.fuzz.changes import changed
 from tests.unit.consensus.memory_disk import MemoryDisk
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -60,83 +64,27 @@ class Target:
         parse: Raises nothing of its own accord, whatever the bytes.
         examples: What the parser accepts; changes begin from these.
         words: What means something to it.
-        parsers: `file:function` of each that reads, for the count of branches.
+        parsers: The files whose branches are counted: all of them, but in the functions and classes that are named
+            beside each, which write, do I/O, or are counted for another target.
         share: Of the inputs, beside the other targets: one that is slow gets less.
+        reshape: A change that knows the format; half of the inputs come of it.
     """
 
     name: str
     parse: Callable[[bytes], object]
     examples: tuple[bytes, ...]
     words: tuple[bytes, ...]
-    parsers: tuple[str, ...]
+    parsers: Mapping[str, str]
     share: float = 1.0
+    reshape: Callable[[bytes, random.Random], bytes] | None = None
 
+    def another(self, known: Sequence[bytes], rng: random.Random) -> bytes:
+        """One of these inputs, changed."""
+        raw = rng.choice(known)
+        if self.reshape is not None and rng.random() < 0.5 and (other := self.reshape(raw, rng)) != raw:
+            return other
+        return changed(raw, known, self.words, rng)
 
-# --- the mesh ---------------------------------------------------------------------------------------------------------
-
-
-def frames(raw: bytes) -> None:
-    decoder = FrameDecoder()
-    try:
-        for frame in (*decoder.feed(raw[:3]), *decoder.feed(raw[3:])):
-            if frame.kind == FrameKind.NOTICE and frame.payload[0] == 0:
-                read_notice(Lane.CONTROL, frame.payload, 0.0)
-    except ProtocolError:
-        return
-
-
-FRAMES = tuple(
-    encode_frame(kind, payload, stream=stream, flags=flags)
-    for kind, payload, stream, flags in (
-        (FrameKind.OPEN, b"header", 1, 0x10),
-        (FrameKind.DATA, b"data", 1, 1),
-        (FrameKind.NOTICE, b"notice", 0, 1),
-        (FrameKind.NOTICE, b"\0\1\0\0\0\7\0\0\3\xe8\4echorequest", 0, 1),
-        (FrameKind.NOTICE, b"\0\2\0\0\0\7\0answer", 0, 1),
-        (FrameKind.NOTICE, b"\0\3\0\0\0\7", 0, 1),
-        (FrameKind.RESET, b"\1", 3, 0),
-        (FrameKind.WINDOW, b"\0\0\1\0", 1, 0),
-        (FrameKind.PING, b"12345678", 0, 0),
-    )
-)
-
-
-def line_calls(raw: bytes) -> None:
-    try:
-        _, _, request = read_call(memoryview(raw))
-    except ProtocolError:
-        return
-    assert len(request) < len(raw)
-
-
-TOKEN = InviteToken(
-    MeshId("a" * 26), "0123456789abcdef", bytes(16), (InvitePin(bytes(32), bytes(32), ("198.51.100.7:6700",)),)
-)
-
-
-def tokens(raw: bytes) -> None:
-    try:
-        decode_token(raw.decode("utf-8", "replace"))
-    except FreecloudError:
-        return
-
-
-def ledger(raw: bytes) -> None:
-    try:
-        LEDGER.decode(raw)  # as any message, and as the one that is awaited
-        LEDGER.decode(raw, Proposal)
-    except FreecloudError:
-        return
-
-
-ME = NodeId("b" * 26)
-PROPOSALS = tuple(
-    LEDGER.encode(Proposal(ME, b"session", 3, 1_900_000_000_000, entry))
-    for entry in (
-        PutSecret(SecretRecord("KEY", 1, b"sealed", 0)),
-        ChangeMember(ME, (("disk", "ssd"),), "attic", True, None, True, 5, ("198.51.100.7:6700",), 1),
-    )
-)
 
 # --- gossip -----------------------------------------------------------------------------------------------------------
 
@@ -191,6 +139,13 @@ MEETINGS = tuple(
     for hows in ((0,), (AS_IT_IS,), (2 + 32,), (4,), (3,), (64,), (2, 1), (2 + 8, 2), (2, 2 + 16), (2, 2 + 8, 2))
 )
 
+
+def with_other_updates(raw: bytes, rng: random.Random) -> bytes:
+    """One more datagram, in which an update is changed: it is a message within a message."""
+    update = messages.with_other_values(GOSSIP.encode(rng.choice((*UPDATES, Ack(5)))), rng)
+    return rng.randbytes(1) + GOSSIP.encode(WirePacket(1 << 24, 1, 7, Ack(5), (update,))) + BETWEEN + raw
+
+
 # --- the log ----------------------------------------------------------------------------------------------------------
 
 HEADER = SegmentHeader(7, b"s" * 16, b"t" * 16, 5)
@@ -198,8 +153,18 @@ KINDS = tuple(RecordKind)
 PLACES = 4
 
 
+def segment_header(raw: bytes) -> None:
+    """Behind an H. It gets its right checksum, unless it brings one."""
+    checksum = _CRC.pack(zlib.crc32(raw))
+    with suppress(DamagedError, UpgradeNeeded):
+        decode_header((raw + checksum).ljust(HEADER_BYTES, b"\0"), HEADER.number)
+
+
 def log_records(raw: bytes) -> None:
     """Records of four bytes and a body each, sealed into a segment; a first byte above 127 then changes the segment."""
+    if raw[:1] == b"H":
+        segment_header(raw[1:])
+        return
     cipher = SegmentCipher(b"m" * 32, HEADER, b"opening!")
     pieces = raw[1:].split(b"|")
     records = [
@@ -219,8 +184,10 @@ def log_records(raw: bytes) -> None:
         return
 
 
-HARD_STATE = STORED.encode(StoredHardState(3, ME))
+HARD_STATE = STORED.encode(StoredHardState(3, OURS))
 RECORDS = (
+    b"H" + encode_header(HEADER)[: _SEGMENT.size],
+    b"\0" + bytes((KINDS.index(RecordKind.ENTRIES), 1, 1)) + STORED.encode(StoredEntries((b"one", b"two"))),
     b"\0" + b"|".join(bytes((number, 1, 1)) + b"body" for number in range(len(KINDS))),
     b"\0" + bytes((KINDS.index(RecordKind.HARD_STATE), 0, 0)) + HARD_STATE,
     b"\0" + b"|".join(bytes((KINDS.index(RecordKind.ENTRY), index, 1)) + b"entry" for index in range(1, 5)),
@@ -261,85 +228,6 @@ def a_segment(*sizes: int) -> bytes:
 PACKED_BYTES_MAX = 4096
 SEGMENTS = (a_segment(1), a_segment(0, 100, 30), a_segment(64, 64) + bytes(64) + a_segment(9))
 
-# --- HTTP and WebSocket -----------------------------------------------------------------------------------------------
-
-LIMITS = HttpLimits(head_bytes_max=2048, request_line_bytes_max=1024, body_bytes_max=4096, fields_max=20)
-
-
-def requests(raw: bytes) -> None:
-    reader = RequestReader(LIMITS)
-    try:
-        for piece in (raw[: len(raw) // 2], raw[len(raw) // 2 :], b""):
-            reader.receive(piece)
-            while isinstance(reader.next_request(), RequestHead):
-                while not reader.complete and isinstance(reader.next_body(), bytes):
-                    pass
-                if not reader.complete:
-                    break
-            if not reader.complete and reader.remaining != 0:
-                return
-    except (HttpRefused, PeerGone):
-        return
-
-
-def responses(raw: bytes) -> None:
-    reader = ResponseReader(LIMITS)
-    reader.receive(raw[1:])
-    reader.receive(b"")
-    try:
-        if isinstance(reader.next_response("HEAD" if raw[:1] == b"H" else "GET"), ResponseHead):
-            while not reader.complete and isinstance(reader.next_body(), bytes):
-                pass
-    except (HttpRefused, PeerGone):
-        return
-
-
-def websocket(raw: bytes) -> None:
-    machine = WebSocketMachine(200)
-    for piece in (raw[: len(raw) // 2], raw[len(raw) // 2 :], b""):
-        if piece:
-            machine.receive(piece)
-        machine.take_received()
-        machine.take_outgoing()
-    machine.receive(b"")
-
-
-FIELDS = (
-    *(b"Host: ", b"Content-Length: 3", b"Transfer-Encoding: chunked", b"Connection: close, upgrade", b"Upgrade: x"),
-    *(b"Expect: 100-continue", b"\r\n", b"\r\n\r\n", b"HTTP/1.1", b"HTTP/1.0", b"0\r\n\r\n", b"3;x=y\r\nabc\r\n"),
-    *(b"OPTIONS * ", b"http://x/", b"CONNECT", b"[::1]:80", b"%2f", b"?", b" 204 ", b" 101 ", b" 304 "),
-)
-REQUESTS = (
-    b"GET /a?b=c HTTP/1.1\r\nHost: web.localhost:80\r\nAccept: */*\r\n\r\n",
-    b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabcGET / HTTP/1.0\r\n\r\n",
-    b"OPTIONS * HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\n\r\n",
-    b"GET http://x/a HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
-    b"GET http://x HTTP/1.0\r\n\r\n",
-    b"PUT / HTTP/1.1\r\nHost: [::1]\r\nTransfer-Encoding: chunked\r\n\r\n3;a=b\r\nabc\r\n0\r\nX: y\r\n\r\n",
-    # What is refused, each for a reason of its own.
-    b"CONNECT x:80 HTTP/1.1\r\nHost: x\r\n\r\n",
-    b"GET / HTTP/2.0\r\nHost: x\r\n\r\n",
-    b"GET * HTTP/1.1\r\nHost: x\r\n\r\n",
-    b'GET /" HTTP/1.1\r\nHost: x\r\n\r\n',
-    b"GET / HTTP/1.1\r\nHost: x\r\nX: a\nb\r\n\r\n",
-    b"GET / HTTP/1.1\r\nHost: x\r\nX: a\0b\r\n\r\n",
-    b"GET / HTTP/1.1\r\nHost: x\r\n folded\r\n\r\n",
-    b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1, 1\r\n\r\na",
-    b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999999999999\r\n\r\na",
-    b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
-    b"POST / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
-)
-RESPONSES = (
-    b"GHTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc",
-    b"GHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
-    b"GHTTP/1.0 200\r\nConnection: keep-alive\r\n\r\nabc",
-    b"GHTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
-)
-CONVERSATIONS = (
-    b"\x81\x85\0\0\0\0hello\x89\x80\0\0\0\0\x88\x82\0\0\0\0\x03\xe8",
-    b"\x01\x83\0\0\0\0abc\x80\x83\0\0\0\0def\x82\xfe\0\xc9\0\0\0\0",
-)
-
 # --- what users write -------------------------------------------------------------------------------------------------
 
 
@@ -356,7 +244,6 @@ command: python app.py
 env: {MODE: prod}
 secrets: [KEY]
 replicas: 3
-port: 8080
 resources: {cpu: 0.5, memory: 256Mi, disk: 1Gi}
 health: {path: /health, interval: 2s, timeout: 1s, healthy_after: 1, unhealthy_after: 3}
 constraints: {disk: ssd}
@@ -386,6 +273,8 @@ SMALL = tuple(
             b"<<: {a: b}",
             b"source: 5",
         ),
+        *(b"secrets: A", b"env: A", b"source: [a]", b"source: ''", b"resources: {cpu: x}", b"resources: {disk: x}"),
+        *(b"resources: {disk: 1Gi}", b"restart: {backoff: 1s..9s}", b'source: "\\0"', b"runtime: process"),
     )
 )
 YAML = (
@@ -408,53 +297,62 @@ YAML = (
 TARGETS = (
     Target(
         "frames",
-        frames,
-        FRAMES,
-        (b"\xff\xff",),
-        ("mesh/framing.py:FrameDecoder.feed", "mesh/framing.py:_no_frame", "mesh/questions.py:read_notice"),
+        links.frames,
+        links.LINKS,
+        links.FRAMES,
+        {
+            "mesh/framing.py": "",
+            "mesh/mux.py": "",
+            "mesh/mux_state.py": "",
+            "mesh/notices.py": "",
+            "mesh/keepalive.py": "",
+            "mesh/questions.py": "Questions",
+        },
+        0.5,
+        links.with_other_frames,
     ),
     Target(
         "lines",
-        line_calls,
+        links.line_calls,
         (call_head(b"\x04echo", 1000) + b"request", call_head(b"\x04echo", FOREVER)),
         (b"\xff",),
-        ("mesh/bulk_line.py:read_call",),
+        {"mesh/bulk_line.py": "BulkLine begin_line read_opening _exactly"},
     ),
     Target(
         "gossip",
         gossip,
         MEETINGS,
         (BETWEEN, b"\xff", b"\x92", b"\xc4\x08", b"claim", b"suspect"),
-        ("gossip/seal.py:Seal.open", "gossip/messages.py:decode_packet", "gossip/messages.py:Claim.__post_init__"),
+        {"gossip/seal.py": "Seal.set_ring Seal.seal", "gossip/messages.py": "Evidence.__str__"},
         0.3,
+        with_other_updates,
     ),
     Target(
         "tokens",
-        tokens,
-        (encode_token(TOKEN).encode(),),
-        (b"fc1_", b"fc2_", b"-", b"_"),
-        ("mesh/invite.py:decode_token", "mesh/invite.py:_check_prefix", "mesh/invite.py:_from_base64"),
+        links.tokens,
+        links.TOKENS,
+        (b"fc1_", b"fc2_", b"-", b"_", *messages.WORDS),
+        {"mesh/invite.py": ""},
+        reshape=messages.with_other_values,
     ),
     Target(
         "rpc",
-        ledger,
-        PROPOSALS,
-        (b"\x92", b"\xc0", b"\xdd\xff\xff\xff\xff", b"\xdb\0\1\0\0", b"\xcb\x7f\xf8\0\0\0\0\0\0"),
-        ("mesh/versioned.py:Codec.decode", "mesh/versioned.py:Codec._message_of"),
+        messages.messages,
+        messages.EXAMPLES,
+        messages.WORDS,
+        {"mesh/versioned.py": "Codec.message Codec.encode_parts", "mesh/record_maker.py": ""},
+        1.5,
+        messages.with_other_values,
     ),
     Target(
         "log",
         log_records,
         RECORDS,
         (b"|", b"\x80", *(bytes((number, 1, 1)) for number in range(len(KINDS)))),
-        (
-            "consensus/segments.py:SegmentCipher.scan",
-            "consensus/segments.py:SegmentCipher._frame_at",
-            "consensus/segments.py:SegmentCipher._refuse_rot",
-            "consensus/log_records.py:GroupLog.replay",
-            "consensus/log_records.py:GroupLog.finish",
-            "consensus/log_records.py:GroupLog._replay_entry",
-        ),
+        {
+            "consensus/segments.py": "",
+            "consensus/log_records.py": "GroupWrite GroupLog.small_records GroupLog.note _runs _entry_record",
+        },
         0.3,
     ),
     Target(
@@ -462,46 +360,47 @@ TARGETS = (
         packed,
         SEGMENTS,
         (SEGMENTS[0][:4], SEGMENTS[0][:64], bytes(64), b"\xf5pck\2"),
-        (
-            "storage/packed_records.py:parse_header",
-            "storage/packed_records.py:find_record",
-            "storage/packed_segments.py:PackedSegments.records",
-            "storage/packed_segments.py:PackedSegments._next_record",
-        ),
+        {
+            "storage/packed_records.py": "",
+            "storage/packed_segments.py": (
+                "append mark close read _readable _is_readable _last_with_room _found_last _lengthen"
+            ),
+        },
         0.3,
     ),
     Target(
         "requests",
-        requests,
-        REQUESTS,
-        FIELDS,
-        (
-            *(
-                f"mesh/http/head.py:{name}"
-                for name in ("parse_request_head", "_read_fields", "_check_lines", "_target")
-            ),
-            *(
-                f"mesh/http/head.py:{name}"
-                for name in ("check_partial_head", "_request_framing", "_length", "_only_host")
-            ),
-            *(f"mesh/http/body.py:ChunkedBody.{name}" for name in ("next", "_read_size", "_read_trailer")),
-            "mesh/http/http1.py:_Reader._cut_head",
-            "mesh/http/http1.py:RequestReader.next_request",
-        ),
+        web.requests,
+        web.REQUESTS,
+        web.FIELDS,
+        {
+            "mesh/http/head.py": "_read_response _split_fields _response_framing",
+            "mesh/http/body.py": "UntilCloseBody",
+            "mesh/http/http1.py": "ResponseReader",
+        },
+        reshape=web.with_other_lines,
     ),
     Target(
         "responses",
-        responses,
-        RESPONSES,
-        FIELDS,
-        ("mesh/http/head.py:_read_response", "mesh/http/head.py:_response_framing"),
+        web.responses,
+        web.RESPONSES,
+        web.FIELDS,
+        {
+            "mesh/http/head.py": (
+                "parse_request_head _request_line _read_fields valid_host _only_host _target _request_framing _single"
+            ),
+            "mesh/http/body.py": "",
+            "mesh/http/http1.py": "RequestReader",
+        },
+        0.7,
+        web.with_other_lines,
     ),
     Target(
         "websocket",
-        websocket,
-        CONVERSATIONS,
+        web.websocket,
+        web.CONVERSATIONS,
         (b"\x81", b"\x80", b"\x88", b"\xfe\0\x7e", b"\xff\xff\xff\xff\xff\xff\xff\xff\xff", b"\x03\xe8", b"\xc3\x28"),
-        ("mesh/http/wsframes.py:WebSocketMachine.receive", "mesh/http/wsframes.py:WebSocketMachine._take_events"),
+        {"mesh/http/wsframes.py": ""},
         0.5,
     ),
     Target(
@@ -509,7 +408,11 @@ TARGETS = (
         manifests,
         (MANIFEST, *SMALL),
         (*YAML, *(line.split(b":")[0] + b": " for line in MANIFEST.splitlines())),
-        tuple(f"scheduler/{file}" for file in ("manifest_reader.py", "manifest_fields.py", "yaml_nodes.py")),
+        {
+            "scheduler/manifest_reader.py": "",
+            "scheduler/manifest_fields.py": "show_size",
+            "scheduler/yaml_nodes.py": "",
+        },
         0.02,
     ),
     Target(
@@ -517,11 +420,12 @@ TARGETS = (
         wire.conversations,
         wire.TALKS,
         wire.WORDS,
-        (
-            "query/pgwire/messages.py",
-            "query/pgwire/conversation.py",
-            "query/pgwire/protocol.py:ServerProtocol.next_message",
-        ),
+        {
+            "query/pgwire/messages.py": "",
+            "query/pgwire/conversation.py": "",
+            "query/pgwire/framing.py": "next_opening",
+            "query/pgwire/protocol.py": "next_opening _startup parameters_of",
+        },
         0.2,
     ),
     Target(
@@ -529,12 +433,7 @@ TARGETS = (
         wire.logins,
         wire.OPENINGS,
         (b"user\0", b"options\0", b"-c", b"=", b"\\", b"r=", b"p=", b"n,,", b"~", b"_pq_."),
-        (
-            "query/pgwire/protocol.py:ServerProtocol.next_opening",
-            "query/pgwire/protocol.py:ServerProtocol._startup",
-            "query/pgwire/protocol.py:parameters_of",
-            *(f"query/pgwire/scram.py:ScramServer.{name}" for name in ("first", "last")),
-        ),
+        {"query/pgwire/protocol.py": "next_message", "query/pgwire/scram.py": "ScramClient prepared"},
     ),
-    Target("answers", wire.answers, wire.ANSWERS, wire.WORDS, ("query/pgwire/client_protocol.py",)),
+    Target("answers", wire.answers, wire.ANSWERS, wire.WORDS, {"query/pgwire/client_protocol.py": ""}),
 )

@@ -5,15 +5,15 @@ The messages' codecs are enumerated from the code: one that is added is fuzzed f
 
 from __future__ import annotations
 
-import importlib
 import json
-import pkgutil
 import random
+import re
 import tempfile
 from pathlib import Path
 from typing import Any
 
 import msgpack
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -21,9 +21,9 @@ from consensus.segments import HEADER_BYTES, SegmentHeader, decode_header, encod
 from daemon.client import _parsed, problem_to_error
 from daemon.config import load_config
 from daemon.home import Home, load_ports
-from daemon.membership import MESH_FILE, MeshFile, load_mesh_file, save_mesh_file
+from daemon.membership import MeshFile, load_mesh_file, save_mesh_file
 from gossip.seal import GossipKey, KeyRing, Seal
-from mesh.errors import FreecloudError, ProtocolError, UsageError
+from mesh.errors import FreecloudError, ProtocolError, UpgradeNeeded, UsageError
 from mesh.http.http1 import RequestReader, ResponseReader
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import HttpRefused, PeerGone, RequestHead, ResponseHead, Signal
@@ -33,24 +33,11 @@ from mesh.names import MeshId, node_id_of
 from mesh.versioned import Codec
 from scheduler.manifest import decode_manifest
 from scheduler.runtimes import shim_wire
-
-ROOT = Path(__file__).resolve().parents[2]
-
-
-def codecs() -> dict[str, Codec]:
-    """Every codec that stands in the code."""
-    found: dict[str, Codec] = {}
-    for package in ("mesh", "gossip", "consensus", "scheduler", "daemon"):
-        for module in pkgutil.walk_packages([str(ROOT / package)], f"{package}."):
-            if module.name.endswith("__main__"):
-                continue
-            values = vars(importlib.import_module(module.name)).items()
-            found |= {f"{module.name}.{name}": value for name, value in values if isinstance(value, Codec)}
-    return {name: codec for name, codec in found.items() if codec.kinds()}
-
+from tests.fuzz import messages
+from tests.tools.declared import codecs, methods, sources
 
 CODECS = codecs()
-KINDS = [(codec, kind, version) for codec in CODECS.values() for kind, version in codec.kinds().items()]
+KINDS = [(codec, kind, version) for codec in CODECS for kind, version in codec.kinds().items()]
 
 VALUES = st.recursive(
     st.one_of(
@@ -66,13 +53,13 @@ VALUES = st.recursive(
 )
 
 
-@given(st.sampled_from(KINDS), st.lists(VALUES, max_size=24), st.integers(-1, 3))
+@given(st.sampled_from(KINDS), st.lists(VALUES, max_size=24), st.sampled_from([0, 0, 0, -1, -2, 1]))
 @settings(max_examples=300, deadline=None)
 def test_any_fields_of_any_kind_are_a_message_or_an_error_of_the_tree(
     known: tuple[Codec, str, int], fields: list[Any], off: int
 ) -> None:
     codec, kind, version = known
-    raw = msgpack.packb([kind, version if off < 2 else version + off, fields], use_bin_type=True)
+    raw = msgpack.packb([kind, version + off, fields], use_bin_type=True)
     try:
         message = codec.decode(raw)
     except FreecloudError:
@@ -80,12 +67,44 @@ def test_any_fields_of_any_kind_are_a_message_or_an_error_of_the_tree(
     assert codec.decode(codec.encode(message)) == message or "nan" in repr(message)
 
 
-@given(st.sampled_from(sorted(CODECS)), st.binary(max_size=300))
-def test_any_bytes_are_a_message_or_an_error_of_the_tree(name: str, raw: bytes) -> None:
+@given(st.sampled_from(CODECS), st.binary(max_size=300))
+def test_any_bytes_are_a_message_or_an_error_of_the_tree(codec: Codec, raw: bytes) -> None:
     try:
-        CODECS[name].decode(raw)
+        codec.decode(raw)
     except FreecloudError:
         return
+
+
+def test_anything_in_any_place_of_any_version_is_refused_or_read_as_it_was_written() -> None:
+    """The code that `mesh.record_maker` writes has no branches that could be counted: here each check is tried."""
+    for (codec, _), example in zip(messages.CLASSES, messages.EXAMPLES, strict=True):
+        tree = msgpack.unpackb(example)
+        present = tree[1]
+        for version in range(1, present + 1):
+            tree[1] = version
+            for within, at in list(messages.places_in(tree)):
+                before = within[at]
+                for odd in messages.ODD:
+                    within[at] = odd
+                    try:
+                        message: object = codec.decode(msgpack.packb(tree))
+                    except (ProtocolError, UpgradeNeeded):
+                        continue
+                    assert version < present or msgpack.unpackb(codec.encode(message)) == tree
+                within[at] = before
+
+
+def test_a_message_within_itself_as_deep_as_msgpack_goes_is_refused() -> None:
+    for (codec, _), example in zip(messages.CLASSES, messages.EXAMPLES, strict=True):
+        tree = msgpack.unpackb(example)
+        for within, at in list(messages.places_in(tree)):
+            before, within[at] = within[at], "itself"
+            left, _, right = msgpack.packb(tree).partition(msgpack.packb("itself"))
+            within[at] = before
+            is_message = isinstance(before, list) and [*map(type, before)] == [str, int, list]
+            for depth in (250, 340, 500) if is_message else ():
+                with pytest.raises(ProtocolError):
+                    codec.decode(left * depth + example + right * depth)
 
 
 # --- HTTP and WebSocket -------------------------------------------------------------------------------------------
@@ -338,5 +357,8 @@ def test_any_stored_manifest_is_one_or_an_error_of_the_tree(raw: bytes) -> None:
 
 
 def test_every_codec_of_the_code_is_fuzzed() -> None:
-    assert len(CODECS) >= 10
-    assert MESH_FILE in CODECS.values()
+    """By another way than they were found in: each kind that the text of the program names has an example."""
+    named = [kind for text in sources().values() for kind in re.findall(r'@\w+\.message\(\s*"(.+?)"', text)]
+    assert sorted(named) == sorted(msgpack.unpackb(example)[0] for example in messages.EXAMPLES)
+    for method in methods().values():
+        assert {(method.codec, cls) for cls in (method.request, method.response) if cls} <= set(messages.CLASSES)

@@ -11,7 +11,7 @@ from query.errors import SqlError
 from query.pgwire import requests
 from query.pgwire.client_line import Answer, ClientGone
 from query.pgwire.client_protocol import ClientProtocol
-from query.pgwire.conversation import Conversation
+from query.pgwire.conversation import TURNS, Conversation
 from query.pgwire.framing import FatalError
 from query.pgwire.limits import WireLimits
 from query.pgwire.protocol import ServerProtocol, Startup
@@ -48,10 +48,12 @@ class Patient(MemorySession):
 
 
 class Halves:
-    """A client whose words come in two pieces."""
+    """A client whose words come in two pieces; or, if the last is a Sync, up to each Sync, as a driver's do."""
 
     def __init__(self, raw: bytes) -> None:
         self._pieces = [piece for piece in (raw[len(raw) // 2 :], raw[: len(raw) // 2]) if piece]
+        if raw.endswith(requests.SYNC):
+            self._pieces = [piece + requests.SYNC for piece in reversed(raw.split(requests.SYNC)[:-1])]
         self.sent = b""
 
     async def send(self, block: bytes) -> None:
@@ -142,5 +144,5 @@ ANSWERS = (
     message(b"R", b"\0\0\0\x0cv=AAAA") + message(b"S", b"a\0b\0") + message(b"K", bytes(8)),
     message(b"R", bytes(4)) + message(b"G", b"\0\0\0") + message(b"H", b"\0\0\0") + message(b"d", b"x") + b"I\0\0\0\4",
 )
-TALKS = tuple(DIALOGUES.values())
+TALKS = (*DIALOGUES.values(), requests.FLUSH * 3 * TURNS, requests.query("select $1"))
 WORDS = (b"select 1\0", b"\0\0\0\4", b"\0\0\0\0", b"\xff\xff\xff\xff", requests.SYNC, requests.COPY_DONE, b"begin\0")

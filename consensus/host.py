@@ -260,8 +260,12 @@ class Host:
 
     def _say(self, number: int, said: Sequence[Outgoing]) -> None:
         self._heralds[number]()
-        for outgoing in said:
-            self._unsent += self._peers.notify_all((outgoing.to,), MESSAGE, outgoing.envelope)
+        to: list[NodeId] = []  # followers that are equally far get the same envelope: it is encoded once
+        for following, outgoing in enumerate(said, 1):
+            to.append(outgoing.to)
+            if following == len(said) or said[following].envelope is not outgoing.envelope:
+                self._unsent += self._peers.notify_all(to, MESSAGE, outgoing.envelope)
+                to = []
 
     def _perform(self, number: int, output: GroupOutput) -> None:
         self._heralds[number]()

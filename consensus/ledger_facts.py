@@ -174,7 +174,7 @@ def from_snapshot(snapshot: Snapshot, limits: LedgerLimits) -> Facts:
     )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # not frozen, which costs 0.3 µs for each entry on each node
 class Context:
     """What an apply function may know besides the facts: all of it stands in the log, none of it is this node's."""
 

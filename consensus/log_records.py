@@ -237,19 +237,18 @@ def _hard_state_record(group: int, hard_state: HardState) -> Record:
     return Record(RecordKind.HARD_STATE, group, 0, hard_state.term, body)
 
 
-def _runs(entries: Sequence[LogEntry]) -> Iterator[list[LogEntry]]:
+def _runs(entries: Sequence[LogEntry]) -> Iterator[Sequence[LogEntry]]:
     """What goes into one record: to seal a record costs more than to write what stands in it."""
-    run: list[LogEntry] = []
-    size = 0
-    for entry in entries:
+    normal = EntryKind.NORMAL
+    start = size = 0
+    for place, entry in enumerate(entries):
         size += len(entry.payload)
-        is_alike = bool(run) and entry.kind is run[0].kind is EntryKind.NORMAL and entry.term == run[0].term
-        if run and (not is_alike or size > RUN_BYTES_MAX):
-            yield run
-            run, size = [], len(entry.payload)
-        run.append(entry)
-    if run:
-        yield run
+        first = entries[start]
+        if place and not (entry.kind is first.kind is normal and entry.term == first.term and size <= RUN_BYTES_MAX):
+            yield entries[start:place]
+            start, size = place, len(entry.payload)
+    if entries:
+        yield entries[start:]
 
 
 def _entry_record(group: int, run: Sequence[LogEntry]) -> Record:

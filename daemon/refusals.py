@@ -169,11 +169,12 @@ class Refusals:
 
 
 def _by_links(links: PeersStatistics, server: RpcServer) -> Mapping[RefusalKind, int]:
+    calls = server.statistics()
     return {
         "stranger": links.strangers.refused + links.strangers_refused,
         "joiner": links.joins_refused,
-        "method": server.statistics().refused,
-        "frame": sum(count for _, count in links.faults),
+        "method": calls.refused,
+        "frame": sum(count for _, count in links.faults) + calls.malformed,
     }
 
 

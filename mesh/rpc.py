@@ -52,6 +52,7 @@ class RpcStatistics:
     refused: int
     failed: int
     dropped_notices: int
+    malformed: int  # of those two: it could not be read, or was beyond the decoder's bounds
     by_method: tuple[tuple[str, int], ...]
 
 
@@ -75,7 +76,7 @@ class RpcServer:
         self._served: Counter[str] = Counter()
         self._refused = 0
         self._failed = 0
-        self._dropped_notices = 0
+        self._dropped_notices = self._malformed = 0
 
     def register(
         self,
@@ -140,6 +141,7 @@ class RpcServer:
             self._refused,
             self._failed,
             self._dropped_notices,
+            self._malformed,
             tuple(sorted(self._served.items())),
         )
 
@@ -215,8 +217,9 @@ class RpcServer:
             if method.lane is not lane:
                 raise ProtocolError(f"{name} came on another lane than its own")
             request = method.decode_notice(payload)
-        except FreecloudError:
+        except FreecloudError as error:
             self._dropped_notices += 1
+            self._malformed += isinstance(error, ProtocolError)
             return
         handler(caller, request)
 
@@ -274,6 +277,7 @@ class RpcServer:
 
     def _failure(self, error: FreecloudError) -> bytes:
         self._failed += 1
+        self._malformed += isinstance(error, ProtocolError)
         return failure_of(error)
 
     async def serve(self, trust: TrustStore, node_id: NodeId, stream: MuxStream) -> None:

@@ -107,5 +107,7 @@ async def test_a_malformed_request_of_a_member_ends_no_daemon(
     node, pid = nodes[0], nodes[0].pid
     async with insider(node, tmp_path, *flags) as member, ways_in(member.node, *place_of(node)) as ways:
         for way in ("question", "stream"):
+            refused = node.status()["refused"]["frame"]
             assert await ways.ask(way, methods()[name], message) == "protocol"
+            assert node.status()["refused"]["frame"] == refused + 1
     assert node.pid == pid

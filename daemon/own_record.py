@@ -61,6 +61,8 @@ class OwnRecord:
         self._bundles = bundles
         self._reports = reports
         self._note = note
+        self.too_large = 0
+        """How often the record could not be published."""
         self._last: NodeRecord | None = None
         self._sleep = Sleep(patient=True)
 
@@ -82,6 +84,7 @@ class OwnRecord:
         try:
             self._gossip.publish(record)
         except ExhaustedError as error:
+            self.too_large += 1
             self._note("record.too-large", str(error))
 
     def _build(self) -> NodeRecord:

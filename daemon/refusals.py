@@ -162,7 +162,7 @@ class Refusals:
     def _take_untold(self, what: str, count: int, now: float) -> str:
         """How often since it was last told, in words; "" when no event is due."""
         times = count - self._told[what]
-        if not times or now - self._told_at.get(what, -inf) < TELL_EVERY_S:
+        if times <= 0 or now - self._told_at.get(what, -inf) < TELL_EVERY_S:
             return ""
         self._told[what], self._told_at[what] = count, now
         return "once" if times == 1 else f"{times} times"
@@ -180,7 +180,7 @@ def _by_links(links: PeersStatistics, server: RpcServer) -> Mapping[RefusalKind,
 
 def _limits_of_links(links: PeersStatistics) -> Mapping[str, int]:
     found = {code: count for code, count in (*links.strangers.by_limit, *links.faults) if code.startswith(LIMIT)}
-    return found | {"limit.link-queue": links.notices_dropped}
+    return found | {"limit.link-queue": links.notices_dropped, "limit.calls": links.calls_refused}
 
 
 def by_gossip(gossip: Gossip) -> Mapping[RefusalKind, int]:

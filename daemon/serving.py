@@ -270,6 +270,7 @@ class Serving:
             reports=self._runner.reports,
             note=mesh.events.add,
         )
+        mesh.refusals.ask_limits(lambda: {"limit.record": self._own.too_large})
 
     def _make_api(self) -> Api:
         mesh = self._mesh

@@ -45,6 +45,7 @@ from mesh.mux_events import (
     StreamOpened,
     StreamReset,
     StreamWritable,
+    too_many_calls,
 )
 from mesh.mux_state import OPEN_MARK, RESET_MARK, LaneState, StreamState
 from mesh.notices import Notices
@@ -72,6 +73,7 @@ class Mux:
         """What `take_events` would return, but for the end of a link that is running out."""
         self.time = KeepAlive(config, now, first=dialled)
         self._unsent_opens = 0
+        self.over_limit = 0  # streams and short calls that were refused, for there were too many
         self._retired_here = False
         self._goaway_sent = False
         self._retired_there = False
@@ -93,7 +95,8 @@ class Mux:
         if self.retiring and not answers:
             raise AssertionError("no stream may be opened on a retired link")
         if len(self._streams) - self._opened_by_peer >= self._config.streams_max:
-            raise ExhaustedError("too many calls at once on one link", why=f"the limit is {self._config.streams_max}")
+            self.over_limit += 1
+            raise too_many_calls(self._config.streams_max)
         number = self._free_number()
         stream = self._streams[number] = StreamState(lane, self._config.first_window_bytes)
         # The header takes its turn in the lane, so a bulk stream's opening never overtakes an urgent message, but
@@ -239,6 +242,7 @@ class Mux:
         if number in self._streams:
             raise ProtocolError("a frame out of place", why="the peer opened a stream twice")
         if self._opened_by_peer >= self._config.streams_max:
+            self.over_limit += 1
             self._urge(encode_frame(FrameKind.RESET, bytes([ResetReason.LIMIT]), stream=number))
             return
         lane = Lane(frame.flags & LANE_BITS)

@@ -6,6 +6,7 @@ from enum import Enum, IntEnum
 from typing import NamedTuple
 
 from mesh.dataclass import dataclass
+from mesh.errors import ExhaustedError
 from mesh.lanes import Lane
 
 MESSAGE_BYTES_MAX = 1024 * 1024 + 1024
@@ -108,3 +109,8 @@ class MuxStatistics:
     queued_bytes: int
     rtt_s: float  # the shortest of the last ones; inf before the first measurement
     retiring: bool
+
+
+def too_many_calls(limit: int) -> ExhaustedError:
+    """What the caller of one more is told."""
+    return ExhaustedError("too many calls at once on one link", why=f"the limit is {limit}", code="limit.calls")

@@ -29,4 +29,5 @@ class PeersStatistics:
     notices_unsent: int
     carried: int  # links of others through this node, now
     notices_dropped: int  # of those unsent: their lane's queue was full
+    calls_refused: int  # there were too many at once on their link
     faults: tuple[tuple[str, int], ...]  # links and lines closed for what came over them, by the error's code

@@ -121,6 +121,7 @@ class Peers:
         self._joins_admitted = 0
         self._joins_refused = 0
         self._notices_unsent = self._notices_dropped = 0
+        self._calls_refused = 0  # on links that are over
         self._faults: Counter[str] = Counter()
 
     def _make_port(self) -> Port:
@@ -339,6 +340,7 @@ class Peers:
             notices_unsent=self._notices_unsent,
             carried=self._bridge.carried,
             notices_dropped=self._notices_dropped,
+            calls_refused=self._calls_refused + sum(link.mux.over_limit for link in self._links.everyone()),
             faults=tuple(sorted((self._faults + self._line_service.faults).items())),
         )
 
@@ -405,6 +407,7 @@ class Peers:
             link.retire()
         try:
             over = await link.run(self)
+            self._calls_refused += link.mux.over_limit
             if over.fault:
                 self._faults[over.fault] += 1
             if link.is_bridged:

@@ -26,7 +26,7 @@ from mesh.framing import PAYLOAD_BYTES_MAX
 from mesh.lanes import Lane
 from mesh.link_streams import MuxStream
 from mesh.methods import failure_of
-from mesh.mux_events import ResetReason
+from mesh.mux_events import ResetReason, too_many_calls
 from mesh.waiting import Waiting
 
 if TYPE_CHECKING:
@@ -224,7 +224,8 @@ class Questions:
             self._unanswered += 1
             if self._unanswered <= UNANSWERED_MAX:
                 return read
-            self.answer(read, failure_of(ExhaustedError("too many calls at once on one link")))
+            mux.over_limit += 1
+            self.answer(read, failure_of(too_many_calls(UNANSWERED_MAX)))
             return None
         kind, number = read
         if kind == GIVE_UP:

@@ -68,7 +68,7 @@ async def test_a_node_with_more_replicas_than_a_record_can_tell_of_goes_on(tmp_p
             running[0] = 1
             own.changed()
             await events.receive()
-        assert told == ["record.too-large"]
+        assert (told, own.too_large) == (["record.too-large"], 1)
         record = only.gossip.view()[only.node.id].record
         assert record is not None
         assert len(record.replicas) == 1

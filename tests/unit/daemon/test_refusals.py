@@ -13,6 +13,7 @@ from daemon.refusals import SETTLING_S, TELL_EVERY_S, WHAT, Refusals
 from mesh.errors import ExhaustedError, RefusedError, UsageError
 from mesh.framing import HEADER_BYTES, FrameKind, encode_frame
 from mesh.http.server import HttpStatistics
+from mesh.lanes import Lane
 from mesh.transports.tcp import dial_tcp
 from tests.unit.mesh.test_lines import linked, until
 
@@ -107,6 +108,21 @@ async def test_a_bad_frame_on_a_live_link_is_counted_and_told(tmp_path: Path, se
         await until(lambda: refusals.counts()["frame"] == 1)
         refusals.tell()
         assert (told[0], refusals.limits_hit(), second.peers.linked()) == ("refused.frame", hit, frozenset())
+
+
+async def test_a_call_too_many_is_counted_also_when_its_link_is_over(tmp_path: Path) -> None:
+    refusals = Refusals(lambda kind, text: None)
+    async with linked(tmp_path) as (first, second):
+        refusals.ask_links(first.peers, first.server)
+        link = first.peers.link_to(second.id)
+        assert link is not None
+        with pytest.raises(ExhaustedError, match="too many calls"):
+            while True:
+                link.open_stream(Lane.BULK, b"x")
+        assert refusals.limits_hit() == {"limit.calls": 1}
+        link.close("enough")
+        await until(lambda: not first.peers.statistics().links)
+        assert refusals.limits_hit() == {"limit.calls": 1}
 
 
 async def test_who_speaks_no_tls_to_the_mesh_port_is_a_stranger(tmp_path: Path) -> None:

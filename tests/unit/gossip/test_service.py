@@ -14,10 +14,11 @@ import trio
 
 from gossip.events import GossipEvent, Lagged, MemberAlive, MemberDown, MemberLeft, MemberSuspected, RecordChanged
 from gossip.members import MemberState
+from gossip.outbox import Exchange
 from gossip.profiles import LOCAL
 from gossip.record import first_version
 from gossip.seal import GossipKey, KeyRing
-from gossip.service import Gossip, GossipConfig
+from gossip.service import EXCHANGES_MAX, Gossip, GossipConfig
 from gossip.watchers import Watchers
 from tests.unit.gossip.network import a_record
 from tests.unit.mesh.nodes import Node, make_nodes, running
@@ -64,7 +65,7 @@ class Gossiper:
 
 
 @asynccontextmanager
-async def gossiping(folder: Path, count: int) -> AsyncIterator[list[Gossiper]]:
+async def gossiping(folder: Path, count: int, *, exchanges_max: int = EXCHANGES_MAX) -> AsyncIterator[list[Gossiper]]:
     nodes = make_nodes(folder, count)
     gossipers: list[Gossiper] = []
     for node in nodes:
@@ -73,7 +74,7 @@ async def gossiping(folder: Path, count: int) -> AsyncIterator[list[Gossiper]]:
         udp.setblocking(False)
         wall = WallClock()
         gossip = Gossip(
-            GossipConfig(f"127.0.0.1:{udp.getsockname()[1]}", QUICK),
+            GossipConfig(f"127.0.0.1:{udp.getsockname()[1]}", QUICK, exchanges_max=exchanges_max),
             node.identity,
             boot_counter=1,
             boot_nonce=node.boot_nonce,
@@ -129,6 +130,15 @@ async def test_a_killed_node_is_seen_down_and_the_story_names_accuser_and_probes
         suspected = next(line for line in reversed(story) if line.kind == "suspected")
         assert suspected.accuser in {gossiper.node.id for gossiper in gossipers[:2]}
         assert "no ack in" in suspected.probes
+
+
+async def test_only_so_many_exchanges_are_under_way(tmp_path: Path) -> None:
+    async with gossiping(tmp_path, 4, exchanges_max=2) as (asker, *others):
+        gossip = asker.gossip
+        wanted = tuple(Exchange(other.node.id, ()) for other in others)
+        gossip._perform(replace(gossip._swim.take_output(), exchanges=wanted))
+        assert gossip._exchanges == 2
+        await all_alive([asker, *others])
 
 
 async def test_who_wakes_from_a_suspend_calls_nobody_dead_for_what_it_heard_before(tmp_path: Path) -> None:

@@ -106,12 +106,15 @@ class UnauthenticatedBudget:
         if self._crowds[source] >= self.limits.address_max and source not in LOOPBACK:
             self._refused["limit.handshakes-an-address"] += 1
             return None
-        if not self._take_turn(self._repute(source, now), now):
+        repute = self._repute(source, now)
+        if not self._take_turn(repute, now):
             self._refused["limit.handshakes"] += 1
             return None
         if len(self._places) >= self.limits.total_max:
             least = min(self._places, key=lambda place: self._promise(place, now))
             self._refused["limit.handshakes"] += 1
+            if repute is not Repute.MEMBER and self._promise(least, now)[0] is Repute.MEMBER:
+                return None
             self.leave(least)
             least.scope.cancel()
         place = Place(source, now + self.limits.time_s)
@@ -168,11 +171,11 @@ class UnauthenticatedBudget:
         self._spent_until[repute] = spent_until + 1 / rate
         return True
 
-    def _promise(self, place: Place, now: float) -> tuple[Repute, int, Progress]:
+    def _promise(self, place: Place, now: float) -> tuple[Repute, bool, int, Progress]:
         """The least gives way, and of equals the oldest. The loopback has more than its share only while it is free."""
         crowd = self._crowds[place.source]
         repute = Repute.FAILED if crowd > self.limits.address_max else self._repute(place.source, now)
-        return repute, -crowd, place.progress
+        return repute, place.progress > Progress.SILENT, -crowd, place.progress
 
 
 def source_of(address: str) -> str:

@@ -74,6 +74,24 @@ async def test_a_joiner_from_far_away_keeps_its_place_in_a_flood(addresses: list
     assert not joiner.scope.cancel_called
 
 
+async def test_joiners_behind_one_address_do_not_give_way_to_silent_sockets() -> None:
+    budget = UnauthenticatedBudget(LIMITS)
+    joiners = [placed(budget, "192.0.2.1") for _ in range(2)]
+    for joiner in joiners:
+        joiner.progress = Progress.SECURED
+    await trio.sleep(1)
+    for address in MANY[: LIMITS.total_max]:
+        placed(budget, address)
+    assert not any(joiner.scope.cancel_called for joiner in joiners)
+
+
+async def test_a_stranger_is_refused_while_members_have_all_places() -> None:
+    budget = UnauthenticatedBudget(HandshakeLimits(total_max=1))
+    members = placed(budget, "::1")
+    assert budget.enter("192.0.2.1") is None
+    assert not members.scope.cancel_called
+
+
 async def test_those_who_failed_get_few_handshakes_until_that_is_forgotten() -> None:
     budget = UnauthenticatedBudget(LIMITS)
     for address in MANY[:50]:

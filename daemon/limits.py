@@ -12,7 +12,12 @@ NUMBER_MAX = 1 << 31
 
 RANGES = {
     "ingress_retries": (0, 2),  # a request is sent three times at most
-    "handshakes": (1, 1024),  # all are looked at for the one that gives way
+    "handshakes": (16, 1024),  # a member opens several lines at once; all are looked at for the one that gives way
+    "handshake_s": (1, 5),  # whoever dials waits no longer
+    "archive_entries": (1, 20_000),  # the command packs no more, and other nodes have to unpack it
+    "archive_mib": (1, 1024),
+    "app_pids": (16, 4_194_304),  # a sandbox takes some; the kernel's PID_MAX_LIMIT
+    "app_descriptors": (64, NUMBER_MAX),  # to load a program takes some
     "link_queue": (64, NUMBER_MAX),  # the ledger's messages come in bursts
     "link_queue_mib": (2, NUMBER_MAX),  # the largest message has to fit
     "raft_batch": (1, 64),  # a follower allows for the headers of so many

@@ -104,7 +104,7 @@ class HttpConnection:
     def keeps_waiting(self) -> bool:
         """Is nothing owed to the client, who has yet to finish a head, or lags with a body?"""
         if self._exchange is not None:
-            return self._exchange.lag_bytes > 0
+            return self._exchange.lag_s > 0
         is_sending = isinstance(self._stream, ReactorStream) and self._stream.busy
         return self._request is None and self._underway is None and not is_sending
 

@@ -28,6 +28,9 @@ from mesh.http.streams import BROKEN, ByteStream, finish_sending, receive_much, 
 
 CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 
+CREDIT_S = 10.0
+"""A body that is ahead of the slowest pace may pause for so long at most before it counts as lagging."""
+
 Handler = Callable[["Exchange"], Awaitable[None]]
 
 
@@ -56,6 +59,7 @@ class Exchange:
     """
 
     _asked_at: float | None = None  # since when a piece of the body is waited for
+    _credit_s = 0.0  # by so much it was ahead of the slowest pace then
 
     def __init__(self, connection: Carrier, stream: ByteStream, reader: RequestReader, request: RequestHead) -> None:
         self.request = request
@@ -96,12 +100,23 @@ class Exchange:
         return self._reader.complete
 
     @property
-    def lag_bytes(self) -> float:
+    def lag_s(self) -> float:
         """By how much a body that is waited for now is behind the slowest pace, with no time of grace; else 0."""
         if self._asked_at is None:
             return 0.0
-        waited_s = self._waited_s + trio.current_time() - self._asked_at
-        return max(0.0, waited_s * self.limits.body_bytes_a_second_min - self._received)
+        return max(0.0, trio.current_time() - self._asked_at - self._credit_s)
+
+    def receive_arrived(self, bytes_max: int) -> bytes:
+        """What came of the body together with the head; b"" if it may be more than that. Raises as `receive`."""
+        pieces = []
+        while self._reader.unread <= bytes_max and isinstance(piece := self._reader.next_body(), bytes):
+            self._note_received(piece)
+            pieces.append(piece)
+        return b"".join(pieces)
+
+    def _note_received(self, piece: bytes) -> None:
+        self._received += len(piece)
+        self._credit_s = min(CREDIT_S, self._credit_s + len(piece) / self.limits.body_bytes_a_second_min)
 
     async def receive(self) -> bytes:
         """The next piece of the request's body, b"" after the last.
@@ -115,13 +130,13 @@ class Exchange:
             if piece is Signal.END:
                 return b""
             if isinstance(piece, bytes):
-                self._received += len(piece)
+                self._note_received(piece)
                 return piece
             if self._continue_due:
                 self._continue_due = False
                 await send_bounded(self._stream, (CONTINUE,), self.limits)
             if piece := await self._fill():
-                self._received += len(piece)
+                self._note_received(piece)
                 return piece
 
     async def wait_disconnect(self) -> None:
@@ -240,6 +255,7 @@ class Exchange:
         asked_at = self._asked_at = trio.current_time()
         try:
             if isinstance(self._stream, ReactorStream) and bytes_max > limits.read_bytes:
+                self._asked_at = None  # it gathers in the kernel, so nobody here knows its pace
                 piece = await receive_much(self._stream, bytes_max, asked_at + limits.body_idle_s)
             else:
                 piece = await receive_until(self._stream, bytes_max, asked_at + limits.body_idle_s)
@@ -249,7 +265,9 @@ class Exchange:
             self._asked_at = None
         if piece is not None:
             passed = self._reader.receive_body(piece)
-        self._waited_s += trio.current_time() - asked_at
+        waited_s = trio.current_time() - asked_at
+        self._waited_s += waited_s
+        self._credit_s -= waited_s
         bytes_due = (self._waited_s - limits.body_idle_s) * limits.body_bytes_a_second_min
         too_slow = self._received + len(passed) + self._reader.unread < bytes_due
         if piece is None or too_slow:

@@ -95,6 +95,12 @@ class RequestBody:
             await self.next()
         return b"".join(self._kept)
 
+    def take_arrived(self) -> None:
+        """Before the first try: keep what came with the head. A body in chunks may be complete by that."""
+        if piece := self._exchange.receive_arrived(REPLAY_BYTES_MAX):
+            self._kept, self._kept_bytes = [piece], len(piece)
+        self.complete = self._exchange.body_complete
+
     def kept(self) -> list[bytes]:
         """What earlier tries have read, to be sent first."""
         assert self.replayable, "a body that was not kept cannot be sent again"
@@ -107,6 +113,7 @@ class RequestBody:
             HttpRefused, PeerGone: The client's fault; not the upstream's, and not to be retried.
         """
         piece = b"" if self.complete else await self._exchange.receive()
+        await trio.lowlevel.checkpoint_if_cancelled()  # who had to give way as its last piece came must not be served
         if not piece:
             self.complete = True
             return b""

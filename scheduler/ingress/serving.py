@@ -125,6 +125,7 @@ class Serving:
         if body.small:
             await body.whole()  # a slow client holds no replica's place meanwhile
         else:
+            body.take_arrived()
             body.pace = self._ingress.uploads.pace
         self._allow_search()
         while (target := self._taken.target if self._taken else await self._find()) is not None:

@@ -2,7 +2,7 @@
 
 A body too large to be read beforehand is streamed, so its client decides for how long it holds a place. Such uploads
 never get all places. When they have their share, one that lags gives way to a newcomer; else one of an address that has
-most of them; else the newcomer is refused. nginx spools bodies to disk instead, which ends streaming.
+more than the newcomer's would; else the newcomer is refused. nginx spools bodies to disk instead, which ends streaming.
 """
 
 from __future__ import annotations
@@ -109,11 +109,12 @@ class Uploads:
 
 
 def _who_gives_way(uploads: list[Exchange], newcomer: str) -> Exchange | None:
-    slowest = max(uploads, key=lambda each: each.lag_bytes)
-    if slowest.lag_bytes > 0:
+    slowest = max(uploads, key=lambda each: each.lag_s)
+    if slowest.lag_s > 0:
         return slowest
-    ((greediest, held),) = Counter(map(_source, uploads)).most_common(1)
-    if greediest == newcomer or 2 * held <= len(uploads):
+    held = Counter(map(_source, uploads))
+    ((greediest, most),) = held.most_common(1)
+    if most <= held[newcomer] + 1:
         return None
     return next(each for each in reversed(uploads) if _source(each) == greediest)  # the latest has least to lose
 

@@ -10,7 +10,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.http.exchange import Exchange
+from mesh.http.exchange import CREDIT_S, Exchange
 from scheduler.ingress.ingress import IngressConfig
 from scheduler.ingress.uploads import CROWD, CROWD_BYTES_A_SECOND, REMEMBERED_S, Uploads
 from tests.unit.http.served import wire_to
@@ -48,8 +48,8 @@ async def crowded(said: bytes, addresses: int, answer: Answer = read_all) -> Asy
 
 @pytest.mark.parametrize(
     ("said", "addresses"),
-    [(LARGE, 1), (CHUNKED, PLACES), (EXPECTING, PLACES), (AT_PACE, 1)],
-    ids=["declared", "chunked", "expecting", "one address that keeps the pace"],
+    [(LARGE, 1), (CHUNKED, PLACES), (EXPECTING, PLACES), (AT_PACE, 1), (AT_PACE, 2)],
+    ids=["declared", "chunked", "expecting", "one address that keeps the pace", "two that do"],
 )
 async def test_others_ask_and_upload_beside_bodies_that_never_arrive(said: bytes, addresses: int) -> None:
     async with crowded(said, addresses) as field:
@@ -68,6 +68,54 @@ async def test_uploads_that_keep_the_pace_stay_and_one_more_is_refused_before_it
         assert told.startswith(b"HTTP/1.1 503 ") and b"limit.uploads" in told
         async with field.ask() as page:
             assert page.status == 200
+
+
+async def test_a_chunked_body_that_has_come_with_its_head_needs_no_place() -> None:
+    async with crowded(AT_PACE, PLACES) as field, await field.connect() as late:
+        await late.send_all(CHUNKED + b"3\r\npay\r\n0\r\n\r\n")
+        assert (await late.receive_some(1000)).startswith(b"HTTP/1.1 200 ")
+
+
+@pytest.mark.parametrize("again", range(8))  # trio draws the order of tasks that are woken together
+async def test_who_is_told_to_give_way_has_not_reached_the_app_whole(again: int) -> None:
+    begun, whole = trio.Event(), []
+
+    async def note(exchange: Exchange) -> None:
+        begun.set()
+        await read_all(exchange)
+        whole.append(exchange)
+
+    async with field_of(IngressConfig(in_flight_max=3)) as field:
+        await field.replica(ONE, note)
+        field.ingress.set_routes(table_of(ONE))
+        with socket.create_connection(("127.0.0.1", field.port)) as newcomer:
+            async with await field.connect() as first:
+                await first.send_all(CHUNKED)
+                await begun.wait()
+                await trio.testing.wait_all_tasks_blocked()
+                newcomer.sendall(CHUNKED)
+                await first.send_all(b"3\r\npay\r\n0\r\n\r\n")
+                told = await first.receive_some(1000)
+                await trio.testing.wait_all_tasks_blocked()
+    assert told.startswith(b"HTTP/1.1 200 " if whole else b"HTTP/1.1 408 ")
+
+
+@pytest.mark.autojump
+async def test_a_quick_beginning_excuses_a_trickle_for_seconds_only() -> None:
+    reading: list[Exchange] = []
+
+    async def read(exchange: Exchange) -> None:
+        reading.append(exchange)
+        await read_all(exchange)
+
+    async with wire_to(read) as wire:
+        await wire.send(LARGE + bytes(500_000))
+        lags = []
+        for _ in range(3):
+            await trio.sleep(0.4 * CREDIT_S)
+            lags.append(reading[0].lag_s > 0)
+            await wire.send(b"x")
+    assert lags == [False, False, True]
 
 
 @pytest.mark.parametrize("said", [CHUNKED, CHUNKED + b"0\r\n\r\n"], ids=["answer has begun", "body has ended"])

@@ -70,6 +70,7 @@ async def test_a_joiner_from_far_away_keeps_its_place_in_a_flood(addresses: list
     for _ in range(2):
         flood(budget, addresses)
     joiner = placed(budget, "192.0.2.1")
+    joiner.progress = Progress.SPOKE  # its hello comes with the connection, however far away it is
     flood(budget, addresses)
     assert not joiner.scope.cancel_called
 

@@ -9,7 +9,7 @@ import functools
 import sys
 from typing import Any, cast
 
-import consensus.ledger
+import daemon.mesh_limits
 from consensus.group_effects import GroupConfig
 from consensus.log_store import LogOptions, LogStore
 from daemon.__main__ import main
@@ -20,8 +20,8 @@ OPTIONS = LogOptions(segment_bytes=16 * 1024, ballast_bytes=64 * 1024)
 
 def hurry() -> None:
     """Make every ledger of this process take snapshots early, into small segments."""
-    ledger = cast(Any, consensus.ledger)
-    ledger.GroupConfig = functools.partial(GroupConfig, snapshot_entries=SNAPSHOT_ENTRIES)
+    limits = cast(Any, daemon.mesh_limits)
+    limits.GroupConfig = functools.partial(GroupConfig, snapshot_entries=SNAPSHOT_ENTRIES)
     opening = cast(Any, LogStore.open)
     opening.__func__.__kwdefaults__["options"] = OPTIONS
 

@@ -34,6 +34,6 @@ KEPT: dict[str, Kept] = {
     "voters forget what they promised": Kept(6, 0.25, "witness"),
     "a delete forgets its condition": Kept(30, 0.25, "witness"),
     "a piece is called kept as soon as one node has it": Kept(1, 0.25, "pieces"),
-    "an object's first version goes with the next": Kept(13, 0.5, "laws"),
+    "an object's first version goes with the next": Kept(40, 1.0, "laws"),
     "a row that was changed meanwhile is passed over": Kept(2, 0.25, "once"),
 }

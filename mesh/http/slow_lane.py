@@ -17,7 +17,7 @@ import trio
 TURN_EVERY_S = 0.004
 """Refusing a request takes the API up to a millisecond, the rest of its body included."""
 
-COSTLY_TURNS = 5
+COSTLY_TURNS = 10
 """What it counts for when a body was begun in vain: up to a megabyte was read, or an app was connected to."""
 
 REMEMBERED_S = 10.0

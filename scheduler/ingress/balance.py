@@ -37,7 +37,7 @@ WEIGHT = 0.1
 """What one latency counts for: half a second makes a replica stand out, a hiccup of a machine that is busy
 with other things doesn't."""
 
-PATIENCE_S_MIN = 0.0025
+PATIENCE_S_MIN = 0.0015
 """Nobody is asked in another's place sooner than that."""
 
 QUANTILE, STEP = 0.95, 0.2

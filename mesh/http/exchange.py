@@ -191,6 +191,8 @@ class Exchange:
         """Switch protocols (101): the connection is the handler's from here on, its first bytes included."""
         assert self._reader.complete and not self.started, "an upgrade answers a request without a body"
         self.upgraded = True
+        if isinstance(self._stream, ReactorStream):
+            self._stream.keep_unsent_below(SEND_PIECE_BYTES)
         await self._send(b"HTTP/1.1 101 Switching Protocols\r\n" + encode_fields(headers))
         return _Prefixed(self._reader.take_rest(), self._stream)
 

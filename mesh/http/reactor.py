@@ -23,6 +23,7 @@ import trio
 from mesh.clock import reader, whenever_readable
 from mesh.http.limits import SOON_BYTES_MAX
 from mesh.http.rows import ROW_S, Rows
+from mesh.transports.tcp import TCP_NOTSENT_LOWAT
 
 EPOLL = hasattr(select, "epoll")
 
@@ -350,6 +351,11 @@ class ReactorStream:
         self._queued = True
         self._reactor.send_soon(self)
         return True
+
+    def keep_unsent_below(self, size_bytes: int) -> None:
+        """The kernel takes no more beyond what is on its way; by itself it takes megabytes for one who never reads."""
+        with contextlib.suppress(OSError):  # it is closed, or no TCP
+            self._sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, size_bytes)
 
     def take_back(self) -> None:
         """What `send_soon` has kept, and is not gone yet, stays here."""

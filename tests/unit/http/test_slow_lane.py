@@ -12,7 +12,7 @@ from mesh.http.exchange import Exchange
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Endpoints
 from mesh.http.server import HttpServer
-from mesh.http.slow_lane import ADDRESSES_MAX, DEBT, REMEMBERED_S, TURN_EVERY_S, SlowLane
+from mesh.http.slow_lane import ADDRESSES_MAX, COSTLY_TURNS, DEBT, REMEMBERED_S, TURN_EVERY_S, SlowLane
 from tests.unit.http.test_server import connected
 
 GET = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -215,4 +215,4 @@ async def test_a_large_body_that_was_read_in_vain_costs_more_than_one_turn() -> 
     server, began = HttpServer(read_and_refuse, OWN), trio.current_time()
     for _ in range(3):
         await ask(server, "192.0.2.1", ENDLESS + b"0\r\n\r\n")
-    assert trio.current_time() - began == pytest.approx(5 * TURN_EVERY_S)
+    assert trio.current_time() - began == pytest.approx(COSTLY_TURNS * TURN_EVERY_S)

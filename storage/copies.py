@@ -178,6 +178,8 @@ class Copies:
                         if number == sooner:
                             with trio.move_on_after(SOONER_S):
                                 await tally.decided.wait()
+                        if seat is not None:
+                            self._took_s[seat] = inf  # now: the next chunk may choose before that task has begun
                         nursery.start_soon(self._fill, chunk, seat, stand_ins, tally, deadline)
                     await tally.decided.wait()
                     late = len(chunk.sealed)

@@ -1,5 +1,7 @@
 # Every way to work on freecloud; CI calls these very targets. Needs Python 3.11 and make.
-PYTHON ?= $(shell command -v python3.11 || command -v python3)
+# The distribution's Python, if it can make an environment: one built without optimizations, as pyenv's, is a fifth slower.
+SYSTEM_PYTHON := /usr/bin/python3.11
+PYTHON ?= $(shell $(SYSTEM_PYTHON) -c 'import ensurepip' 2>/dev/null && echo $(SYSTEM_PYTHON) || command -v python3.11 || command -v python3)
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.ready

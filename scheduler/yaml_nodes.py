@@ -20,6 +20,9 @@ from mesh.errors import ManifestError
 DEPTH_MAX = 8
 """A manifest needs three levels; more is a mistake or an attack on the parser's recursion."""
 
+TOKENS_MAX = 4000
+"""Enough for 900 variables. A manifest is read in the daemon's loop: by libyaml, and at most so much of it."""
+
 _OPENING = (
     yaml.FlowMappingStartToken,
     yaml.FlowSequenceStartToken,
@@ -104,14 +107,14 @@ def read_tree(text: str) -> Node:
     Raises:
         ManifestError: It is no YAML, or uses what is refused; the error says where.
     """
+    if found := yaml.reader.Reader.NON_PRINTABLE.search(text):
+        line, column = _position(text, found.start())
+        raise ManifestError("a control character stands here", line=line, column=column)
     try:
         _refuse_what_is_not_needed(text)
-        composed = yaml.compose(text, Loader=yaml.SafeLoader)
+        composed = yaml.compose(text, Loader=yaml.CSafeLoader)
     except yaml.MarkedYAMLError as error:
-        raise _translated(error) from error
-    except yaml.reader.ReaderError as error:
-        line, column = _position(text, error.position)
-        raise ManifestError("a control character stands here", line=line, column=column) from error
+        raise _translated(error, text) from error
     if composed is None:
         raise ManifestError("the manifest is empty", line=1, column=1, hint="it needs at least name and command")
     return _converted(composed)
@@ -120,7 +123,9 @@ def read_tree(text: str) -> Node:
 def _refuse_what_is_not_needed(text: str) -> None:
     """One pass over the tokens, before anything recursive looks at the text."""
     depth = 0
-    for token in yaml.scan(text, Loader=yaml.SafeLoader):
+    for count, token in enumerate(yaml.scan(text, Loader=yaml.CSafeLoader)):
+        if count >= TOKENS_MAX:
+            raise _at(token.start_mark, "the manifest says too much", why=f"the limit is {TOKENS_MAX} words and signs")
         what = _REFUSED.get(type(token))
         if what is not None:
             raise _at(token.start_mark, what, hint="write the value out")
@@ -156,14 +161,19 @@ def _entries(node: yaml.MappingNode) -> Iterator[tuple[Scalar, Node]]:
         yield key, _converted(raw_value)
 
 
-def _translated(error: yaml.MarkedYAMLError) -> ManifestError:
-    """PyYAML's words are for people who know its grammar; these two mistakes deserve plainer ones."""
+def _translated(error: yaml.MarkedYAMLError, text: str) -> ManifestError:
+    """PyYAML's words are for people who know its grammar; some mistakes deserve plainer ones."""
     mark = error.problem_mark or error.context_mark
     problem = error.problem or "not YAML"
-    if "'\\t'" in problem:
+    if mark is not None and "nesting depth" in problem:  # libyaml looks far ahead, and met its own limit first
+        _refuse_what_is_not_needed(text[: mark.index])
+    if "tab character" in problem or (mark is not None and text[mark.index : mark.index + 1] == "\t"):
         return _at(mark, "a tab stands where YAML wants spaces", hint="indent with spaces")
     if "but found another document" in problem:
         return _at(mark, "a second document begins here", hint="one manifest a file")
+    if mark is not None and mark.index >= len(text):  # libyaml would point at a line that is not there
+        line, column = _position(text, len(text))
+        return ManifestError("this is not YAML", line=line, column=column, why=problem)
     return _at(mark, "this is not YAML", why=problem)
 
 

@@ -83,6 +83,11 @@ class BundleStore:
         self._names = await trio.to_thread.run_sync(look)
         self._since = dict.fromkeys(self._names, trio.current_time())
 
+    def check_size(self, size_bytes: int) -> None:
+        """Raises ExhaustedError if a source of this size is not kept."""
+        if size_bytes > self._bytes_max:
+            raise ExhaustedError(f"the source is larger than {self._bytes_max >> 20} MiB", code="limit.bundle")
+
     def has(self, bundle: str) -> bool:
         return bundle in self._names
 
@@ -126,9 +131,7 @@ class BundleStore:
             digest, size = blake3(), 0
             async for piece in content:
                 size += len(piece)
-                if size > self._bytes_max:
-                    limit = f"the source is larger than {self._bytes_max >> 20} MiB"
-                    raise ExhaustedError(limit, code="limit.bundle")
+                self.check_size(size)
                 digest.update(piece)
                 await trio.to_thread.run_sync(sealer.write, bytes(piece))
             name = digest.hexdigest()

@@ -88,6 +88,9 @@ async def plan_app(call: Call) -> Plan:
 
 async def take_bundle(call: Call) -> Bundle:
     """A source archive, streamed to disk under the hash of its bytes."""
+    announced = call.request.headers.get("content-length")
+    if announced is not None:
+        call.services.bundles.check_size(int(announced))
     stored = await call.services.bundles.put(call.request.stream())
     return {"bundle": stored.bundle, "size_bytes": stored.size_bytes}
 

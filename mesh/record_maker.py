@@ -237,10 +237,10 @@ class _Making(_Source):
         """One of these messages: of its present version as a rule, and then there is nothing to ask."""
 
         def other(raw: Any) -> Any:
-            message = self._other(raw)
-            if type(message) not in classes:
-                raise ProtocolError(f"a {type(message).__name__} may not stand here")
-            return message
+            for entry in self._kinds.values():  # before it is made: it might hold another, and that one another
+                if entry.kind == raw[0] and entry.cls not in classes:
+                    raise ProtocolError(f"a {entry.cls.__name__} may not stand here")
+            return self._other(raw)
 
         known = {self._kinds[cls].kind: self._kinds[cls] for cls in classes if cls in self._kinds}
         kind, found, made = self.variables(3)

@@ -27,6 +27,12 @@ T = TypeVar("T")
 SMALL_BYTES = 512
 """A packer begins with so much room, which Python's own allocator has at hand; by default it asks for 256 KiB."""
 
+DECODER = "limit.decoder"
+
+DEPTH_MAX = 32
+"""Lists within lists. No type of a message goes deeper, as a test sees to, and nothing is made that its type does not
+allow: so nobody has to count while a message is read."""
+
 _LARGE_BYTES = 64 * 1024
 _LARGE_HEAD = struct.Struct(">BI")
 """What msgpack writes before so many bytes: "bin 32" and how many."""
@@ -134,7 +140,7 @@ class Codec:
         limits = self._limits
         if len(payload) > limits.total_bytes_max:
             why = f"the limit is {limits.total_bytes_max}"
-            raise ProtocolError(f"message of {len(payload)} bytes", why=why)
+            raise ProtocolError(f"message of {len(payload)} bytes", why=why, code=DECODER)
         try:
             raw = msgpack.unpackb(
                 payload,
@@ -145,11 +151,11 @@ class Codec:
                 max_ext_len=0,
             )
         except (ValueError, msgpack.exceptions.UnpackException, RecursionError) as error:
-            raise ProtocolError("not a message", why=str(error) or type(error).__name__) from error
+            raise _unreadable(error) from error
         try:
             message: T = self._message_of(raw) if expected is None else self._by_class[expected].decode(raw)
         except RecursionError:  # msgpack goes deeper than Python does
-            raise ProtocolError("not a message", why="it is nested too deeply") from None
+            raise ProtocolError("not a message", why="it is nested too deeply", code=DECODER) from None
         if expected is not None and type(message) is not expected:
             raise ProtocolError(f"expected a {expected.__name__} and got a {type(message).__name__}")
         return message
@@ -195,6 +201,15 @@ class Codec:
 
     def _build_encoder(self, cls: type) -> Convert:
         return taker(cls, self._by_class)
+
+
+def _unreadable(error: Exception) -> ProtocolError:
+    """msgpack tells a bound from other damage by its words alone; maps and extensions are never allowed."""
+    if isinstance(error, msgpack.exceptions.StackError | RecursionError):
+        return ProtocolError("not a message", why="it is nested too deeply", code=DECODER)
+    why = str(error) or type(error).__name__
+    is_bound = any(f"exceeds max_{what}_len" in why for what in ("str", "bin", "array"))
+    return ProtocolError("not a message", why=why, code=DECODER if is_bound else None)
 
 
 def _not_a_message() -> ProtocolError:

@@ -23,7 +23,7 @@ def raise_limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
-def is_for_outsiders(descriptor: int) -> bool:
-    """Whether a connection with this descriptor leaves the kept ones alone."""
+def is_for_outsiders(descriptor: int, kept: int = KEPT) -> bool:
+    """Whether a connection with this descriptor leaves the last so many alone."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return soft == resource.RLIM_INFINITY or descriptor < soft - KEPT
+    return soft == resource.RLIM_INFINITY or descriptor < soft - kept

@@ -73,7 +73,7 @@ class Admission:
         """Let one more in, if there is room or somebody gives way; the address "" has no limit of its own."""
         if address and self._by_address[address] >= self._limits.connections_an_address_max:
             self.turn_away("limit.connections-an-address")
-        elif self._descriptors is not None and not self._descriptors.allow(descriptor):
+        elif self._descriptors is not None and not self._descriptors.allow(descriptor, self._limits.descriptors_kept):
             self.turn_away("limit.descriptors")
         elif len(self.staying) >= self._limits.connections_max and not self.make_room("limit.connections"):
             self.turn_away("limit.connections")
@@ -126,10 +126,10 @@ class _Descriptors:
         self._room = 0
         self._scarce_until = -inf
 
-    def allow(self, descriptor: int) -> bool:
+    def allow(self, descriptor: int, kept: int) -> bool:
         """Whether a newcomer may keep this one; makes room for the next."""
         now = trio.current_time()
-        is_high = not is_for_outsiders(descriptor + SPARE)
+        is_high = not is_for_outsiders(descriptor + SPARE, kept)
         if not is_high and now >= self._scarce_until:
             return True
         if is_high:
@@ -139,7 +139,7 @@ class _Descriptors:
         for _ in range(sum(len(door.staying) for door in self.doors) + 1 - self._room):
             if not any(door.make_room("limit.descriptors") for door in fullest_first):
                 break
-        return is_for_outsiders(descriptor)
+        return is_for_outsiders(descriptor, kept)
 
 
 _DESCRIPTORS: trio.lowlevel.RunVar[_Descriptors | None] = trio.lowlevel.RunVar("descriptors")

@@ -9,6 +9,7 @@ Source: RFC 9112 §6–7.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from enum import Enum
 
 from mesh.http.head import body_too_large, field_name
@@ -49,17 +50,19 @@ class Inbox:
         del held[:count]
         return piece
 
-    def line(self, bytes_max: int) -> bytes | None:
+    def line(self, bytes_max: int, too_long: Callable[[], HttpRefused]) -> bytes | None:
         """The next line without its CRLF, or None if its end hasn't come.
 
         Raises:
-            HttpRefused: Longer than `bytes_max`, or a bare LF in it.
+            HttpRefused: A bare LF in it; or `too_long`'s, beyond `bytes_max`.
         """
         held = self.bytes_held
         end = held.find(b"\r\n", 0, bytes_max + 2)
         if end < 0:
-            if len(held) > bytes_max + 1 or b"\n" in held:
-                raise HttpRefused("a line inside the body is too long or ends wrongly")
+            if held.find(b"\n", 0, bytes_max + 2) >= 0:
+                raise HttpRefused("a line inside the body ends wrongly")
+            if len(held) > bytes_max + 1:
+                raise too_long()
             return None
         line = bytes(held[:end])
         del held[: end + 2]
@@ -152,7 +155,7 @@ class ChunkedBody:
                     return Signal.END
 
     def _read_size(self, inbox: Inbox) -> bool:
-        line = inbox.line(CHUNK_SIZE_DIGITS_MAX + self._limits.chunk_extension_bytes_max)
+        line = inbox.line(CHUNK_SIZE_DIGITS_MAX + self._limits.chunk_extension_bytes_max, _long_extensions)
         if line is None:
             return False
         match = _CHUNK_LINE.fullmatch(line)
@@ -175,7 +178,7 @@ class ChunkedBody:
             len(extension) > self._limits.chunk_extension_bytes_max
             or self._extension_bytes > self._limits.chunk_extensions_total_bytes_max
         ):
-            raise HttpRefused("the chunks' extensions are too large", status=413, code="limit.chunk-extension")
+            raise _long_extensions()
 
     def _read_data_end(self, inbox: Inbox) -> bool:
         held = inbox.bytes_held
@@ -188,7 +191,7 @@ class ChunkedBody:
         return True
 
     def _read_trailer(self, inbox: Inbox) -> bool:
-        line = inbox.line(self._limits.trailer_bytes_max)
+        line = inbox.line(self._limits.trailer_bytes_max, _long_trailer)
         if line is None:
             return False
         if not line:
@@ -196,7 +199,7 @@ class ChunkedBody:
             return True
         self._trailer_bytes += len(line) + 2
         if self._trailer_bytes > self._limits.trailer_bytes_max:
-            raise HttpRefused("the trailer section is too large", status=431, code="limit.trailer")
+            raise _long_trailer()
         name, colon, value = line.partition(b":")
         if not colon or value.translate(None, _TRAILER_BYTES):
             raise HttpRefused("a trailer line is malformed")
@@ -232,6 +235,14 @@ def body_of(framing: Framing, length: int, limits: HttpLimits, size_max: int) ->
             return ChunkedBody(limits, size_max)
         case Framing.UNTIL_CLOSE:
             return UntilCloseBody()
+
+
+def _long_extensions() -> HttpRefused:
+    return HttpRefused("the chunks' extensions are too large", status=413, code="limit.chunk-extension")
+
+
+def _long_trailer() -> HttpRefused:
+    return HttpRefused("the trailer section is too large", status=431, code="limit.trailer")
 
 
 def _wait(inbox: Inbox) -> Signal:

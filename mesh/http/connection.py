@@ -47,6 +47,7 @@ class Counts:
 
     requests: int = 0
     refused: Counter[str] = field(default_factory=Counter)  # by the error's code, which names the limit that was hit
+    reached: Counter[str] = field(default_factory=Counter)  # limits that refuse no request, by their settings
     timed_out: int = 0
     gone: int = 0  # the client left in the middle
     failed: int = 0  # the handler raised, or its answer was no HTTP
@@ -80,9 +81,11 @@ class HttpConnection:
         self._stream = stream
         self._handler = handler
         self._counts = counts
+        self.reached = counts.reached
         self._lane = lane
         self._address = address
         self._ahead = 0  # requests in a row that had come before the last answer left
+        self._is_in_lane = False
         self._reader = RequestReader(limits)
         self._clock = clock.reader()
         self._idle: trio.CancelScope | None = None
@@ -102,11 +105,21 @@ class HttpConnection:
 
     @property
     def keeps_waiting(self) -> bool:
-        """Is nothing owed to the client, who has yet to finish a head, or lags with a body?"""
+        """Is nothing owed to the client, who has yet to finish a head, lags with a body, or is in the slow lane?"""
+        if self._is_in_lane:
+            return True
         if self._exchange is not None:
             return self._exchange.lag_s > 0
         is_sending = isinstance(self._stream, ReactorStream) and self._stream.busy
         return self._request is None and self._underway is None and not is_sending
+
+    async def take_turn(self) -> None:
+        """Wait in the slow lane; meanwhile this connection gives way to a newcomer."""
+        self._is_in_lane = True
+        try:
+            await self._lane.take_turn(self._address)
+        finally:
+            self._is_in_lane = False
 
     def drain(self) -> None:
         """Answer what has begun, take no further request: an idle connection ends at once."""
@@ -150,7 +163,7 @@ class HttpConnection:
                 self._ahead > self.limits.ahead_max
                 or (self._lane.held and not first and self._lane.holds(self._address))
             ):
-                await self._lane.take_turn(self._address)
+                await self.take_turn()
                 if isinstance(self._stream, ReactorStream) and self._stream.ending:
                     self._stream.send_now((b"",))  # raises if the client is gone, and not just done with asking
             try:
@@ -208,6 +221,8 @@ class HttpConnection:
         in_head = first or reader.unread > 0
         if not in_head and isinstance(self._stream, ReactorStream):
             came, request = await self._rest(self._stream)
+            if not came:
+                self._note_silence(first)
             if request is not None or not came:
                 return request
         deadline = trio.current_time() + (limits.head_time_s if in_head else limits.keep_alive_s)
@@ -227,10 +242,15 @@ class HttpConnection:
                 in_head, deadline = True, trio.current_time() + limits.head_time_s
             if not await self._fill_idle(deadline):
                 if self.draining or not reader.unread:
+                    self._note_silence(first)
                     return None
                 self._counts.timed_out += 1
                 why = f"the limit is {limits.head_time_s:g} s"
                 raise HttpRefused("the request's head took too long", status=408, why=why, code="limit.head-time")
+
+    def _note_silence(self, first: bool) -> None:
+        if not self.draining:
+            self.reached["http_head_s" if first else "http_keep_alive_s"] += 1
 
     async def _rest(self, stream: ReactorStream) -> tuple[bool, RequestHead | None]:
         """Wait for the next request, as long as a shortcut answers what comes.

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from email.utils import formatdate
 from functools import lru_cache
 from typing import Protocol
@@ -31,6 +33,11 @@ CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 CREDIT_S = 10.0
 """A body that is ahead of the slowest pace may pause for so long at most before it counts as lagging."""
 
+CRUMB_BYTES = 4096
+CRUMBS_A_TURN = 128
+"""A chunk costs the same whatever its size, and one read may bring ten thousand. So small ones are handed on together,
+and for every so many of them, half a millisecond's work, their sender takes a turn in the slow lane."""
+
 Handler = Callable[["Exchange"], Awaitable[None]]
 
 
@@ -49,6 +56,10 @@ class Carrier(Protocol):
     endpoints: Endpoints
     limits: HttpLimits
     draining: bool
+    reached: Counter[str]
+
+    async def take_turn(self) -> None:
+        """Wait in the slow lane."""
 
 
 class Exchange:
@@ -59,6 +70,7 @@ class Exchange:
     """
 
     _asked_at: float | None = None  # since when a piece of the body is waited for
+    _crumbs = 0  # since the last turn
     _credit_s = 0.0  # by so much it was ahead of the slowest pace then
 
     def __init__(self, connection: Carrier, stream: ByteStream, reader: RequestReader, request: RequestHead) -> None:
@@ -83,6 +95,14 @@ class Exchange:
         """Whether it was refused here, at the edge."""
         self.sent_on = False
         """Whether the client went on for long with a body that nobody wanted any more."""
+
+    async def take_turn(self) -> None:
+        """Wait in the slow lane: the client has caused much work with few bytes."""
+        await self._connection.take_turn()
+
+    def note_reached(self, limit: str) -> None:
+        """Count that the limit of this name has made somebody wait, or has ended what was silent."""
+        self._connection.reached[limit] += 1
 
     @property
     def started(self) -> bool:
@@ -109,9 +129,24 @@ class Exchange:
     def receive_arrived(self, bytes_max: int) -> bytes:
         """What came of the body together with the head; b"" if it may be more than that. Raises as `receive`."""
         pieces = []
-        while self._reader.unread <= bytes_max and isinstance(piece := self._reader.next_body(), bytes):
-            self._note_received(piece)
+        while self._reader.unread <= bytes_max and (piece := self._next_crumb()):
             pieces.append(piece)
+        return b"".join(pieces)
+
+    def _next_crumb(self) -> bytes:
+        """The next piece that is at hand, unless a turn is due."""
+        if self._crumbs >= CRUMBS_A_TURN or not isinstance(piece := self._reader.next_body(), bytes):
+            return b""
+        self._crumbs += len(piece) < CRUMB_BYTES
+        self._note_received(piece)
+        return piece
+
+    def _with_further_crumbs(self, first: bytes) -> bytes:
+        pieces = [first]
+        self._crumbs += 1
+        with suppress(HttpRefused, PeerGone):  # the reader says it again when these have been taken
+            while len(pieces[-1]) < CRUMB_BYTES and (piece := self._next_crumb()):
+                pieces.append(piece)
         return b"".join(pieces)
 
     def _note_received(self, piece: bytes) -> None:
@@ -125,13 +160,17 @@ class Exchange:
             HttpRefused: The body is broken, too large or too slow; let it pass, it is answered at the edge.
             PeerGone: The client left.
         """
+        if self._crumbs >= CRUMBS_A_TURN:
+            await self.take_turn()
+            self._crumbs = 0
         while True:
             piece = self._reader.next_body()
             if piece is Signal.END:
                 return b""
             if isinstance(piece, bytes):
                 self._note_received(piece)
-                return piece
+                is_crumb = len(piece) < CRUMB_BYTES and self._reader.remaining is None
+                return self._with_further_crumbs(piece) if is_crumb else piece
             if self._continue_due:
                 self._continue_due = False
                 await send_bounded(self._stream, (CONTINUE,), self.limits)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from mesh.dataclass import dataclass
+from mesh.descriptors import KEPT
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -49,6 +50,7 @@ class HttpLimits:
 
     connections_max: int = 10_000
     connections_an_address_max: int = 100  # loopback is exempt
+    descriptors_kept: int = KEPT  # of the process, which no connection to this server gets
 
     websocket_message_bytes_max: int = MIB
     websocket_queue_max: int = 64

@@ -26,6 +26,9 @@ from mesh.http.upgraded import converse
 
 T = TypeVar("T")
 
+HINTS_MAX = 32
+"""Informational answers (1xx) before the final one; Go's client took 5."""
+
 REPLAY_BYTES_MAX = 64 * 1024
 """Never more of a body is kept to be sent again (rule A4)."""
 
@@ -356,7 +359,7 @@ class _Relaying:
 
     async def _next_head(self) -> ResponseHead:
         """The final head; informational ones are the relay's own to send, so the upstream's end here."""
-        method = self._exchange.request.method
+        method, hints = self._exchange.request.method, 0
         while True:
             try:
                 head = self._reader.next_response(method)
@@ -367,6 +370,8 @@ class _Relaying:
                     raise UpstreamFailed(Fate.BAD_ANSWER, "it switched protocols unasked")
                 if head.status >= 200 or head.status == 101:
                     return head
+                if (hints := hints + 1) > HINTS_MAX:
+                    raise UpstreamFailed(Fate.BAD_ANSWER, f"it sent more than {HINTS_MAX} informational answers")
             elif head is Signal.CLOSED:
                 raise UpstreamFailed(Fate.NO_ANSWER, "it closed the connection without an answer")
             elif self._is_sending:
@@ -414,7 +419,7 @@ class _Relaying:
         """Bytes both ways after a 101, until both sides have finished."""
         self.outcome.upgraded = True
         client = await self._exchange.upgrade(upgrade_headers(head))
-        await converse(
+        was_idle = await converse(
             client,
             self._upstream.stream,
             first=self._reader.take_rest(),
@@ -422,6 +427,8 @@ class _Relaying:
             client_s=self._exchange.limits.body_idle_s,
             upstream_s=self._limits.idle_s,
         )
+        if was_idle:
+            self._exchange.note_reached("websocket_idle_s")
 
 
 def _framed(piece: bytes, chunked: bool) -> bytes:

@@ -43,6 +43,7 @@ class HttpStatistics:
     timed_out: int
     gone: int
     failed: int
+    reached: tuple[tuple[str, int], ...] = ()  # limits that refuse no request, by their settings
 
 
 class HttpServer:
@@ -137,6 +138,7 @@ class HttpServer:
             counts.timed_out,
             counts.gone,
             counts.failed,
+            tuple(sorted(counts.reached.items())),
         )
 
     async def serve_stream(self, stream: ByteStream, endpoints: Endpoints, *, visitor: Visitor | None = None) -> None:

@@ -1,4 +1,4 @@
-"""Whose turn it is, among those who were refused last, or ask on and on without waiting for answers.
+"""Whose turn it is, among those who were refused last, ask on and on without waiting for answers, or send crumbs.
 
 An honest request needs a few turns of the loop. If each of two hundred attackers is served between any two of these, it
 takes two hundred times as long. So whoever cost others their time waits in one queue for all, which moves slowly enough
@@ -8,9 +8,9 @@ address there may stand a household, or a proxy with half the world behind it.
 
 from __future__ import annotations
 
-from contextlib import nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from math import inf
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -36,15 +36,15 @@ class _Held:
 
     until: float = 0.0
     debt: int = 0
-    turn: trio.Lock = field(default_factory=trio.Lock)  # one of its connections waits among the others
 
 
 class SlowLane:
-    """One server's queue; an address that is held has one place in it, however many connections."""
+    """One server's queue; an address has one place in it, however many connections."""
 
     def __init__(self) -> None:
         self.held: dict[str, _Held] = {}
         """By address, the oldest first. It is nearly always empty, which is cheap to see."""
+        self._places: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()  # of addresses that wait
         self._next = trio.Lock()
         self._next_at = -inf
         self._next_counts = 1  # for so many turns
@@ -85,7 +85,7 @@ class SlowLane:
         """Wait until it is this one's, or until the address is held no longer; returns how many seconds that took."""
         began = trio.current_time()
         held = self.held.get(address)
-        async with nullcontext() if held is None else held.turn:
+        async with self._places.setdefault(address, trio.Lock()):
             if held is None or self.holds(address):
                 async with self._next:
                     if not self.is_open and (held is None or self.holds(address)):

@@ -11,7 +11,7 @@ from mesh.http.streams import BROKEN, ByteStream, finish_sending, send_within
 
 async def converse(
     client: ByteStream, upstream: ByteStream, *, first: bytes, idle_s: float, client_s: float, upstream_s: float
-) -> None:
+) -> bool:
     """Carry both directions until both have finished; a side that breaks or stops reading ends both.
 
     Args:
@@ -19,6 +19,9 @@ async def converse(
         idle_s: For so long nothing may pass either way.
         client_s: The client's time to take one piece.
         upstream_s: The upstream's.
+
+    Returns:
+        Whether it was ended for `idle_s`.
 
     Raises:
         StoppedReading: It was the client.
@@ -45,3 +48,4 @@ async def converse(
             nursery.start_soon(pump, upstream, client, first, client_s)
     if client in stopped:
         raise StoppedReading
+    return both.cancelled_caught and not stopped and trio.current_time() >= both.deadline

@@ -181,7 +181,11 @@ class _Conversation:
         try:
             while not self._machine.over:
                 await self._wait_for_room()
-                self._machine.receive(await self._next_piece(self._stream))
+                if self._machine.wants_turn:
+                    await self._exchange.take_turn()
+                    self._machine.go_on()
+                else:
+                    self._machine.receive(await self._next_piece(self._stream))
                 self._enqueue(self._machine.take_received())
                 await self._transmit(self._machine.take_outgoing())
             if not self._machine.may_send:  # after both closes; a client that only stopped sending may still read
@@ -199,14 +203,19 @@ class _Conversation:
                 return await stream.receive_some(READ_BYTES)
             if self._machine.may_send:
                 await self._transmit(self._machine.ping())
+        self._exchange.note_reached("websocket_ping_s")
         raise PeerGone("the client answers no ping")
 
     async def _wait_for_room(self) -> None:
-        limits = self._limits
-        while (
-            len(self._queue) >= limits.websocket_queue_max or self._queued_bytes >= limits.websocket_message_bytes_max
-        ):
+        if self._is_full():
+            self._exchange.note_reached("websocket_queue")
+        while self._is_full():
             await self._changed.park()
+
+    def _is_full(self) -> bool:
+        limits = self._limits
+        is_long = len(self._queue) >= limits.websocket_queue_max
+        return is_long or self._queued_bytes >= limits.websocket_message_bytes_max
 
     def _enqueue(self, received: list[Received]) -> None:
         self._queue.extend(received)

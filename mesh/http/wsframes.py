@@ -20,6 +20,10 @@ from wsproto.frame_protocol import CloseReason, FrameDecoder, FrameProtocol, Opc
 from mesh.dataclass import dataclass
 from mesh.http.messages import Framing, Headers, RequestHead, tokens_of
 
+SMALL_BYTES = 4096
+SMALL_FRAMES_A_TURN = 16
+"""A frame of six bytes costs some 25 µs, and one read may bring ten thousand."""
+
 _GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 ABNORMAL = 1006
 """What an application is told when the connection ended without a close frame; never on the wire."""
@@ -86,6 +90,9 @@ class WebSocketMachine:
         self._outgoing = bytearray()
         self._received: list[Received] = []
         self._over = False
+        self._small_frames = 0
+        self.wants_turn = False
+        """It has stopped after many small frames, and has more to say after `go_on`."""
 
     @property
     def over(self) -> bool:
@@ -104,7 +111,14 @@ class WebSocketMachine:
             self._end(Closed(ABNORMAL, ""))
             return
         self._frames.receive_data(piece)
-        self._take_events()
+        if not self.wants_turn:
+            self._take_events()
+
+    def go_on(self) -> None:
+        """Others have had their turn."""
+        self.wants_turn = False
+        if not self._over:
+            self._take_events()
 
     def _take_events(self) -> None:
         for event in self._frames.events():
@@ -118,6 +132,10 @@ class WebSocketMachine:
                 case _:
                     pass  # a pong has done its work by coming
             if self.over:
+                return
+            self._small_frames += not isinstance(event, TextMessage | BytesMessage) or len(event.data) < SMALL_BYTES
+            if self._small_frames >= SMALL_FRAMES_A_TURN:
+                self._small_frames, self.wants_turn = 0, True
                 return
 
     def take_received(self) -> list[Received]:
@@ -150,7 +168,8 @@ class WebSocketMachine:
         if self._parts_bytes > self._message_bytes_max:
             self._fail(CloseReason.MESSAGE_TOO_BIG, "the message is too large")
             return
-        self._parts.append(part)
+        if part:
+            self._parts.append(part)
         if event.message_finished:
             whole = "".join(self._parts) if isinstance(part, str) else b"".join(self._parts)
             self._received.append(whole)

@@ -130,6 +130,8 @@ def websocket(raw: bytes) -> None:
     for piece in (raw[: len(raw) // 2], raw[len(raw) // 2 :], b""):
         if piece:
             machine.receive(piece)
+        while machine.wants_turn:
+            machine.go_on()
         machine.take_received()
         machine.take_outgoing()
     machine.receive(b"")

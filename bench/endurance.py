@@ -2,14 +2,15 @@
 
 Five nodes, each a daemon in a network namespace of its own; `whereami` on all of them, the exclusive `witness` on one.
 Links are cut in every way of `bench.cuts`, daemons and whole machines are killed, up to three at once, a disk is
-emptied, an app is deployed anew, in an order drawn from a seed, while clerks change the ledger through every node.
-After each fault all have to agree again by themselves, to answer for the app, and to know every change that was ever
-answered. The first two nodes are never killed: their memory and their descriptors tell what leaks. `--count` is the
-number of minutes. There is no peer: promises are counted.
+emptied, an app is deployed anew, in an order drawn from a seed, while clerks change the ledger through every node and
+visitors ask for the app. After each fault all have to agree again by themselves, to answer for the app, and to know
+every change that was ever answered. The first two nodes are never killed: their memory and their descriptors tell what
+leaks. `--count` is the number of minutes. There is no peer: promises are counted.
 """
 
 from __future__ import annotations
 
+import http.client
 import os
 import random
 import signal
@@ -18,7 +19,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -28,6 +29,7 @@ from bench.harness import Claim, Figure, Run, main
 from bench.processes import own_mib
 from bench.samples import NotMeasuredError
 from mesh.errors import FreecloudError
+from tests.e2e.at_work import AtWork
 from tests.e2e.clerk import Clerk
 from tests.e2e.cluster import forget, wait_until
 from tests.e2e.cuts import WHEREAMI, agree, lives, mesh_with_apps, overlaps
@@ -35,6 +37,7 @@ from tests.e2e.namespaces import NetworkCluster, Resident, missing
 
 ELDERS = 2
 CLERKS = 4
+VISIT_PAUSE_S = 0.1
 SEED = 67
 HEALED_S_MAX = 60.0
 WARM_S = 3600.0
@@ -68,6 +71,20 @@ class Account:
     samples: dict[str, list[Sample]] = field(default_factory=dict)
 
 
+class Visitor(AtWork):
+    """Asks one node's ingress for the app all the while, so that what a fault leaves behind there shows as well."""
+
+    def __init__(self, node: Resident) -> None:
+        self._node = node
+        super().__init__(f"visitor of {node.name}", VISIT_PAUSE_S)
+        self.asked = self.served = 0
+
+    def work(self) -> None:
+        self.asked += 1
+        with suppress(OSError, http.client.HTTPException):  # its node may be cut off from every replica
+            self.served += self._node.get("whereami", timeout=2.0)[0] == 200
+
+
 def measure(run: Run) -> None:
     if why := missing():
         raise NotMeasuredError(why)
@@ -76,6 +93,7 @@ def measure(run: Run) -> None:
     with ExitStack() as stack:
         mesh = stack.enter_context(mesh_with_apps())
         clerks = [stack.enter_context(Clerk(number, mesh.nodes)) for number in range(CLERKS)]
+        visitors = [stack.enter_context(Visitor(node)) for node in mesh.nodes[:ELDERS]]
         began = time.monotonic()
         faults = {**{name: partial(cut, mesh) for name, cut in CUTS.items()}, **others(mesh, rng)}
         look(run, account, mesh, clerks, "the start", began)
@@ -85,6 +103,8 @@ def measure(run: Run) -> None:
             look(run, account, mesh, clerks, name, began)
         changes = sum(clerk.changes for clerk in clerks)
     tell(run, account, changes)
+    asked = sum(visitor.asked for visitor in visitors)
+    run.figure(Figure("requests for the app served", sum(visitor.served for visitor in visitors), "", f"of {asked}"))
 
 
 def strike(run: Run, account: Account, name: str, fault: Callable[[], None]) -> None:
@@ -230,11 +250,15 @@ def tell(run: Run, account: Account, changes: int) -> None:
         else:
             basis = f"steepest of {ELDERS} nodes, from the {WARM_S / 60:.0f}th minute on"
             run.figure(Figure(f"{what}, slope", worst, unit, basis, target, counted=True))
+            whole = max(slope_per_hour(samples, value, 0.0) or 0.0 for samples in account.samples.values())
+            run.figure(Figure(f"{what}, slope with the warming up", whole, unit, f"steepest of {ELDERS} nodes"))
 
 
-def slope_per_hour(samples: Sequence[Sample], value: Callable[[Sample], float]) -> float | None:
+def slope_per_hour(
+    samples: Sequence[Sample], value: Callable[[Sample], float], since_s: float = WARM_S
+) -> float | None:
     """By least squares, of what was taken when the node was warm; None: too short a time."""
-    warm = [each for each in samples if each.at_s >= WARM_S]
+    warm = [each for each in samples if each.at_s >= since_s]
     if len(warm) < 3 or warm[-1].at_s - warm[0].at_s < TELLS_S:
         return None
     return 3600 * statistics.linear_regression([each.at_s for each in warm], [value(each) for each in warm]).slope

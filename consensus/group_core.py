@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from math import inf
 
@@ -95,6 +96,7 @@ class GroupCore:
         self.read_only = ""
         self._hand_over_at = 0.0
         self._hand_over_s = HAND_OVER_S
+        self.reached: Counter[str] = Counter()  # see `Raft`
         self.send: list[Outgoing] = []
         self.settled: list[Settled] = []
         self.reads: list[ReadReady | ReadRefused] = []
@@ -349,6 +351,7 @@ class GroupCore:
             configuration=configuration,
             heard_at=self.now if self.is_leader else self.heard_at,
             raft=raft,
+            reached=dict(self.reached),
         )
 
     # --- what others ask --------------------------------------------------------------------------------------

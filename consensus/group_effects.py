@@ -6,7 +6,7 @@ committed log from any peer. It changes by itself when the configuration does.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import field
 from enum import Enum
@@ -192,3 +192,4 @@ class GroupStatus:
     configuration: Configuration
     heard_at: float  # when this copy was last known to be that of a live leader; -inf: never
     raft: RaftStatus | None
+    reached: Mapping[str, int]  # how often a limit of Raft has held something back, by its setting

@@ -68,6 +68,7 @@ class Replica:
             rng=rng,
             now=core.now,
             may_vote=self._may_vote(),
+            reached=core.reached,
         )
         if not core.machine.is_complete:
             self.raft.hold(core.now, is_held=True)

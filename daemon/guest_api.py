@@ -128,5 +128,6 @@ class GuestApi:
             "links": linked,
             "refused": self._refusals.counts(),
             "limits_hit": self._refusals.limits_hit(),
+            "limits_reached": self._refusals.limits_reached(),
             "warnings": warnings,
         }

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import secrets
 
+from consensus.apply_members import INVITE_LIFE_MS_MAX, INVITE_USES_MAX
 from consensus.records import Invite, Labels
 from daemon.services import Services
 from gossip.members import MemberState
-from mesh.errors import UnavailableError
+from mesh.errors import UnavailableError, UsageError
 from mesh.invite import InvitePin, InviteToken, encode_token, invite_signing_key
 from mesh.names import MeshId
 
@@ -16,6 +17,14 @@ SECRET_BYTES = 16
 
 GUESTS_LEVEL = 5
 """From this feature level on all members know that one may be no trusted one (rule T6)."""
+
+
+def check_invite(*, uses: int, life_ms: int) -> None:
+    """Raises UsageError for more than the ledger would agree to, which names no limit and costs an entry."""
+    if uses > INVITE_USES_MAX:
+        raise UsageError(f"an invite has 1 to {INVITE_USES_MAX} uses", code="limit.invite")
+    if life_ms > INVITE_LIFE_MS_MAX:
+        raise UsageError("an invite expires in the future and within 30 days", code="limit.invite")
 
 
 def make_invite(services: Services, *, uses: int, labels: Labels, trusted: bool = True) -> tuple[str, Invite]:

@@ -18,6 +18,9 @@ RANGES = {
     "archive_mib": (1, 1024),
     "app_pids": (16, 4_194_304),  # a sandbox takes some; the kernel's PID_MAX_LIMIT
     "app_descriptors": (64, NUMBER_MAX),  # to load a program takes some
+    "app_log_line_kib": (1, 16),  # whoever shows a log reads so much at a time
+    "descriptors_kept": (64, 4096),  # links and replicas' connections count on the last 64
+    "ingress_uploads_percent": (1, 80),  # those that give way hold their places a little longer
     "link_queue": (64, NUMBER_MAX),  # the ledger's messages come in bursts
     "link_queue_mib": (2, NUMBER_MAX),  # the largest message has to fit
     "raft_batch": (1, 64),  # a follower allows for the headers of so many
@@ -38,6 +41,7 @@ class NodeLimits:
         disk_lead_percent: From there on this node hands over leadership.
         connections: To the API, and as many to the ingress; when there are more, idle and stalled ones give way.
         connections_an_address: Of these from one address; loopback is exempt.
+        descriptors_kept: That no connection to the API or the ingress gets: for links, the ledger and files.
         auth_failures: Wrong API tokens that an address may offer within a minute before it has to wait.
         streams_a_token: Answers that one API token may follow at once: events, logs, deploys.
         files_moved_after_s: When a node has been out for so long, its copies of files are made anew elsewhere. The same
@@ -55,6 +59,7 @@ class NodeLimits:
         http_body_idle_s: Between two pieces of a body, either way.
         http_body_bytes_a_second: The slowest body, once `http_body_idle_s` have passed.
         http_keep_alive_s: Between two requests.
+        http_trailer_kib: Of the fields after a request's last chunk.
         http_body_mib: Of a request to an app.
         http_pipelined: Requests to apps in a row that do not wait for an answer; further ones are slowed.
         http_answer_s: For an app to begin its answer.
@@ -64,7 +69,10 @@ class NodeLimits:
         websocket_idle_s: Of silence both ways before a WebSocket to an app is closed.
         api_body_kib: Of JSON in a request to the API.
         ingress_in_flight: Requests that this node has at one replica at a time.
+        ingress_uploads_percent: Of these, uploads whose body is still on its way.
+        ingress_uploads_mib_a_second: The pace of more than 8 uploads together, while others ask.
         ingress_retries: Of a request that is safe to repeat, 0 to 2.
+        ingress_retries_percent: Of all requests, those that are repeated or sent to a second replica.
         event_queue: Events that wait for one listener; then it is closed.
         handshakes: Connections to the mesh port that have not proved whose they are.
         handshakes_an_address: Of these from one address; loopback is exempt.
@@ -86,6 +94,7 @@ class NodeLimits:
         app_pids: Processes and threads of one replica on this node.
         app_descriptors: Of each of its processes.
         app_log_mib: Of each of its three log files.
+        app_log_line_kib: Of a line there; a longer one is cut into several.
     """
 
     memory_mib: int = 512
@@ -96,6 +105,7 @@ class NodeLimits:
     disk_lead_percent: int = 95
     connections: int = 10_000
     connections_an_address: int = 100
+    descriptors_kept: int = 64
     auth_failures: int = 10
     streams_a_token: int = 64
     files_moved_after_s: int = 600
@@ -111,6 +121,7 @@ class NodeLimits:
     http_body_idle_s: int = 30
     http_body_bytes_a_second: int = 1024
     http_keep_alive_s: int = 75
+    http_trailer_kib: int = 8
     http_body_mib: int = 256
     http_pipelined: int = 16
     http_answer_s: int = 60
@@ -120,7 +131,10 @@ class NodeLimits:
     websocket_idle_s: int = 3600
     api_body_kib: int = 1024
     ingress_in_flight: int = 100
+    ingress_uploads_percent: int = 64
+    ingress_uploads_mib_a_second: int = 64
     ingress_retries: int = 1
+    ingress_retries_percent: int = 20
     event_queue: int = 1024
     handshakes: int = 64
     handshakes_an_address: int = 8
@@ -142,6 +156,7 @@ class NodeLimits:
     app_pids: int = 512
     app_descriptors: int = 1024
     app_log_mib: int = 10
+    app_log_line_kib: int = 16
 
 
 LIMITS = tuple(field.name for field in fields(NodeLimits))

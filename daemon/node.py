@@ -39,7 +39,7 @@ from daemon.mesh_limits import for_handshakes, for_ledger, for_links
 from daemon.parting import Leaving, ending_signals, signalled
 from daemon.pulse import Pulse
 from daemon.ready import Ready, say
-from daemon.refusals import Refusals, by_gossip
+from daemon.refusals import Refusals
 from daemon.registration import MEMORY_GONE, Registration
 from daemon.returning import portrait_of
 from daemon.sealed_secrets import SealedSecrets
@@ -197,7 +197,7 @@ class Node:
             clock=wall_ms,
         )
         self._gossip.register(self._server)
-        self._refusals.ask(lambda: by_gossip(self._gossip))
+        self._refusals.ask_gossip(self._gossip)
         self._refusals.ask_links(self._peers, self._server)
         self._refusals.ask_limits(lambda: {"limit.event-queue": self._events.lagged})
         if belongs is not None:
@@ -253,6 +253,7 @@ class Node:
             state=self._ledger_story.new_state([self._index, self._store]),
         )
         self._refusals.ask_limits(lambda: {"limit.loop-lag": self._ledger.statistics().stood_still})
+        self._refusals.ask_reached(lambda: self._ledger.status().reached)
         self._peers.desk = Desk(self._ledger, self.identity, self._keys)
         self._hearsay = Hearsay(self._ledger, self._trust, self._registration.standing, self._stop_with)
         self._secrets = SealedSecrets(self._ledger, self._keys)

@@ -1,20 +1,21 @@
 """What this node has refused since its start: counted by kind and by limit, and told as events.
 
 Whoever refuses counts for itself; this asks them all. Of each there is at most one event a minute: a flood of
-attempts must not push out of the ring of events what else has happened.
+attempts must not push out of the ring of events what else has happened. Limits that refuse nobody, and only make
+something wait or end what is silent, are *reached*: that is counted, and no event.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from math import inf
 from typing import TYPE_CHECKING
 
 import trio
 
 from daemon.documents.status import RefusalKind
-from mesh.errors import FreecloudError
+from mesh.errors import LIMIT, FreecloudError
 from mesh.peer_statistics import PeersStatistics
 from mesh.peers import Peers
 from mesh.rpc import RpcServer
@@ -70,9 +71,6 @@ API_CODES: Mapping[str, RefusalKind] = {
 }
 """Which of the API's errors tell of somebody who may be up to something: the others are mistakes and answers."""
 
-LIMIT = "limit"
-"""What the code of an error begins with when a limit was hit."""
-
 Count = Callable[[], Mapping[RefusalKind, int]]
 CountByCode = Callable[[], Mapping[str, int]]
 
@@ -90,6 +88,7 @@ class Refusals:
         self._others: list[Count] = []
         self._own_limits: Counter[str] = Counter()
         self._others_limits: list[CountByCode] = []
+        self._reached: list[CountByCode] = []
         self._told: Counter[str] = Counter()  # by kind, or by a limit's code
         self._told_at: dict[str, float] = {}
         self._settled_at = -inf
@@ -124,22 +123,35 @@ class Refusals:
         """Have these figures in `limits_hit` from now on."""
         self._others_limits.append(count)
 
+    def ask_reached(self, count: CountByCode) -> None:
+        """Have these figures in `limits_reached` from now on."""
+        self._reached.append(count)
+
+    def ask_gossip(self, gossip: Gossip) -> None:
+        """Count what gossip refuses, and what has to wait there."""
+        self.ask(lambda: by_gossip(gossip))
+        self.ask_reached(lambda: _reached_in_gossip(gossip))
+
     def ask_http(self, figures: Callable[[], HttpStatistics]) -> None:
         """Count what this server refuses, by kind and by limit."""
         self.ask(lambda: by_http(figures()))
         self.ask_limits(lambda: _limits_of_http(figures()))
+        self.ask_reached(lambda: dict(figures().reached))
 
     def ask_links(self, peers: Peers, server: RpcServer) -> None:
         """Count what is refused on the mesh port and on links, by kind and by limit."""
         self.ask(lambda: _by_links(peers.statistics(), server))
         self.ask_limits(lambda: _limits_of_links(peers.statistics()))
+        self.ask_limits(lambda: dict(server.statistics().by_limit))
+        self.ask_reached(lambda: {"call_time": server.statistics().late, "dial_pause": peers.statistics().dials_failed})
 
     def limits_hit(self) -> dict[str, int]:
         """How often since the start, by the limit's code; without those that never were."""
-        found = Counter(self._own_limits)
-        for count in self._others_limits:
-            found.update(count())
-        return dict(sorted((+found).items()))
+        return _sums([self._own_limits, *(count() for count in self._others_limits)])
+
+    def limits_reached(self) -> dict[str, int]:
+        """The same of the limits that refuse nobody, by their names."""
+        return _sums(count() for count in self._reached)
 
     async def watch(self) -> None:
         """Tell of what is new, for ever."""
@@ -168,6 +180,13 @@ class Refusals:
         return "once" if times == 1 else f"{times} times"
 
 
+def _sums(counts: Iterable[Mapping[str, int]]) -> dict[str, int]:
+    found: Counter[str] = Counter()
+    for count in counts:
+        found.update(count)
+    return dict(sorted((+found).items()))
+
+
 def _by_links(links: PeersStatistics, server: RpcServer) -> Mapping[RefusalKind, int]:
     calls = server.statistics()
     return {
@@ -193,6 +212,15 @@ def by_gossip(gossip: Gossip) -> Mapping[RefusalKind, int]:
         "replay": seal.refused_replay,
         "datagram": seal.refused_tag + heard.undecodable - unsealed,
         "statement": heard.swim.refused,
+    }
+
+
+def _reached_in_gossip(gossip: Gossip) -> Mapping[str, int]:
+    said = gossip.statistics()
+    return {
+        "datagram": said.swim.left_over,
+        "exchange_page": said.swim.pages_full,
+        "gossip_exchanges": said.exchanges_put_off,
     }
 
 

@@ -163,6 +163,8 @@ class Serving:
         self._mesh.refusals.ask_http(server.statistics)
         self._mesh.refusals.ask_http(self._ingress.http_statistics)
         self._mesh.refusals.ask_limits(lambda: hit_in_ingress(self._ingress.accounts.statistics()))
+        self._mesh.refusals.ask_reached(self._ingress.reached)
+        self._mesh.refusals.ask_reached(lambda: dict(self._runner.statistics().reached))
         await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
         nursery.start_soon(self._database.run)
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})

@@ -35,7 +35,10 @@ def for_ingress(limits: NodeLimits) -> IngressConfig:
     """On the port of the apps."""
     return IngressConfig(
         retries_max=limits.ingress_retries,
+        retries_percent=limits.ingress_retries_percent,
         in_flight_max=limits.ingress_in_flight,
+        uploads_percent=limits.ingress_uploads_percent,
+        uploads_bytes_a_second=limits.ingress_uploads_mib_a_second * MIB,
         http=_for_http(limits),
         relay=RelayLimits(answer_s=limits.http_answer_s, upgraded_idle_s=limits.websocket_idle_s),
     )
@@ -46,7 +49,7 @@ def for_archives(limits: NodeLimits) -> Limits:
 
 
 def for_replicas(limits: NodeLimits) -> Allowance:
-    return Allowance(limits.app_pids, limits.app_descriptors, limits.app_log_mib * MIB)
+    return Allowance(limits.app_pids, limits.app_descriptors, limits.app_log_mib * MIB, limits.app_log_line_kib * KIB)
 
 
 def hit_in_ingress(figures: IngressStatistics) -> dict[str, int]:
@@ -61,6 +64,7 @@ def _for_http(limits: NodeLimits) -> HttpLimits:
         head_bytes_max=limits.http_head_kib * KIB,
         fields_max=limits.http_fields,
         chunk_extension_bytes_max=limits.http_chunk_extension_bytes,
+        trailer_bytes_max=limits.http_trailer_kib * KIB,
         body_bytes_max=limits.http_body_mib * MIB,
         ahead_max=limits.http_pipelined,
         head_time_s=limits.http_head_s,
@@ -69,6 +73,7 @@ def _for_http(limits: NodeLimits) -> HttpLimits:
         body_bytes_a_second_min=limits.http_body_bytes_a_second,
         connections_max=limits.connections,
         connections_an_address_max=limits.connections_an_address,
+        descriptors_kept=limits.descriptors_kept,
         websocket_message_bytes_max=limits.websocket_message_kib * KIB,
         websocket_queue_max=limits.websocket_queue,
         websocket_ping_s=limits.websocket_ping_s,

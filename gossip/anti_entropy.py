@@ -10,7 +10,7 @@ Source: anti-entropy of "Epidemic Algorithms" (PODC'87) §1.3; push-pull of memb
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from gossip.members import Members, rank
 from gossip.messages import (
@@ -51,6 +51,8 @@ class Knowledge:
         self._members = members
         self._records = records
         self._presence = presence
+        self.pages_full = 0
+        """How often there was more to tell than a message holds."""
 
     def ids(self) -> list[NodeId]:
         return sorted([member.node_id for member in self._members] + [self._members.me])
@@ -76,6 +78,12 @@ class Knowledge:
     def facts(self, node_id: NodeId) -> MemberFacts:
         held = self._records.get(node_id)
         return MemberFacts(node_id, self.statement(node_id), None if held is None else held.signed)
+
+    def page(self, node_ids: Sequence[NodeId]) -> tuple[MemberFacts, ...]:
+        """The facts of the first of these, as many as a message holds."""
+        facts = within(REPLY_BYTES_MAX, map(self.facts, node_ids))
+        self.pages_full += len(facts) < len(node_ids)
+        return facts
 
     def better(self, theirs: FactsDigest) -> MemberFacts | None:
         """What we know better than they do."""
@@ -107,7 +115,7 @@ class Knowledge:
                 return PushPullReply(self._compare(digests))
             case FetchFacts(node_ids=node_ids):
                 known = [node_id for node_id in node_ids[:FETCH_MAX] if self.knows(node_id)]
-                facts = within(REPLY_BYTES_MAX, (self.facts(node_id) for node_id in known))
+                facts = self.page(known)
                 return PushPullReply(PageFacts(facts[-1].node_id if facts else "", facts, ()))
             case _:
                 for fact in request.step.facts:
@@ -124,6 +132,7 @@ class Knowledge:
                 better = self.better(theirs)
                 size = 0 if better is None else size_of(better)
                 if size > room and facts:
+                    self.pages_full += 1
                     break
                 room -= size
                 if better is not None:
@@ -189,7 +198,7 @@ class Conversation:
 
     def _next(self) -> PushPull | None:
         if self._to_push:
-            facts = within(REPLY_BYTES_MAX, (self._knowledge.facts(node_id) for node_id in self._to_push))
+            facts = self._knowledge.page(self._to_push)
             del self._to_push[: len(facts)]
             return PushPull(PushFacts(facts))
         if self._to_fetch:

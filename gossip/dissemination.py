@@ -50,6 +50,8 @@ class Dissemination:
         self._rumours: dict[_Key, _Rumour] = {}
         self._confirming: dict[NodeId, list[_Key]] = {}  # beside an accusation, and superseded with it
         self._order = 0
+        self.left_over = 0
+        """How often an update had to wait for another packet."""
 
     def __len__(self) -> int:
         return len(self._rumours)
@@ -97,6 +99,7 @@ class Dissemination:
         for rumour in sorted(self._rumours.values(), key=_TURN):
             size = len(rumour.encoded) + UPDATE_OVERHEAD_BYTES
             if size > budget_bytes:
+                self.left_over += 1
                 continue
             if rumour.encoded not in taken:
                 taken.append(rumour.encoded)

@@ -84,6 +84,7 @@ class GossipStatistics:
     undecodable: int
     exchanges: int
     exchanges_failed: int
+    exchanges_put_off: int  # too many were under way
 
 
 class _ByTheWall:
@@ -164,6 +165,7 @@ class Gossip:
         self._undecodable = 0
         self._exchanges_done = 0
         self._exchanges_failed = 0
+        self._exchanges_put_off = 0
 
     def register(self, server: RpcServer) -> None:
         """Put the calls that others make to this node on its server."""
@@ -222,6 +224,7 @@ class Gossip:
             self._undecodable,
             self._exchanges_done,
             self._exchanges_failed,
+            self._exchanges_put_off,
         )
 
     # What this node's other parts tell.
@@ -345,6 +348,7 @@ class Gossip:
                 self._exchanges += 1
                 self._nursery.start_soon(self._exchange, exchange)
             else:
+                self._exchanges_put_off += 1
                 self._swim.exchange_finished(now, exchange.peer, complete=False)
         for note in output.notes:
             self._history.add(note, self._clock())

@@ -153,6 +153,8 @@ class Swim:
             len(self._dissemination),
             self._lags,
             self._members.refused + self._records.refused,
+            self._dissemination.left_over,
+            self._knowledge.pages_full,
         )
 
     def next_deadline(self) -> float:

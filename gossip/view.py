@@ -33,6 +33,8 @@ class SwimStatistics:
     rumours: int  # updates still to be told
     lags: int  # times that this node stood still
     refused: int  # statements and records that proved nothing
+    left_over: int  # times that an update did not fit into a datagram
+    pages_full: int  # messages of exchanges that could not hold all
 
 
 def view_of(members: Members, records: RecordBook, presence: Presence, *, started: float) -> dict[NodeId, MemberView]:

@@ -29,6 +29,9 @@ from __future__ import annotations
 from enum import Enum
 from typing import ClassVar
 
+LIMIT = "limit."
+"""What the code of an error begins with when a limit was hit."""
+
 
 class Kind(Enum):
     """What a caller can do about an error; each edge maps these and nothing else."""

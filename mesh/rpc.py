@@ -21,7 +21,7 @@ from typing import Any, cast
 import trio
 
 from mesh.dataclass import dataclass
-from mesh.errors import DeadlineError, FreecloudError, ProtocolError, RefusedError
+from mesh.errors import LIMIT, DeadlineError, FreecloudError, ProtocolError, RefusedError
 from mesh.failures import leaves_of, sole_error, told
 from mesh.lanes import Lane as Lane
 from mesh.link_streams import MuxStream, StreamBroken
@@ -54,6 +54,8 @@ class RpcStatistics:
     dropped_notices: int
     malformed: int  # of those two: it could not be read, or was beyond the decoder's bounds
     by_method: tuple[tuple[str, int], ...]
+    by_limit: tuple[tuple[str, int], ...]  # of those two again, by the code of the limit that they met
+    late: int  # given up at their deadline
 
 
 class RpcServer:
@@ -76,7 +78,8 @@ class RpcServer:
         self._served: Counter[str] = Counter()
         self._refused = 0
         self._failed = 0
-        self._dropped_notices = self._malformed = 0
+        self._dropped_notices = self._malformed = self._late = 0
+        self._by_limit: Counter[str] = Counter()
 
     def register(
         self,
@@ -143,6 +146,8 @@ class RpcServer:
             self._dropped_notices,
             self._malformed,
             tuple(sorted(self._served.items())),
+            tuple(sorted(self._by_limit.items())),
+            self._late,
         )
 
     # From this node itself, without a link.
@@ -219,7 +224,7 @@ class RpcServer:
             request = method.decode_notice(payload)
         except FreecloudError as error:
             self._dropped_notices += 1
-            self._malformed += isinstance(error, ProtocolError)
+            self._count(error)
             return
         handler(caller, request)
 
@@ -277,8 +282,14 @@ class RpcServer:
 
     def _failure(self, error: FreecloudError) -> bytes:
         self._failed += 1
-        self._malformed += isinstance(error, ProtocolError)
+        self._count(error)
         return failure_of(error)
+
+    def _count(self, error: FreecloudError) -> None:
+        self._malformed += isinstance(error, ProtocolError)
+        self._late += isinstance(error, DeadlineError)
+        if error.stable_code.startswith(LIMIT):
+            self._by_limit[error.stable_code] += 1
 
     async def serve(self, trust: TrustStore, node_id: NodeId, stream: MuxStream) -> None:
         """Answer one stream that a peer opened."""

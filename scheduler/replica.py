@@ -10,6 +10,7 @@ so a replica that is merely cancelled touches nothing.
 from __future__ import annotations
 
 import secrets
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -84,6 +85,7 @@ class Replica:
         self._serving = False  # when it was retired
         self._door_open = True
         self._leave_s, self._idle_s = LEAVE_S, IDLE_S_MAX
+        self._reached: Counter[str] = Counter()  # what of the present run is in the node's sums
         self._flooded = False  # its folders have to be emptied before the next start
 
     @property
@@ -256,6 +258,7 @@ class Replica:
     async def _attend(self, run: Run) -> str:
         """Probe and renew until the run ends or has to be ended; returns why it did."""
         why: list[str] = []
+        self._reached.clear()
         self._healthy_since = None
 
         async with trio.open_nursery() as nursery:
@@ -280,7 +283,13 @@ class Replica:
         if run.facts.exit is None:
             self._tell(ReplicaHealth.UNHEALTHY, f"restarting: {why[0]}")
             await run.stop(STOP_GRACE_S)
+        self._count_reached(run)
         return why[0]
+
+    def _count_reached(self, run: Run) -> None:
+        new = Counter(dict(run.facts.reached)) - self._reached
+        self._reached += new
+        self._around.reached.update(new)
 
     async def _probe_until_hopeless(self) -> str:
         gate = HealthGate(self.plan.health, trio.current_time(), start_s_max=self.plan.start_s_max)
@@ -316,11 +325,11 @@ class Replica:
     async def _renew(self, run: Run) -> None:
         """Keep the shim's lease. That the run has ended is told by `wait_exit`, not here."""
         while True:
+            await run.renew(self._around.entitled() if self.plan.exclusive else boottime())
+            self._count_reached(run)
             if self.plan.exclusive:
-                await run.renew(self._around.entitled())
                 await trio.sleep(EXCLUSIVE_RENEW_EVERY_S)
             else:
-                await run.renew(boottime())
                 await beat(RENEW_EVERY_S)
 
     async def _wait_before_restart(self, why: str) -> None:
@@ -332,6 +341,7 @@ class Replica:
             self._tell(ReplicaHealth.FAILED, f"given up: {why}")
             await trio.sleep_forever()
         else:
+            self._around.reached["restart_pause"] += 1
             again = f"; starts again in {wait_s:.0f} s"
             self._tell(ReplicaHealth.BACKING_OFF, why[: DETAIL_CHARACTERS_MAX - len(again)] + again)
             await trio.sleep(wait_s)

@@ -74,6 +74,7 @@ class RunnerStatistics:
     retiring: int
     started: int  # lives begun since this daemon started, adopted ones included
     refused: tuple[tuple[str, str], ...]  # replicas that cannot even be planned, and why
+    reached: tuple[tuple[str, int], ...]  # how often replicas ran into a limit, by its name
 
 
 class Runner:
@@ -176,6 +177,7 @@ class Runner:
             retiring=sum(replica.retiring for replica in self._replicas.values()),
             started=self._started,
             refused=tuple(sorted(self._refused.items())),
+            reached=tuple(sorted(self._around.reached.items())),
         )
 
     async def stop_all(self, *, deadline: float) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Mapping
+from dataclasses import field
 from pathlib import Path
 from typing import Protocol
 
@@ -52,6 +54,7 @@ class Surroundings:
     database: int  # port of the SQL database here
     allowance: Allowance
     rng: random.Random
+    reached: Counter[str] = field(default_factory=Counter)  # how often replicas ran into a limit, by its name
 
 
 async def dependencies_of(plan: ReplicaPlan, around: Surroundings, folder: ReplicaFolder) -> Path | None:

@@ -7,6 +7,7 @@ this; they do not know each other. `raft.Raft` calls them and moves between role
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Sequence
 
 from consensus.raft.config import RaftConfig
@@ -78,6 +79,7 @@ class Core:
         self.needs: list[NeedSnapshot] = []
         self.chunks: list[ReceivedChunk] = []
         self.events: list[Event] = []
+        self.reached: Counter[str] = Counter()  # how often a limit has held something back, by its setting
 
     @property
     def is_leader(self) -> bool:

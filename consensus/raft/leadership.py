@@ -93,6 +93,7 @@ class Leadership:
         size = sum(map(len, payloads)) + ENTRY_OVERHEAD_BYTES * len(payloads)
         waiting = self.replication.uncommitted_bytes
         if waiting and waiting + size > core.config.uncommitted_bytes_max:
+            core.reached["raft_uncommitted_mib"] += 1
             return Busy(core.me, f"more than {core.config.uncommitted_bytes_max} bytes are not committed yet")
         entries = core.append_own(EntryKind.NORMAL, payloads)
         self._count(size)

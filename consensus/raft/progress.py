@@ -38,6 +38,11 @@ class Window:
     def is_full(self) -> bool:
         return len(self._sent) >= self._messages_max or self.size_bytes >= self._bytes_max
 
+    @property
+    def limit(self) -> str:
+        """The setting by which it is full, if it is."""
+        return "raft_in_flight" if len(self._sent) >= self._messages_max else "raft_in_flight_mib"
+
     def add(self, last_index: int, size_bytes: int) -> None:
         assert not self.is_full, "sent beyond the window"
         self._sent.append((last_index, size_bytes))

@@ -9,6 +9,7 @@ Source: thesis §3; the two ways out, `send` and `send_after_persist`, as in etc
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from math import inf
 
@@ -62,6 +63,7 @@ class Raft:
         rng: For election timeouts.
         now: The time.
         may_vote: False if the store is new and the ledger has not re-admitted it (rule T3); see `allow_votes`.
+        reached: Added to whenever a limit holds something back, by its setting; it may outlive this replica.
     """
 
     def __init__(
@@ -78,9 +80,12 @@ class Raft:
         rng: random.Random,
         now: float,
         may_vote: bool = True,
+        reached: Counter[str] | None = None,
     ) -> None:
         log = LogView(snapshot, entries, applied)
         self._core = Core(config, me, group=group, epoch=epoch, hard_state=hard_state, log=log, rng=rng, now=now)
+        if reached is not None:
+            self._core.reached = reached
         self._roles = Roles(self._core, may_vote=may_vote)
         self._reads = self._roles.reads
         self._receiver = self._roles.receiver

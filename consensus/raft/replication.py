@@ -87,6 +87,8 @@ class Replication:
         while peer.next_index <= last_index and not peer.window.is_full:
             if not self._send_append(peer):
                 return
+        if peer.next_index <= last_index:
+            self._core.reached[peer.window.limit] += 1
         if peer.commit_sent >= self._core.log.commit:
             return
         untold = self._untold(peer)
@@ -110,6 +112,7 @@ class Replication:
         if batch is None or batch.first_index != peer.next_index:
             batch = self._batch = self._batch_from(peer.next_index)
         if batch is None:
+            core.reached["raft_kept_entries"] += 1
             peer.need_snapshot(core.now)
             return False
         core.send_again(peer.node_id, batch.envelope)
@@ -130,6 +133,8 @@ class Replication:
         entries, size_bytes = core.log.batch(
             first_index, entries_max=config.batch_entries_max, bytes_max=config.batch_bytes_max
         )
+        if previous + len(entries) < core.log.last_index:
+            core.reached["raft_batch"] += 1
         append = Append(previous, previous_term, core.log.commit, entries)
         return _Batch(first_index, previous + len(entries), size_bytes, core.envelope(append))
 

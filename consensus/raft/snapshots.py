@@ -36,6 +36,7 @@ class SnapshotSender:
             transfer = peer.transfer
             assert transfer is not None, "only followers with a transfer wait"
             if not transfer.is_active and active >= self._core.config.snapshots_at_once:
+                self._core.reached["raft_snapshots"] += 1
                 continue
             active += 0 if transfer.is_active else 1
             self._ask_one(peer, transfer)

@@ -19,7 +19,7 @@ from daemon.documents.nodes import (
     NodeStory,
     Observation,
 )
-from daemon.invites import make_invite
+from daemon.invites import check_invite, make_invite
 from daemon.services import Services
 from daemon.within_reach import invite_notices
 from gossip.messages import StreamProbe
@@ -75,6 +75,7 @@ async def create_invite(call: Call) -> Invite:
     services = call.services
     # Not refused for a full disk: it is one small entry, and a machine with room is what such a mesh lacks.
     services.headroom.check_ledger()
+    check_invite(uses=wanted["uses"], life_ms=wanted["life_ms"])
     token, invite = make_invite(
         services,
         uses=wanted["uses"],

@@ -72,6 +72,7 @@ def status_document(services: Services) -> Status:
         "links": len(services.peers.linked()),
         "refused": services.refusals.counts(),
         "limits_hit": services.refusals.limits_hit(),
+        "limits_reached": services.refusals.limits_reached(),
         "warnings": _warnings(services, apps),
     }
 

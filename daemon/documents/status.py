@@ -127,4 +127,5 @@ class Status(TypedDict):
     links: int  # how many members it has a connection to
     refused: dict[RefusalKind, int]  # how often it has refused what since its start; events tell of it
     limits_hit: dict[str, int]  # how often since its start, by the code of each limit that was (limits.md)
+    limits_reached: dict[str, int]  # the same of limits that refuse nobody but make something wait or end, by name
     warnings: list[str]  # what somebody should look at, a sentence each

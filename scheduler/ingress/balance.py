@@ -20,6 +20,8 @@ from collections.abc import Collection, Sequence
 from mesh.dataclass import dataclass
 from scheduler.ingress.routes import Target
 
+RETRIES_PERCENT = 20
+
 IN_FLIGHT_MAX = 100
 """A replica's requests at once (limits page); more would only wait inside it. Those whose answer has begun don't: an
 event stream or a WebSocket lasts as long as its page is open."""
@@ -202,7 +204,7 @@ class RetryBudget:
     Source: Finagle's `RetryBudget` (a fifth, ten seconds).
     """
 
-    share: float = 0.2
+    share: float = RETRIES_PERCENT / 100
     floor: float = 20.0
     reserve: float = 20.0
     noted_at: float = -math.inf

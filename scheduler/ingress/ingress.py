@@ -6,6 +6,7 @@ Whoever asks for an app asks any node; what becomes of one request is told in `s
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import field
 
@@ -19,12 +20,12 @@ from mesh.http.relay import RelayLimits
 from mesh.http.server import HttpServer, HttpStatistics, Shed
 from mesh.http.streams import BROKEN
 from scheduler.ingress.accounts import Accounts, End, IngressStatistics, RequestRecord
-from scheduler.ingress.balance import IN_FLIGHT_MAX, Balancer, RetryBudget, TargetStatistics
+from scheduler.ingress.balance import IN_FLIGHT_MAX, RETRIES_PERCENT, Balancer, RetryBudget, TargetStatistics
 from scheduler.ingress.hedging import Hedging
 from scheduler.ingress.routes import RouteTable
 from scheduler.ingress.serving import Serving
 from scheduler.ingress.shortcut import Shortcut, Taken
-from scheduler.ingress.uploads import Uploads
+from scheduler.ingress.uploads import CROWD_BYTES_A_SECOND, UPLOADS_PERCENT, Uploads
 from scheduler.ingress.upstreams import UpstreamPool, Upstreams
 
 HELD_MAX = 100
@@ -40,7 +41,10 @@ class IngressConfig:
     connect_try_s: float = 2.0  # of that for one replica, or a node behind a dead wire would use up all of it
     hold_s: float = 2.0  # of that, for a replica that is coming while there is no other; gossip takes half a second
     retries_max: int = 1
+    retries_percent: int = RETRIES_PERCENT  # of all requests
     in_flight_max: int = IN_FLIGHT_MAX  # at one replica
+    uploads_percent: int = UPLOADS_PERCENT  # of these
+    uploads_bytes_a_second: int = CROWD_BYTES_A_SECOND  # of many together, while others ask
     http: HttpLimits = field(default_factory=HttpLimits)
     relay: RelayLimits = field(default_factory=RelayLimits)
 
@@ -59,10 +63,16 @@ class Ingress:
         self.config = config
         self.pool = UpstreamPool(upstreams, config.relay, reactor=lambda: self._server.reactor)
         self.balancer = Balancer(rng, in_flight_max=config.in_flight_max)
-        self.budget = RetryBudget()
+        self.budget = RetryBudget(config.retries_percent / 100)
         self.hedging = Hedging(self.pool, self.balancer, config.relay)
         self.accounts = Accounts()
-        self.uploads = Uploads(self.accounts.begun, config.in_flight_max)
+        self.uploads = Uploads(
+            self.accounts.begun,
+            config.in_flight_max,
+            percent=config.uploads_percent,
+            bytes_a_second=config.uploads_bytes_a_second,
+        )
+        self.not_retried: Counter[str] = Counter()  # requests that were safe to repeat, by the limit that forbade it
         self.routes = RouteTable()
         self.held = 0
         self._rerouted = trio.Event()
@@ -144,6 +154,10 @@ class Ingress:
 
     def statistics(self) -> IngressStatistics:
         return self.accounts.statistics()
+
+    def reached(self) -> dict[str, int]:
+        """How often each limit that is no error of its own has had an effect, by its setting."""
+        return {**self.not_retried, "ingress_uploads_mib_a_second": self.uploads.paced}
 
     def http_statistics(self) -> HttpStatistics:
         return self._server.statistics()

@@ -273,8 +273,10 @@ class Serving:
         if outcome.fate is not Fate.NO_ANSWER or not self._safe or not body.replayable:
             return False
         if self._retries >= self._ingress.config.retries_max or not self._may_send_again:
+            self._ingress.not_retried["ingress_retries"] += 1
             return False
         if not self._ingress.budget.take(trio.current_time()):
+            self._ingress.not_retried["ingress_retries_percent"] += 1
             return False
         self._retries += 1
         return True

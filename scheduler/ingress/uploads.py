@@ -31,7 +31,8 @@ CROWD_BYTES_A_SECOND = 64 << 20
 in each of them every upload would move all that has come for it."""
 
 OVERRUN_BYTES_A_SECOND = 16 << 20
-"""Their pace while more want to upload than a replica has places for: a tenth of a processor."""
+"""Their pace while more want to upload than a replica has places for: a tenth of a processor. It rises and falls with
+the other one."""
 
 REMEMBERED_S = 10.0
 """For so long it counts that somebody else has asked, or that places ran out."""
@@ -43,10 +44,23 @@ class Uploads:
     Args:
         requests: How many of any kind have begun at this ingress.
         places: Of one replica, for requests of any kind.
+        percent: Of these, for uploads.
+        bytes_a_second: The pace of a crowd.
     """
 
-    def __init__(self, requests: Callable[[], int], places: int) -> None:
-        self._uploads_max = max(1, places * UPLOADS_PERCENT // 100)
+    def __init__(
+        self,
+        requests: Callable[[], int],
+        places: int,
+        *,
+        percent: int = UPLOADS_PERCENT,
+        bytes_a_second: int = CROWD_BYTES_A_SECOND,
+    ) -> None:
+        self.paced = 0
+        """How many pieces have waited for their turn."""
+        self._crowd_rate = bytes_a_second
+        self._overrun_rate = bytes_a_second * OVERRUN_BYTES_A_SECOND / CROWD_BYTES_A_SECOND
+        self._uploads_max = max(1, places * percent // 100)
         self._with_leaving_max = self._uploads_max + max(1, places * LEAVING_PERCENT // 100)
         self._requests = requests
         self._begun = self._others = 0
@@ -86,7 +100,8 @@ class Uploads:
         self._others = others
         if now < self._others_until and sum(map(len, self._at.values())) > CROWD:
             turn_at = max(now, self._next_at)
-            rate = OVERRUN_BYTES_A_SECOND if now < self._overrun_until else CROWD_BYTES_A_SECOND
+            rate = self._overrun_rate if now < self._overrun_until else self._crowd_rate
+            self.paced += turn_at > now
             self._next_at = turn_at + size_bytes / rate
             await trio.sleep_until(turn_at)
 

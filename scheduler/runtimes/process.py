@@ -22,7 +22,7 @@ import trio
 from mesh.errors import FailedError, ProtocolError, UnavailableError
 from scheduler.runtimes import confine, procfs, shim
 from scheduler.runtimes.cgroups import MEMORY_BYTES_MIN, NO_CONTROL_GROUPS, ControlGroups
-from scheduler.runtimes.logs import LOG_BURST_BYTES, LOG_BYTES_PER_S, LOG_FILES, LOG_LINE_BYTES_MAX
+from scheduler.runtimes.logs import LOG_BURST_BYTES, LOG_BYTES_PER_S, LOG_FILES
 from scheduler.runtimes.runtime import Launch, RunExit, RunFacts
 from scheduler.runtimes.sandbox import Sandbox
 from scheduler.runtimes.shim_wire import PROTOCOL_VERSION
@@ -135,13 +135,15 @@ class ProcessRuntime:
             "entitled": launch.entitled,
             "secrets_folder": str(launch.secrets_folder or ""),
             "cgroups": groups,
+            "pids": launch.limits.pids,
+            "descriptors": launch.limits.descriptors,
             "cores": launch.limits.cpu,
             "memory_bytes": 0 if self._groups.controls("memory") else max(launch.limits.memory_bytes, MEMORY_BYTES_MIN),
             "sockets": self._sandbox.sockets(launch),
             "log": str(launch.log),
             "log_file_bytes_max": launch.limits.log_file_bytes,
             "log_files": LOG_FILES,
-            "log_line_bytes_max": LOG_LINE_BYTES_MAX,
+            "log_line_bytes_max": launch.limits.log_line_bytes,
             "log_bytes_per_s": LOG_BYTES_PER_S,
             "log_burst_bytes": LOG_BURST_BYTES,
         }
@@ -246,6 +248,7 @@ def _facts(answer: dict[str, Any]) -> RunFacts:
             boot_id=str(answer["boot_id"]),
             cgroups=tuple(map(str, answer.get("cgroups", ()))),
             secrets_folder=str(answer.get("secrets_folder", "")),
+            reached=tuple((str(name), int(times)) for name, times in dict(answer.get("reached", {})).items()),
             exit=None
             if ended is None
             else RunExit(ended["code"], ended["signal"], int(ended["at_ms"]), str(ended["reason"])),

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Protocol
 
 from mesh.dataclass import dataclass
-from scheduler.runtimes.logs import LOG_FILE_BYTES_MAX
+from scheduler.runtimes.logs import LOG_FILE_BYTES_MAX, LOG_LINE_BYTES_MAX
 
 RENEWAL_LIMIT_S, RENEW_EVERY_S = 60.0, 10.0
 EXCLUSIVE_LIMIT_S, EXCLUSIVE_RENEW_EVERY_S = 8.0, 1.0
@@ -33,6 +33,7 @@ class ResourceLimits:
     pids: int = PIDS_MAX
     descriptors: int = DESCRIPTORS_MAX
     log_file_bytes: int = LOG_FILE_BYTES_MAX
+    log_line_bytes: int = LOG_LINE_BYTES_MAX
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,9 +43,12 @@ class Allowance:
     pids: int = PIDS_MAX
     descriptors: int = DESCRIPTORS_MAX
     log_file_bytes: int = LOG_FILE_BYTES_MAX
+    log_line_bytes: int = LOG_LINE_BYTES_MAX
 
     def limits(self, cpu: float, memory_bytes: int, disk_bytes: int) -> ResourceLimits:
-        return ResourceLimits(cpu, memory_bytes, disk_bytes, self.pids, self.descriptors, self.log_file_bytes)
+        return ResourceLimits(
+            cpu, memory_bytes, disk_bytes, self.pids, self.descriptors, self.log_file_bytes, self.log_line_bytes
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +106,7 @@ class RunFacts:
     exit: RunExit | None
     cgroups: tuple[str, ...] = ()
     secrets_folder: str = ""
+    reached: tuple[tuple[str, int], ...] = ()  # how often it ran into each limit of its `Allowance`, by the setting
 
 
 class Run(Protocol):

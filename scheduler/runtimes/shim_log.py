@@ -24,7 +24,7 @@ class RotatedLog:
         self.file_bytes_max = file_bytes_max
         self.files = files
         self.line_bytes_max = line_bytes_max
-        self.dropped_bytes = 0
+        self.dropped_bytes = self.rotations = self.lines_cut = 0
         self.partial = {"o": b"", "e": b""}
         self._open()
 
@@ -49,6 +49,7 @@ class RotatedLog:
         while len(rest) > limit:
             records.append(stamp + stream.upper().encode() + b" " + rest[:limit] + b"\n")
             rest = rest[limit:]
+            self.lines_cut += 1
         self.partial[stream] = rest
         if records:
             self._write(b"".join(records))
@@ -67,6 +68,7 @@ class RotatedLog:
         while len(line) > limit:
             pieces.append(stamp + stream.upper().encode() + b" " + line[:limit] + b"\n")
             line = line[limit:]
+            self.lines_cut += 1
         pieces.append(stamp + stream.encode() + b" " + line + b"\n")
         return b"".join(pieces)
 
@@ -91,6 +93,7 @@ class RotatedLog:
         self.dropped_bytes += len(records) - written
 
     def _rotate(self) -> None:
+        self.rotations += 1
         if self._fd >= 0:
             os.close(self._fd)
         for number in range(self.files - 1, 0, -1):

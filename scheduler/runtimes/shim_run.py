@@ -22,6 +22,7 @@ from scheduler.runtimes.procfs import (
     start_time_of,
 )
 from scheduler.runtimes.shim_control import Client, ControlSocket
+from scheduler.runtimes.shim_limits import LimitWatch
 from scheduler.runtimes.shim_log import Flow, RotatedLog
 from scheduler.runtimes.shim_memory import MemoryWatch
 from scheduler.runtimes.shim_share import FairShare
@@ -63,6 +64,7 @@ class Shim:
             line_bytes_max=int(spec["log_line_bytes_max"]),
         )
         self.flow = Flow(int(spec["log_bytes_per_s"]), int(spec["log_burst_bytes"]), refill_bytes=READ_BYTES)
+        self.limits = LimitWatch(self.log, self.cgroups, pids=int(spec["pids"]), descriptors=int(spec["descriptors"]))
         self.poll = select.poll()
         self.handlers: dict[int, Callable[[], object]] = {}
         self.output: dict[int, str] = {}
@@ -294,6 +296,7 @@ class Shim:
             for _ in range(64):  # what a dead app can have left in a pipe is 64 KiB, unless somebody else holds it
                 if not self.read_output(fd):
                     break
+        self.limits.look()
         self.log.finish()
         exit_facts = self.exit or {}
         self.log.note(f"ended: {_describe(exit_facts)}")
@@ -358,6 +361,7 @@ class Shim:
                 if self.kill_at:
                     return refusal("ending", self.end_reason)
                 self.entitled = max(self.entitled, min(float(entitled), boottime()))
+                self.limits.look()
                 if op == "adopt":
                     self.log.note("adopted by a new daemon")
             case {"op": "stop", "grace": float() | int() as grace}:
@@ -383,6 +387,7 @@ class Shim:
             "cgroups": self.cgroups,
             "secrets_folder": self.secrets_folder,
             "exit": self.exit,
+            "reached": self.limits.reached(),
         }
 
     def write_status(self) -> None:

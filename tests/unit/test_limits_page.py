@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import cache
 from pathlib import Path
 from typing import get_args, get_type_hints
 
@@ -17,6 +18,13 @@ OF_FILES = {"limit.disk", "limit.offers", "limit.quota", "limit.room"}
 """Room for files is told of in docs/errors.md."""
 
 
+@cache
+def program(without: str = "") -> str:
+    packages = ("mesh", "gossip", "consensus", "scheduler", "daemon")
+    paths = (path for package in packages for path in (ROOT / package).rglob("*.py"))
+    return "".join(path.read_text() for path in paths if path.name != without)
+
+
 def test_every_setting_stands_there_with_its_default() -> None:
     told = {(setting, default) for _, default, setting, *_ in ROWS if setting != "fixed"}
     names = [name for name in LIMITS if not name.startswith(("sql_", "files_", "guests_"))]
@@ -24,19 +32,21 @@ def test_every_setting_stands_there_with_its_default() -> None:
 
 
 def test_its_codes_are_those_of_the_program() -> None:
-    packages = ("mesh", "gossip", "consensus", "scheduler", "daemon")
-    program = "".join(path.read_text() for package in packages for path in (ROOT / package).rglob("*.py"))
     told = {beyond.strip("`") for _, _, _, beyond, _, _ in ROWS if beyond.startswith("`")}
-    assert not {code for code in told if f'"{code}"' not in program}
-    assert set(re.findall(r'"(limit\.[a-z-]+)"', program)) - told == OF_FILES | {"limit.hit"}  # that is the event
+    assert not {code for code in told if f'"{code}"' not in program()}
+    assert set(re.findall(r'"(limit\.[a-z-]+)"', program())) - told == OF_FILES | {"limit.hit"}  # that is the event
 
 
 def test_its_metrics_are_in_the_status() -> None:
     fields = get_type_hints(Status)
+    assert all(metric.startswith(("`", "[")) for *_, metric, _ in ROWS), "every limit has one"
     for metric in {metric.strip("`") for *_, metric, _ in ROWS if metric.startswith("`")}:
         field, _, part = metric.partition(".")
         assert field in fields
-        assert not part or part in (get_args(RefusalKind) if field == "refused" else get_type_hints(fields[field]))
+        if field == "limits_reached":
+            assert f'"{part}"' in program(without="limits.py")
+        elif part:
+            assert part in (get_args(RefusalKind) if field == "refused" else get_type_hints(fields[field]))
 
 
 def test_its_tests_exist_and_every_limit_with_an_error_has_one() -> None:

@@ -1,0 +1,68 @@
+# ruff: noqa: PTH208
+# `pathlib` would double what a shim weighs.
+"""Which limits an app has run into. The kernel tells the app a number alone, EAGAIN or EMFILE; its log gets the name.
+
+Imported by the shim: small modules only.
+"""
+
+from __future__ import annotations
+
+import os
+
+from scheduler.runtimes.procfs import read_file
+from scheduler.runtimes.shim_log import RotatedLog
+from scheduler.runtimes.shim_memory import descendants
+
+
+class LimitWatch:
+    """Counts by the name of each limit's setting.
+
+    Args:
+        log: The app's.
+        cgroups: The folders of its control groups.
+        pids, descriptors: What it is allowed.
+    """
+
+    def __init__(self, log: RotatedLog, cgroups: list[str], *, pids: int, descriptors: int) -> None:
+        self._log = log
+        self._cgroups = cgroups
+        self._allowed = {"app_pids": pids, "app_descriptors": descriptors}
+        self._found = dict.fromkeys(self._allowed, 0)
+
+    def reached(self) -> dict[str, int]:
+        """As of the last look."""
+        return {**self._found, "app_log_mib": self._log.rotations, "app_log_line_kib": self._log.lines_cut}
+
+    def look(self) -> None:
+        """A control group counts the forks that it refused. Of all else the kernel keeps no count: so it is counted
+        how often the app is found at the limit."""
+        threads, is_full = 0, False
+        for pid in descendants(os.getpid()):
+            status = read_file(f"/proc/{pid}/status")
+            threads += _number(status, b"Threads:")
+            is_full = is_full or self._has_no_descriptor(pid, room=_number(status, b"FDSize:"))
+        events = b"".join(read_file(f"{path}/pids.events") for path in self._cgroups)
+        if events:
+            self._add("app_pids", _number(events, b"max") - self._found["app_pids"])
+        else:
+            self._add("app_pids", threads >= self._allowed["app_pids"])
+        self._add("app_descriptors", is_full)
+
+    def _has_no_descriptor(self, pid: int, *, room: int) -> bool:
+        allowed = self._allowed["app_descriptors"]
+        try:
+            return room >= allowed and len(os.listdir(f"/proc/{pid}/fd")) >= allowed
+        except OSError:
+            return False  # it ended meanwhile, or may not be looked into
+
+    def _add(self, name: str, times: int) -> None:
+        if times <= 0:
+            return
+        if not self._found[name]:
+            self._log.note(f"it has reached a limit of this node: limits.{name} is {self._allowed[name]}")
+        self._found[name] += times
+
+
+def _number(text: bytes, name: bytes) -> int:
+    """What follows the name in the line that begins with it; 0 for none."""
+    return next((int(line.split()[1]) for line in text.splitlines() if line.startswith(name)), 0)

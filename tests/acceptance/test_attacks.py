@@ -4,17 +4,28 @@ and nothing has to be mended after."""
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import product
 
 import pytest
 
 from bench.meshes import scratch
 from bench.processes import pss_mib
 from tests.e2e.attacked_node import MEMORY_MIB_MAX, OTHER_APP, AttackedNode, attacked_node
-from tests.e2e.attackers import ADDRESSES, APP, ATTACKS, CLOSED, Attack, attacked
+from tests.e2e.attackers import ADDRESSES, APP, ATTACKS, BOTH, Attack, attacked
 from tests.e2e.cluster import wait_until
+from tests.e2e.harm import CLOSED
 
 ASKED = 10
 SOON = {"http_head_s": 2, "http_body_idle_s": 2, "http_body_mib": 1, "websocket_ping_s": 1, "auth_failures": 2}
+COUNTED_AS = {
+    ("half-open", "mesh"): "limit.handshakes",
+    ("mute-websockets", "http"): "websocket_ping_s",
+    ("mute-websockets", "ingress"): "limit.send-time",
+    ("giant-messages", "http"): "limit.websocket-message",
+    **dict.fromkeys(product(("deaf", "crumbs", "pongs"), BOTH), "limit.slow-lane"),
+}
+"""Where attackers are told no code."""
+
 IDLE = [attack for attack in ATTACKS if attack.kind == "idle"]
 
 
@@ -44,7 +55,7 @@ def serves(node: AttackedNode, attack: Attack, pid: int | None) -> None:
 
 @pytest.mark.parametrize("attack", [attack for attack in ATTACKS if attack not in IDLE], ids=str)
 def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, attack: Attack) -> None:
-    pid = node.daemon.pid
+    pid, before = node.daemon.pid, node.counted()
     needs_place = attack.door == "ingress" and attack.kind.endswith("bodies")  # a replica has 64 for them
     meeting = 50 if needs_place else len(ADDRESSES)
     with attacked(attack, node.daemon.addresses[attack.door], node.stolen_token) as tally:
@@ -52,8 +63,8 @@ def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, atta
         serves(node, attack, pid)
         wait_until(f"they meet {attack.at_last}", lambda: tally()[attack.at_last] >= meeting)
         assert not attack.unexpected(tally())
-    if (attack.kind, attack.door) == ("mute-websockets", "ingress"):
-        assert node.daemon.status()["limits_hit"]["limit.send-time"] >= len(ADDRESSES)
+        metric = COUNTED_AS.get((attack.kind, attack.door), attack.at_last)
+        wait_until(f"{metric} has counted them", lambda: (node.counted() - before)[metric] >= meeting)
     serves(node, attack, pid)
 
 

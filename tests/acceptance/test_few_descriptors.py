@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import socket
 from contextlib import ExitStack
+from itertools import cycle, islice
 
 from bench.meshes import APP, deploy, scratch
+from tests.e2e.attackers import ADDRESSES
 from tests.e2e.cluster import Daemon, cluster, wait_until
 
 DESCRIPTORS = 256
@@ -21,7 +23,7 @@ def test_an_app_is_served_while_silent_connections_at_either_door_would_take_eve
         with ExitStack() as flood:
             for door, said in (("http", b""), ("ingress", b"G")):
                 host, _, port = node.addresses[door].rpartition(":")
-                for _ in range(2 * DESCRIPTORS):
-                    flood.enter_context(socket.create_connection((host, int(port)), timeout=10)).sendall(said)
+                for source in islice(cycle(ADDRESSES), 2 * DESCRIPTORS):
+                    flood.enter_context(socket.create_connection((host, int(port)), 10, (source, 0))).sendall(said)
                 assert [node.get(APP)[0] for _ in range(10)] == [200] * 10
             assert node.status()["limits_hit"]["limit.descriptors"] >= DESCRIPTORS

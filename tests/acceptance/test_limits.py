@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import http.client
 import json
+from contextlib import closing
 from pathlib import Path
 
+from tests.e2e.attackers import ADDRESSES
 from tests.e2e.cluster import cluster, wait_until
 
 
@@ -14,8 +17,13 @@ def test_a_node_short_of_memory_refuses_outsiders_and_nobody_else(tmp_path: Path
     (home / "freecloud.toml").write_text("[limits]\nmemory_mib = 10\n")
     with cluster(tmp_path / "mesh") as mesh:
         short, other = mesh.start(2)
-        status, _, body = short.get("web")
-        assert (status, json.loads(body)["code"]) == (503, "limit.memory")
+        for source in ADDRESSES:
+            outsider = http.client.HTTPConnection(short.addresses["ingress"], timeout=30, source_address=(source, 0))
+            with closing(outsider):
+                outsider.request("GET", "/", headers={"Host": "web.localhost"})
+                answer = outsider.getresponse()
+                assert (answer.status, json.load(answer)["code"]) == (503, "limit.memory")
+        assert short.status()["limits_hit"]["limit.memory"] == len(ADDRESSES)
         assert any("limits.memory_mib is 10" in warning for warning in short.status()["warnings"])
         assert other.get("web")[0] == 404
         wait_until("both vote", lambda: len(other.status()["quorum"]["voters"]) == 2)

@@ -1,4 +1,7 @@
-"""An app that does nothing to defend itself: it reads any body, and sends without an end into any WebSocket."""
+"""An app that does nothing to defend itself: it reads any body, and sends without an end into any WebSocket.
+
+At `/never` it gives no answer, and a WebSocket at `/quiet` gets no message.
+"""
 
 from __future__ import annotations
 
@@ -17,21 +20,20 @@ async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
     with closing(writer), suppress(OSError, EOFError):
         while (head := await reader.readuntil(b"\r\n\r\n")).startswith(b"GET "):
             if key := re.search(rb"(?i)sec-websocket-key: (\S+)", head):
-                await flood(writer, key[1])
+                writer.write(UPGRADE + b"Sec-WebSocket-Accept: " + proof(key[1]) + b"\r\n\r\n")
+                while not head.startswith(b"GET /quiet"):
+                    writer.write(FRAME)
+                    await writer.drain()
+                    await asyncio.sleep(0)
+            if key or head.startswith(b"GET /never"):
+                break
             writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
         while await reader.read(1 << 20):
             continue
 
 
-async def flood(writer: asyncio.StreamWriter, key: bytes) -> None:
-    proof = base64.b64encode(
-        hashlib.sha1(key + b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11", usedforsecurity=False).digest()
-    )
-    writer.write(UPGRADE + b"Sec-WebSocket-Accept: " + proof + b"\r\n\r\n")
-    while True:
-        writer.write(FRAME)
-        await writer.drain()
-        await asyncio.sleep(0)
+def proof(key: bytes) -> bytes:
+    return base64.b64encode(hashlib.sha1(key + b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11", usedforsecurity=False).digest())
 
 
 async def main() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import shutil
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -39,6 +40,11 @@ class AttackedNode:
         assert done.status == 0, done.err
         wait_until("it serves", lambda: self.daemon.get(app)[0] == 200)
 
+    def counted(self) -> Counter[str]:
+        """How often each of its limits was hit or reached so far."""
+        status = self.daemon.status()
+        return Counter(status["limits_hit"] | status["limits_reached"])
+
     def ask(self, door: str, app: str = APP) -> None:
         """One honest request on a connection of its own: to the app at the ingress, else to the API with a token."""
         if door == "ingress":
@@ -62,7 +68,9 @@ def attacked_node(folder: Path, limits: Mapping[str, int]) -> Iterator[AttackedN
         (folder / "n1" / "freecloud.toml").write_text(f"[limits]\n{settings}")
         (daemon,) = mesh.start(1)
         honest, stolen = (
-            daemon.client.post("/v1/tokens", {"name": name, "scopes": ["read", "deploy"], "life_ms": 86_400_000})
+            daemon.client.post(
+                "/v1/tokens", {"name": name, "scopes": ["read", "deploy", "admin"], "life_ms": 86_400_000}
+            )
             for name in ("honest", "stolen")
         )
         node = AttackedNode(daemon, honest["token"], stolen["token"])

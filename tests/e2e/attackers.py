@@ -6,135 +6,24 @@ The first line of its input is a stolen API token. It answers each further line 
 from __future__ import annotations
 
 import json
-import re
-import socket
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 import trio
 
 from mesh.descriptors import raise_limit
+from tests.e2e import harm
+from tests.e2e.harm import ARRIVED, CLOSED, DROPPED, Act, Attacker
 
 ADDRESSES = tuple(f"127.{1 + number // 100}.{1 + number % 100}.1" for number in range(200))
 APP = "victim"
-STATUS = re.compile(rb"HTTP/1\.1 (\d{3})")
-CODE = re.compile(rb'"code": ?"([a-z.-]+)"')
 
-UPGRADE = (
-    b"Connection: Upgrade\r\nUpgrade: websocket\r\n"
-    b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
-)
-PONG = b"\x8a\x80\0\0\0\0"
-CHUNK = b"10000\r\n" + b"x" * 65536 + b"\r\n"
-HALF_A_HELLO = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(32)
-"""A TLS record of 512 bytes with a ClientHello, up to its random (RFC 8446 section 4.1.2)."""
-
-ESTABLISHED = b"\x01"
 CONNECTING_MAX = 256
 """More at once would overrun the listener's queue, and be connected only in their own opinion."""
-
-ARRIVED, CLOSED, DROPPED = "arrived", "closed", "dropped"
-"""In a tally, beside the answers: has connected; was closed without a word; has lost a WebSocket that was open."""
-
-
-@dataclass(slots=True)
-class Attacker:
-    """One of them, over all its connections. The tally is everybody's, and counts each attacker once for each thing."""
-
-    fields: bytes  # that lead to the app, or into the API
-    tally: Counter[str]
-    noted: set[str]
-
-    def note(self, what: str) -> None:
-        if what not in self.noted:
-            self.noted.add(what)
-            self.tally[what] += 1
-
-    async def hear(self, stream: trio.SocketStream) -> str:
-        """Note the next answer, by its error's code or else its status; or the connection's end."""
-        answer = await stream.receive_some(4096)
-        found = STATUS.match(answer)
-        if found and found[1] != b"101":
-            while not (code := CODE.search(answer)) and (more := await stream.receive_some(4096)):
-                answer += more
-            found = code or found
-        told = found[1].decode() if found else CLOSED
-        self.note(told)
-        return told
-
-
-async def slow_loris(stream: trio.SocketStream, attacker: Attacker) -> None:
-    """A head that never ends, a byte at a time."""
-    await stream.send_all(b"GET / HTTP/1.1\r\n" + attacker.fields + b"X: ")
-    while True:
-        with trio.move_on_after(1.0):
-            await attacker.hear(stream)
-            return
-        await stream.send_all(b"x")
-
-
-async def giant_head(stream: trio.SocketStream, attacker: Attacker) -> None:
-    await stream.send_all(b"GET / HTTP/1.1\r\n" + attacker.fields + b"X: " + b"x" * 100_000)
-    await attacker.hear(stream)
-
-
-async def endless_body(stream: trio.SocketStream, attacker: Attacker) -> None:
-    """A body without an end, as fast as it is taken, to an app or a method that reads it."""
-    await stream.send_all(b"POST /v1/apps/check HTTP/1.1\r\n" + attacker.fields + b"Transfer-Encoding: chunked\r\n\r\n")
-    with suppress(trio.BrokenResourceError):
-        while True:
-            await stream.send_all(CHUNK)
-    await attacker.hear(stream)
-
-
-async def absent_body(stream: trio.SocketStream, attacker: Attacker) -> None:
-    """A large body is announced, and never comes."""
-    await stream.send_all(b"POST /v1/apps/check HTTP/1.1\r\n" + attacker.fields + b"Content-Length: 1000000\r\n\r\n")
-    await attacker.hear(stream)
-
-
-async def idle(stream: trio.SocketStream, attacker: Attacker) -> None:
-    await attacker.hear(stream)
-
-
-async def half_open(stream: trio.SocketStream, attacker: Attacker) -> None:
-    await stream.send_all(HALF_A_HELLO)
-    await attacker.hear(stream)
-
-
-async def deaf(stream: trio.SocketStream, attacker: Attacker) -> None:
-    """Asks and asks, and never reads an answer."""
-    requests = (b"GET /nothing HTTP/1.1\r\n" + attacker.fields + b"\r\n") * 1000
-    while True:
-        await stream.send_all(requests)
-
-
-async def mute_websocket(stream: trio.SocketStream, attacker: Attacker, sign_of_life: bytes = PONG) -> None:
-    """Opens a WebSocket, and reads nothing of it."""
-    await stream.send_all(b"GET /v1/events HTTP/1.1\r\n" + attacker.fields + UPGRADE)
-    if await attacker.hear(stream) == "101":
-        with suppress(trio.BrokenResourceError):
-            while stream.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) == ESTABLISHED:
-                await stream.send_all(sign_of_life)
-                await trio.sleep(1.0)
-        attacker.note(DROPPED)
-
-
-async def mute_listener(stream: trio.SocketStream, attacker: Attacker) -> None:
-    """The same without a sign of life: a node's events are too few to fill a connection, so its pings have to tell."""
-    await mute_websocket(stream, attacker, b"")
-
-
-async def guess(stream: trio.SocketStream, attacker: Attacker) -> None:
-    """Wrong tokens, as fast as they are answered."""
-    while True:
-        await stream.send_all(b"GET /v1/status HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer fct_0_0_0\r\n\r\n")
-        if await attacker.hear(stream) == CLOSED:
-            return
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +39,7 @@ class Attack:
     kind: str
     door: str
     connections: int
-    act: Callable[[trio.SocketStream, Attacker], Awaitable[None]]
+    act: Act
     at_once: str
     at_last: str
     besides: tuple[str, ...] = ()
@@ -166,21 +55,53 @@ class Attack:
         return tally.keys() - {ARRIVED, CLOSED, self.at_once, self.at_last, *self.besides}
 
 
+def refused(kind: str, door: str, act: Act, code: str, *besides: str) -> Attack:
+    """One connection from each address, which is told this at once."""
+    return Attack(kind, door, len(ADDRESSES), act, code, code, besides)
+
+
 BOTH = ("http", "ingress")
 ATTACKS = (
-    *(Attack("idle", door, 10_000, idle, ARRIVED, CLOSED) for door in BOTH),
-    Attack("half-open", "mesh", 1000, half_open, CLOSED, CLOSED),
-    *(Attack("slow-loris", door, 400, slow_loris, ARRIVED, "limit.head-time") for door in BOTH),
-    *(Attack("giant-heads", door, 200, giant_head, "limit.head", "limit.head") for door in BOTH),
-    Attack("endless-bodies", "http", 200, endless_body, "limit.body", "limit.body"),
-    Attack("endless-bodies", "ingress", 200, endless_body, ARRIVED, "limit.body", ("limit.uploads",)),
-    Attack("absent-bodies", "http", 200, absent_body, ARRIVED, "limit.body-time"),
-    Attack("absent-bodies", "ingress", 200, absent_body, "limit.uploads", "limit.uploads", ("limit.body-time",)),
-    Attack("mute-websockets", "http", 200, mute_listener, "101", DROPPED, ("refused",)),
-    Attack("mute-websockets", "ingress", 200, mute_websocket, "101", DROPPED, ("ingress.busy",)),
-    Attack("guesses", "http", 200, guess, ARRIVED, "limit.auth-failures", ("token",)),
-    *(Attack("deaf", door, 200, deaf, ARRIVED, ARRIVED) for door in BOTH),
+    *(Attack("idle", door, 10_000, harm.idle, ARRIVED, CLOSED) for door in BOTH),
+    Attack("half-open", "mesh", 1000, harm.half_open, CLOSED, CLOSED),
+    *(Attack("slow-loris", door, 400, harm.slow_loris, ARRIVED, "limit.head-time") for door in BOTH),
+    *(Attack("giant-heads", door, 200, harm.giant_head, "limit.head", "limit.head") for door in BOTH),
+    Attack("endless-bodies", "http", 200, harm.endless_body, "limit.body", "limit.body"),
+    Attack("endless-bodies", "ingress", 200, harm.endless_body, ARRIVED, "limit.body", ("limit.uploads",)),
+    Attack("absent-bodies", "http", 200, harm.absent_body, ARRIVED, "limit.body-time"),
+    Attack("absent-bodies", "ingress", 200, harm.absent_body, "limit.uploads", "limit.uploads", ("limit.body-time",)),
+    Attack("mute-websockets", "http", 200, harm.mute_listener, "101", DROPPED, ("refused",)),
+    Attack("mute-websockets", "ingress", 200, harm.mute_websocket, "101", DROPPED, ("ingress.busy",)),
+    Attack("guesses", "http", 200, harm.guess, ARRIVED, "limit.auth-failures", ("token",)),
+    *(Attack("deaf", door, 200, harm.deaf, ARRIVED, ARRIVED) for door in BOTH),
+    *(refused("long-lines", door, harm.long_line, "limit.request-line") for door in BOTH),
+    *(refused("many-fields", door, harm.many_fields, "limit.fields") for door in BOTH),
+    *(refused("long-extensions", door, harm.long_extension, "limit.chunk-extension") for door in BOTH),
+    *(refused("long-trailers", door, harm.long_trailer, "limit.trailer") for door in BOTH),
+    refused("huge-sources", "http", harm.huge_source, "limit.bundle"),
+    Attack("trickles", "http", 200, harm.trickle, ARRIVED, "limit.body-time"),
+    *(Attack("crumbs", door, 200, harm.crumbs, ARRIVED, ARRIVED) for door in BOTH),
+    Attack("pongs", "http", 200, harm.pongs, "101", "101", ("refused",)),
+    Attack("giant-messages", "http", 200, harm.giant_message, DROPPED, DROPPED, ("101", "refused")),
 )
+"""What meets the limits of any node; `bench.attacks` measures what it costs others."""
+
+EXCESSES = (
+    *(Attack("crowds", door, 600, harm.idle, CLOSED, CLOSED) for door in BOTH),
+    Attack("silence", "mesh", 400, harm.idle, CLOSED, CLOSED),
+    *(Attack("stayers", door, 200, harm.stays, ARRIVED, CLOSED) for door in BOTH),
+    refused("followers", "http", harm.follower, "limit.streams"),
+    Attack("hangers", "ingress", 200, harm.never_answered, "ingress.busy", "ingress.timeout"),
+    Attack("quiet-websockets", "ingress", 200, harm.quiet_websocket, "101", DROPPED, ("ingress.busy",)),
+    refused("many-files", "http", harm.deploys(11, 1), "limit.archive-entries", "limit.streams"),
+    refused("large-files", "http", harm.deploys(1, 3 << 20, is_noise=True), "limit.archive-bytes", "limit.streams"),
+    refused("endless-invites", "http", harm.endless_invite, "limit.invite"),
+    refused("large-secrets", "http", harm.large_secret, "limit.secret", "limit.proposals"),
+    refused("writes", "http", harm.writes, "limit.proposals", "200"),
+    Attack("many-secrets", "http", 200, harm.another_secret, ARRIVED, "limit.secrets", ("200", "limit.proposals")),
+    Attack("many-tokens", "http", 200, harm.another_token, ARRIVED, "limit.tokens", ("200", "limit.proposals")),
+)
+"""What two hundred addresses reach only where limits are set low, or with a token that may do worse anyway."""
 
 
 async def run(attack: Attack, host: str, port: int, token: str) -> None:
@@ -240,6 +161,6 @@ def attacked(
 
 if __name__ == "__main__":
     raise_limit()
-    (chosen,) = (each for each in ATTACKS if [each.kind, each.door] == sys.argv[1:3])
+    (chosen,) = (each for each in (*ATTACKS, *EXCESSES) if [each.kind, each.door] == sys.argv[1:3])
     where, _, at = sys.argv[3].rpartition(":")
     trio.run(run, chosen, where, int(at), input())

@@ -9,6 +9,7 @@ from functools import partial
 
 import trio
 
+from consensus.detours import Detours
 from consensus.group import Group
 from consensus.group_effects import GroupOutput, Mode
 from consensus.ledger_entries import LEDGER, Entry, Proposal
@@ -119,14 +120,16 @@ class Proposals:
         self._note_read = note_read
         self._sources = sources
         self._wake = wake
-        self._rng = rng
         self._now = reader()
         self._proposer = Proposer(rng, waiting_max=waiting_max)
-        self._out_of_reach: NodeId | None = None  # the node that an attempt could not be brought to, the last time
+        self._detours = Detours(group, sources=sources, answers=lambda to: peers.silent_s(to) < ANSWERING_S)
         self._driver = Driver(self._proposer, self._perform)
         self._nursery: trio.Nursery | None = None
         self._tokens = itertools.count(1)
         self._settled: dict[int, tuple[_Parcel, int]] = {}  # token → whose answer it is, and which of them
+        self._arrived: dict[int, bytes] = {}  # by token, until the end of the batch
+        self._read: dict[bytes, Proposal] = {}  # what is in them
+        self._waiting: dict[NodeId, None] = {}  # who has sent them, and waits until its own copy has them
         self._finished: dict[int, Callable[[Outcome], None]] = {}
         server.register_prompt(PROPOSE, self._serve)
         server.register(RELAY, self._serve_relayed)
@@ -212,7 +215,7 @@ class Proposals:
         numbers = [attempt.number for attempt in attempts]
         requests = tuple(attempt.request for attempt in attempts)
         deadline = attempts[0].deadline
-        via = self._way_to(to)
+        via = self._detours.way_to(to)
         try:
             if via == to:
                 answered = await self._peers.call(to, PROPOSE, ProposeRequests(requests), deadline=deadline)
@@ -223,37 +226,31 @@ class Proposals:
         except FreecloudError as error:
             # What this program cannot read may be the answer of a newer one, which has applied the request.
             arrived = isinstance(error, UpgradeNeeded) or not isinstance(error, NEVER_ARRIVED)
-            if via == to and self._peers.silent_s(to) >= ANSWERING_S:
-                self._out_of_reach = to
+            self._detours.note(via, ())
             for number in numbers:
                 self._proposer.failed(trio.current_time(), number, arrived=arrived, reason=str(error))
             self._driver.wake()
         else:
+            self._detours.note(via, answered.answers)
             self._answered(numbers, answered.answers)
 
-    def _way_to(self, to: NodeId) -> NodeId:
-        """Itself; or, where nothing passes between it and this node, somebody else who may reach it (fault N3).
-
-        The session sees to it that a request which arrives both ways is applied once.
-        """
-        if self._group.is_hearsay or (self._peers.silent_s(to) >= ANSWERING_S and self._out_of_reach == to):
-            helpers = [each for each in self._sources() if each != to and self._peers.silent_s(each) < ANSWERING_S]
-            return self._rng.choice(helpers) if helpers else to
-        return to
-
     async def _serve_relayed(self, caller: Caller, relayed: RelayedRequests) -> ProposeAnswers:
-        """Take requests that were brought here; or bring them to the leader, once, for who cannot reach it."""
-        leader = self._group.leader
-        brings = caller.node_id != relayed.proposer
-        if self._group.is_leader or brings or leader is None or leader == caller.node_id:
+        """Take requests that were brought here; or bring them nearer to the leader, for who cannot reach it."""
+        onward = self._detours.onward(relayed.proposer, caller.node_id)
+        if onward is None or onward == self._me:
             waiting = Waiting[Sequence[Answer]]()
             self._take(relayed.proposer, relayed.requests, waiting.give)
             return ProposeAnswers(tuple(await waiting.wait()))
-        return await self._peers.call(leader, RELAY, relayed, deadline=caller.deadline)
+        answered = ProposeAnswers(())
+        try:
+            answered = await self._peers.call(onward, RELAY, relayed, deadline=caller.deadline)
+        finally:
+            self._detours.note(onward, answered.answers)
+        return answered
 
     def _serve(self, caller: Caller, asked: ProposeRequests, give: Callable[[ProposeAnswers], None]) -> None:
+        self._waiting[caller.node_id] = None
         self._take(caller.node_id, asked.requests, lambda answers: give(ProposeAnswers(tuple(answers))))
-        self._group.tell_soon(caller.node_id)  # it waits until its own copy has it
 
     def _take(self, proposer: NodeId, requests: Sequence[ProposeRequest], give: Give) -> None:
         """If this node leads: append these requests, and tell what becomes of each when all have ended.
@@ -271,8 +268,6 @@ class Proposals:
             )
             return
         parcel = _Parcel(len(requests), give)
-        appended: dict[int, bytes] = {}
-        read: dict[bytes, Proposal] = {}
         wall_ms = self._wall_ms()
         for place, request in enumerate(requests):
             try:
@@ -281,14 +276,22 @@ class Proposals:
                 parcel.answer(place, NotTaken(None, str(error), for_good=True))
                 continue
             token = next(self._tokens)
-            appended[token] = payload
-            read[payload] = proposal
+            self._arrived[token] = payload
+            self._read[payload] = proposal
             self._settled[token] = parcel, place
-        refused = self._group.propose(self._now(), appended) if appended else {}
+        self._peers.batch.last(self._append)
+
+    def _append(self) -> None:
+        """All that one read of a link has brought, in however many calls."""
+        arrived, read, waiting = self._arrived, self._read, self._waiting
+        self._arrived, self._read, self._waiting = {}, {}, {}
+        refused = self._group.propose(self._now(), arrived) if arrived else {}
         for token, refusal in refused.items():
-            _, place = self._settled.pop(token)
+            parcel, place = self._settled.pop(token)
             parcel.answer(place, not_taken(refusal))
-            read.pop(appended[token], None)
+            read.pop(arrived[token], None)
+        for node_id in waiting:
+            self._group.tell_soon(node_id)
         self._note_read(read)
         self._wake()
 

@@ -261,3 +261,14 @@ def test_clocks_that_are_an_hour_off_change_nothing(mesh: NetworkCluster) -> Non
 
 def events(node: Resident) -> list[str]:
     return [event["kind"] for event in node.client.lines("GET", "/v1/events", query={"follow": 0}, timeout=10.0)]
+
+
+def test_at_the_far_end_of_a_chain_the_ledger_is_changed(mesh: NetworkCluster) -> None:
+    """Only neighbours hear each other; whoever leads, every node is three links from it at most."""
+    leader = mesh.leader()
+    first, *others = mesh.rest(leader)
+    chain = [first, leader, *others]
+    for place, node in enumerate(chain[:-2]):
+        mesh.cut([node], chain[place + 2 :])
+    for node in (chain[-1], chain[0]):
+        wait_until("a change", lambda node=node: node.run("nodes", "label", node.name, "cut=chain").status == 0)

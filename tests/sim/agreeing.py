@@ -240,9 +240,9 @@ class Agreeing:
         if not members:
             members = {node_id(FOUNDER)} if self._host.lives == 1 else set(self._names)
         others = [known for known in self._names if known in members and known != me]
-        return [known for known in others if self._is_linked(self._names[known])] or others
+        return [known for known in others if self.is_linked(self._names[known])] or others
 
-    def _is_linked(self, peer: str) -> bool:
+    def is_linked(self, peer: str) -> bool:
         """What the kernel would say: the peer's process runs, and the paths are open."""
         network, name = self._world.network, self._host.name
         return (

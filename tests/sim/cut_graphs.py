@@ -1,15 +1,14 @@
 """Five voters under every way in which links between them can be missing: `python -m tests.sim.cut_graphs`.
 
 What theory allows: no write is acknowledged outside a connected part that holds a majority. Among five, such a part
-always has somebody who is linked with a majority, itself included, and so can lead. Where nobody forwards, as here, the
-leader and those linked with it can be served, and nobody else.
+always has somebody who is linked with a majority, itself included, and so can lead. So all of that part can be served,
+if others bring their writes to the leader (`consensus.detours`), and nobody else.
 
 What is checked: every node writes at the moment of the cut, and exactly those are acknowledged within ten election
 timeouts. There is one leader, and it keeps its term for ten timeouts more; then the same nodes are served again. Where
 nobody can lead, whoever asks then is told that nothing happened. Healed, all are served and agree within ten timeouts.
 
-Real daemons also forward, through one node and never two (`ledger.relay` and mesh/bridge.py, which
-tests/acceptance/test_cuts.py shows). That is not simulated; the summary counts the nodes that depend on it.
+Real daemons also make links through a third node (mesh/bridge.py). That is not simulated: here all do without.
 
 Source: Ng et al., "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (EuroSys 2023), §2, for the graphs in
 which Raft without PreVote and CheckQuorum never comes to rest.
@@ -156,13 +155,12 @@ def judge(graph: int, leaders: dict[str, int], *, term: int, served: list[set[st
     if len(leaders) != 1:
         return f"{len(leaders)} lead: {sorted(leaders)}" if connected or leaders else ""
     (leader,) = leaders
-    linked = around(graph, leader, 1)
-    if len(linked) < MAJORITY:
+    if len(around(graph, leader, 1)) < MAJORITY:
         return f"{leader} leads without a majority"
     if leaders[leader] != term:
         return f"the leader of term {term} did not stay: {leader} leads in term {leaders[leader]}"
-    if any(each != linked for each in served):
-        return f"{sorted(linked)} reach the leader, {leader}, and {[sorted(each) for each in served]} were served"
+    if any(each != connected for each in served):
+        return f"{sorted(connected)} have a way to {leader}, and {[sorted(each) for each in served]} were served"
     return f"served only after {took_s:.1f} s" if took_s > WITHIN_S else ""
 
 
@@ -216,8 +214,8 @@ def main() -> int:
     print(
         f"{len(told)} graphs of five voters; {len(able)} have a connected majority, {len(right)} of them serve rightly"
     )
-    print(f"nodes served: {sum(one.served for one in told)} of {len(NODES) * len(told)}; {linked} reach a leader")
-    print(f"not served here: {near - linked} two links from the leader, {connected - near} further from it")
+    print(f"nodes served: {sum(one.served for one in told)} of {len(NODES) * len(told)}; theory allows {connected}")
+    print(f"of these {near - linked} are two links from the leader, and {connected - near} three")
     print(
         f"slowest acknowledgement: {max(one.took_s for one in told):.1f} s after the cut, of {WITHIN_S:.0f} s allowed"
     )

@@ -1,7 +1,7 @@
 """The client half of a simulated node: the real `Proposer`, with the world's calls for a network.
 
-What `consensus/proposals.py` does with trio is done here with the agenda: attempts go to whoever leads, or are taken
-here; a request that is appended waits for what the group says of it.
+What `consensus/proposals.py` does with trio is done here with the agenda: attempts go to whoever leads, by way of
+others if need be, or are taken here; a request that is appended waits for what the group says of it.
 """
 
 from __future__ import annotations
@@ -11,15 +11,17 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
+from consensus.detours import Detours
 from consensus.group_effects import Mode
 from consensus.ledger_entries import Done, Entry, Refused
-from consensus.proposer import Attempt, Decided, Expired, Proposer, Rejected, Unknown
+from consensus.proposer import ATTEMPT_S, Attempt, Decided, Expired, Proposer, Rejected, Unknown
 from consensus.proposer import Outcome as Ending
 from consensus.proposing import (
     Answer,
     NotTaken,
     ProposeAnswer,
     ProposeRequest,
+    RelayedRequests,
     not_taken,
     proposal_of,
     settled_answer,
@@ -56,12 +58,18 @@ class Proposing:
         self._me = node_id(host.name)
         rng = random.Random(f"{world.options.seed}:proposer:{agreeing.life}")
         self.proposer = Proposer(rng, waiting_max=world.options.constants.waiting_max)
+        self._detours = Detours(
+            agreeing.group,
+            sources=agreeing.sources,
+            answers=lambda other: agreeing.is_linked(names[other]),
+        )
         self._tokens = 0
         self._arrived: list[tuple[NodeId, ProposeRequest, Callable[[object], None]]] = []
         self._told: dict[int, Tell] = {}
         self._answered_in = 0  # the epoch of the newest answer
         self.due = self.proposer.next_deadline()  # as of the last `_perform`
         rpc.register("ledger.propose", self._serve)
+        rpc.register("ledger.relay", self._serve_relayed)
 
     @property
     def waiting(self) -> int:
@@ -103,6 +111,8 @@ class Proposing:
         self.due = self.proposer.next_deadline()
 
     def _try(self, attempt: Attempt) -> None:
+        via = attempt.to if attempt.to == self._me else self._detours.way_to(attempt.to)
+
         def answered(response: object | None) -> None:
             now = self._agreeing.now()
             if isinstance(response, Told):
@@ -117,7 +127,28 @@ class Proposing:
             self._world.later(self._host, 0.0, lambda: self.take(self._me, attempt.request, answered))
         else:
             timeout_s = max(0.0, attempt.deadline - self._agreeing.now())
-            self._rpc.call(self._names[attempt.to], "ledger.propose", attempt.request, timeout_s, answered)
+            if via == attempt.to:
+                self._call(via, "ledger.propose", attempt.request, timeout_s, answered)
+            else:
+                relayed = RelayedRequests(self._me, (attempt.request,))
+                self._call(via, "ledger.relay", relayed, timeout_s, answered)
+
+    def _call(
+        self, via: NodeId, method: str, request: object, timeout_s: float, done: Callable[[object], None]
+    ) -> None:
+        def answered(response: object | None) -> None:
+            self._detours.note(via, (response.answer.answer,) if isinstance(response, Told) else ())
+            done(response)
+
+        self._rpc.call(self._names[via], method, request, timeout_s, answered)
+
+    def _serve_relayed(self, source: str, relayed: object, answer: Callable[[object], None]) -> None:
+        assert isinstance(relayed, RelayedRequests)
+        onward = self._detours.onward(relayed.proposer, node_id(source))
+        if onward is None or onward == self._me:
+            self.take(relayed.proposer, relayed.requests[0], answer)
+        else:
+            self._call(onward, "ledger.relay", relayed, ATTEMPT_S, answer)
 
     def _serve(self, source: str, request: object, answer: Callable[[object], None]) -> None:
         assert isinstance(request, ProposeRequest)

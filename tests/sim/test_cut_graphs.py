@@ -1,4 +1,4 @@
-"""Of every kind of cut among five voters one: service exactly where somebody reaches a majority."""
+"""Of every kind of cut among five voters one: service exactly where a majority is connected."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ def test_writes_are_served_wherever_somebody_reaches_a_majority_and_nowhere_else
         ({"n1": 2}, "n1 n2", 1.0, "leads without a majority"),
         ({"n2": 3}, "n1 n2 n3", 1.0, "did not stay"),
         ({"n2": 2}, "n1 n2", 1.0, "were served"),
-        ({"n2": 2}, "n1 n2 n3 n4", 1.0, "were served"),
+        ({"n2": 2}, "n1 n2 n3", 1.0, "were served"),
         ({"n2": 2}, "n1 n2 n3 n5", 1.0, "a write without a majority"),
-        ({"n2": 2}, "n1 n2 n3", 10.1, "only after"),
+        ({"n2": 2}, "n1 n2 n3 n4", 10.1, "only after"),
     ],
 )
 def test_what_would_be_wrong_in_a_chain_of_four(

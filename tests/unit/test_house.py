@@ -23,6 +23,7 @@ MACHINES = (
     "gossip/*.py",
     "consensus/raft/*.py",
     "consensus/apply_*.py",
+    "consensus/detours.py",
     "consensus/group*.py",
     "consensus/layout/*.py",
     "consensus/ledger_*.py",

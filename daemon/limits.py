@@ -60,6 +60,7 @@ class NodeLimits:
         http_body_bytes_a_second: The slowest body, once `http_body_idle_s` have passed.
         http_keep_alive_s: Between two requests.
         http_trailer_kib: Of the fields after a request's last chunk.
+        http_backlog_ms: For a new connection to be accepted, while clients give up waiting for that.
         http_body_mib: Of a request to an app.
         http_pipelined: Requests to apps in a row that do not wait for an answer; further ones are slowed.
         http_answer_s: For an app to begin its answer.
@@ -122,6 +123,7 @@ class NodeLimits:
     http_body_bytes_a_second: int = 1024
     http_keep_alive_s: int = 75
     http_trailer_kib: int = 8
+    http_backlog_ms: int = 250
     http_body_mib: int = 256
     http_pipelined: int = 16
     http_answer_s: int = 60

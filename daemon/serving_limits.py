@@ -71,6 +71,7 @@ def _for_http(limits: NodeLimits) -> HttpLimits:
         body_idle_s=limits.http_body_idle_s,
         keep_alive_s=limits.http_keep_alive_s,
         body_bytes_a_second_min=limits.http_body_bytes_a_second,
+        backlog_s=limits.http_backlog_ms / 1000,
         connections_max=limits.connections,
         connections_an_address_max=limits.connections_an_address,
         descriptors_kept=limits.descriptors_kept,

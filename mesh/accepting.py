@@ -26,32 +26,39 @@ CONNECTION_ERRORS = frozenset(
 IN_A_ROW, REST_S = 8, 0.003
 """A flood leaves most of the time to others, and a full queue of the kernel's is still gone through in two seconds."""
 
+SHED_IN_A_ROW = 64
+"""They cost three system calls each; with a turn of a busy loop for each, the queue would never get shorter."""
+
 T = TypeVar("T")
 Admit = Callable[[trio.SocketListener, trio.SocketStream], None]
+Sheds = Callable[[socket.socket], bool]
 
 
-async def accept_all(listeners: Sequence[trio.SocketListener], admit: Admit) -> None:
-    """Hand on every connection until cancelled.
+async def accept_all(listeners: Sequence[trio.SocketListener], admit: Admit, sheds: Sheds = lambda sock: False) -> None:
+    """Hand on every connection until cancelled, but those that `sheds` has closed at once.
 
     Raises:
         OSError: A listener itself is broken.
     """
     async with trio.open_nursery() as nursery:
         for listener in listeners:
-            nursery.start_soon(_accept, listener, admit)
+            nursery.start_soon(_accept, listener, admit, sheds)
 
 
-async def _accept(listener: trio.SocketListener, admit: Admit) -> None:
-    while True:
-        try:
-            stream = await listener.accept()
-        except OSError as error:
-            if error.errno in OUT_OF_RESOURCES:
-                await trio.sleep(ACCEPT_RETRY_S)
-            elif error.errno not in CONNECTION_ERRORS:
-                raise
-            continue
-        admit(listener, stream)
+async def _accept(listener: trio.SocketListener, admit: Admit, sheds: Sheds) -> None:
+    plain = socket.socket(fileno=listener.socket.fileno())  # borrowed: trio's own takes a turn for each
+    try:
+        plain.setblocking(False)
+        while True:
+            await trio.lowlevel.checkpoint()
+            for _ in range(SHED_IN_A_ROW):
+                sock, _ = await _next(plain)
+                if not sheds(sock):
+                    admit(listener, trio.SocketStream(trio.socket.from_stdlib_socket(sock)))
+                    break
+                sock.close()
+    finally:
+        plain.detach()
 
 
 async def accept_chosen(
@@ -88,4 +95,4 @@ async def _next(listener: socket.socket) -> tuple[socket.socket, str]:
                 raise
             await trio.sleep(ACCEPT_RETRY_S if error.errno in OUT_OF_RESOURCES else 0)
         else:
-            return sock, address[0]
+            return sock, address[0] if address else ""

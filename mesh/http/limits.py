@@ -48,6 +48,7 @@ class HttpLimits:
     linger_bytes_max: int = 256 * KIB
     drain_bytes_max: int = 64 * KIB  # of an unread request body, to keep its connection; more closes it
 
+    backlog_s: float = 0.25  # in the kernel's queue, while clients give up there
     connections_max: int = 10_000
     connections_an_address_max: int = 100  # loopback is exempt
     descriptors_kept: int = KEPT  # of the process, which no connection to this server gets

@@ -1,0 +1,62 @@
+"""Who is not served for having waited too long in the kernel's queue of new connections.
+
+Once that queue is longer than clients' patience, each is served just as it leaves, comes again, and keeps the queue as
+long: nobody gets an answer, and it stays so after the cause has gone. A long wait alone does not show that: a burst, or
+a daemon's start, is waited out by all. That clients have left does. From then on whoever is no longer fresh is closed
+unread, at a fiftieth of what serving costs, until for a while nobody was.
+
+Source: Maurer, "Fail at Scale", ACM Queue 13(8), 2015, "Controlled Delay"; Bronson et al., HotOS 2021, §2.1.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+from math import inf
+
+from mesh.transports.tcp import TCP_INFO
+
+GIVEN_UP_MIN = 8
+"""Clients that have left; one or two may just have had nothing more to say (RFC 9112 section 9.6)."""
+
+REMEMBERED_S = 2.0
+
+_INFO = struct.Struct("=B51xI72xQ")
+"""Of Linux's `tcp_info`: the state, milliseconds since anything came, how many bytes have come (a FIN is one)."""
+
+_ESTABLISHED = 1
+
+
+class Backlog:
+    """Judges the connections of one server as they are accepted.
+
+    Args:
+        wait_s_max: How long one may have waited while the server is behind.
+    """
+
+    def __init__(self, wait_s_max: float) -> None:
+        self._wait_s_max = wait_s_max
+        self._given_up = 0
+        self._until = -inf
+
+    def is_stale(self, now: float, waited_s: float, *, has_left: bool) -> bool:
+        """Whether this one is to be closed unread."""
+        if waited_s <= self._wait_s_max:
+            return False
+        if now >= self._until:
+            self._given_up = 0
+        self._given_up += has_left
+        is_behind = self._given_up >= GIVEN_UP_MIN
+        if has_left or is_behind:
+            self._until = now + REMEMBERED_S
+        return is_behind
+
+
+def wait_of(sock: socket.socket) -> tuple[float, bool]:
+    """For how many seconds a connection has been waiting, and whether its client has asked and left; where the system
+    does not tell, it has just come."""
+    try:
+        state, waited_ms, received = _INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, TCP_INFO, _INFO.size))
+    except (OSError, struct.error):
+        return 0.0, False
+    return waited_ms / 1000, state != _ESTABLISHED and received > 1

@@ -1,0 +1,60 @@
+"""A queue of new connections that is longer than its clients' patience is cut short; a burst is waited out."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import ExitStack
+
+import pytest
+import trio
+
+from mesh.http.backlog import GIVEN_UP_MIN, REMEMBERED_S, Backlog
+from mesh.http.limits import HttpLimits
+from mesh.http.server import HttpServer
+from tests.unit.http.test_admission import GET, answer, heard
+
+
+def test_nobody_is_shed_for_waiting_as_long_as_hardly_anybody_leaves() -> None:
+    backlog = Backlog(0.25)
+    for now in range(0, 100, 10):
+        assert not any(backlog.is_stale(now, 5.0, has_left=True) for _ in range(GIVEN_UP_MIN - 1))
+        assert not any(backlog.is_stale(now, 5.0, has_left=False) for _ in range(1000))
+
+
+def test_who_leaves_at_once_proves_nothing() -> None:
+    backlog = Backlog(0.25)
+    assert not any(backlog.is_stale(0.0, 0.01, has_left=True) for _ in range(1000))
+    assert not backlog.is_stale(0.0, 5.0, has_left=False)
+
+
+def test_shedding_lasts_while_there_is_something_to_shed_and_ends_by_itself() -> None:
+    backlog = Backlog(0.25)
+    assert [backlog.is_stale(0.0, 1.0, has_left=True) for _ in range(GIVEN_UP_MIN)][-1]
+    for now in range(60):
+        assert backlog.is_stale(now, 0.3, has_left=False)
+        assert not backlog.is_stale(now, 0.2, has_left=False)
+    assert not backlog.is_stale(59 + REMEMBERED_S, 5.0, has_left=False)
+
+
+@pytest.mark.parametrize(("leaving", "told"), [(0, b"hello"), (2 * GIVEN_UP_MIN, b"")])
+async def test_behind_clients_that_have_left_only_the_fresh_are_served(leaving: int, told: bytes) -> None:
+    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    address = listeners[0].socket.getsockname()
+    server = HttpServer(answer, HttpLimits(backlog_s=1.0))
+    with ExitStack() as sockets, trio.fail_after(20):
+
+        def ask() -> socket.socket:
+            sock = sockets.enter_context(socket.create_connection(address))
+            sock.sendall(GET)
+            return sock
+
+        for _ in range(leaving):
+            ask().close()
+        patient = ask()
+        await trio.sleep(1.1)  # the fault's own length, by the kernel's clock
+        async with trio.open_nursery() as nursery:
+            await nursery.start(server.run, listeners)
+            assert (await heard(trio.SocketStream(trio.socket.from_stdlib_socket(patient))))[-5:] == told
+            assert (await heard(trio.SocketStream(trio.socket.from_stdlib_socket(ask())))).endswith(b"hello")
+            nursery.cancel_scope.cancel()
+    assert dict(server.statistics().refused).get("limit.backlog", 0) == (leaving and leaving - GIVEN_UP_MIN + 2)

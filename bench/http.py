@@ -40,6 +40,9 @@ CONNECTIONS = 64
 LOAD_S = 3
 CALL_EVERY_S = 0.002
 CALLS_TIMES_MAX = 3.0
+LOAD_MIN = 2000.0
+"""Requests a second: a daemon that kept its members' calls quick by serving hardly anybody would prove nothing."""
+
 READY_S = 20.0
 POLL_S = 0.02
 REQUESTS = re.compile(r"Requests/sec:\s+([\d.]+)")
@@ -146,16 +149,20 @@ def measure_calls(run: Run, core: int, folder: Path) -> None:
         }
         calls = partial(trio.run, call_again_and_again, node, member, node.status()["mesh"]["id"])
 
+        answered: dict[str, list[float]] = {door: [] for door in loads}
+
         def loaded(door: str) -> float:
             under_load = pool.submit(loads[door])
             slowest: float = calls()
-            run.note(f"the {door} answered {under_load.result():.0f} requests/s meanwhile")
+            answered[door].append(under_load.result())
             return slowest
 
         quiet, *busy = alternate(run.count, [calls, *(partial(loaded, door) for door in loads)])
     for door, slowest in zip(loads, busy, strict=True):
         name = f"p99 of a member's calls, the load at the {door}"
         run.medians(name, slowest, target=CALLS_TIMES_MAX * median(quiet), peer=("without the load", quiet))
+        rate, basis = median(answered[door]), f"median of {run.count}"
+        run.figure(Figure(f"answered by the {door} meanwhile", rate, "requests/s", basis, LOAD_MIN, at_least=True))
 
 
 def become_ordinary() -> None:

@@ -2,9 +2,10 @@
 mesh answers nine tenths of the writes that it answered before, and retries stay few.
 
 Three daemons beside three members of etcd, and the same clients for both (`bench.crowd`): by HTTP through all three
-nodes, ten writes a second each, a second of patience, three retries. 64 of them write all the while; for half a minute
-there are 640, who want more than either side can give. Then all nodes are killed by kill -9 and started again. It is
-over when the first of three good seconds in a row has ended. The worst round counts.
+nodes, a second of patience, three retries, and no budget for them. 300 writes a second are begun all the while, and for
+half a minute 3,000, whether or not the last were answered. Then all nodes are killed by kill -9 and started again. It
+is over when the first of three good seconds in a row has ended. The worst round counts. What is held to 1.2 are the
+daemons' own attempts: those of such clients are as many as the load is too much.
 """
 
 from __future__ import annotations
@@ -13,14 +14,14 @@ import base64
 import json
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 
-import trio
-
-from bench.crowd import EVERY_S, Crowd
+from bench.crowd import Crowd
 from bench.etcd import EtcdCluster, missing_etcd
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
 from bench.ledger import voters_of
@@ -32,7 +33,8 @@ from mesh.descriptors import raise_limit
 from mesh.transports.tcp import split_address
 from tests.e2e.cluster import Daemon
 
-CLIENTS, FLOOD = 64, 640
+CALM, FLOOD = 300, 3000
+OFFERED_MIN = 0.95 * FLOOD
 WARM_S, CALM_S, FLOOD_S = 1.0, 3.0, 30.0
 SHARE = 0.9
 GOOD_SECONDS = 3
@@ -49,6 +51,7 @@ class Round:
     """One flood and what came after."""
 
     calm: float  # writes a second that were answered in time
+    offered: float  # that were begun during the flood
     flooded: float
     recovery_s: float  # `GIVE_UP_S` if it never did
     attempts: float  # of the clients, for each request
@@ -90,48 +93,48 @@ def measure(run: Run) -> None:
         ours = Ours(cluster.nodes)
         etcd = stack.enter_context(EtcdCluster(folder / "etcd", secure=True))
         sides = (
-            lambda: trio.run(overload, crowd_of_ours(ours.nodes), ours.restart),
-            lambda: trio.run(overload, crowd_of_etcd(etcd), partial(restart_etcd, etcd)),
+            lambda: overload(crowd_of_ours(ours.nodes), ours.restart),
+            lambda: overload(crowd_of_etcd(etcd), partial(restart_etcd, etcd)),
         )
         mine, theirs = alternate(run.count, sides)
         ours.count()
     basis = f"worst of {run.count}"
     for name, field, unit, worst, target in (
-        (f"goodput, {CLIENTS / EVERY_S:.0f} wanted", "calm", "writes/s", min, None),
-        (f"goodput, {FLOOD / EVERY_S:.0f} wanted", "flooded", "writes/s", min, None),
+        (f"goodput, {CALM} wanted", "calm", "writes/s", min, None),
+        (f"goodput, {FLOOD} wanted", "flooded", "writes/s", min, None),
         ("back at nine tenths of the goodput", "recovery_s", "s", max, WITHIN_S),
-        ("attempts of clients for a request", "attempts", "×", max, ATTEMPTS_MAX),
+        ("attempts of clients for a request", "attempts", "×", max, None),
     ):
         here, there = (worst([getattr(one, field) for one in side]) for side in (mine, theirs))
         run.figure(Figure(name, here, unit, basis, target, Peer("etcd", there)))
+    offered = min(one.offered for one in mine)
+    run.figure(Figure("begun during the flood", offered, "writes/s", basis, OFFERED_MIN, at_least=True))
     attempts, basis = 1 + ours.retries / ours.proposals, f"of {ours.proposals}"
     run.figure(Figure("attempts of daemons for a proposal", attempts, "×", basis, ATTEMPTS_MAX))
 
 
-async def overload(crowd: Crowd, restart: Callable[[], None]) -> Round:
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(crowd.run, CLIENTS)
-        await trio.sleep(WARM_S + CALM_S)
-        began = trio.current_time()
-        with trio.move_on_after(FLOOD_S):
-            await crowd.run(FLOOD - CLIENTS)
-        ended = trio.current_time()
-        nursery.start_soon(trio.to_thread.run_sync, restart)
+def overload(crowd: Crowd, restart: Callable[[], None]) -> Round:
+    with closing(crowd), ThreadPoolExecutor(1) as thread:
+        crowd.run(CALM, WARM_S + CALM_S)
+        began = time.monotonic()
+        offered = crowd.run(FLOOD, FLOOD_S)
+        ended = time.monotonic()
+        restarted = thread.submit(restart)
         calm = crowd.goodput(began - CALM_S, began)
-        recovery_s = await recovery(crowd, SHARE * calm, ended)
-        nursery.cancel_scope.cancel()
+        recovery_s = recovery(crowd, SHARE * calm, ended)
+        restarted.result()
     if not calm:
         raise NotMeasuredError("no write was answered even before the flood")
-    return Round(calm, crowd.goodput(began, ended), recovery_s, crowd.attempts / crowd.requests)
+    return Round(calm, offered, crowd.goodput(began, ended), recovery_s, crowd.attempts / crowd.requests)
 
 
-async def recovery(crowd: Crowd, wanted: float, since: float) -> float:
+def recovery(crowd: Crowd, wanted: float, since: float) -> float:
     """How long after that moment the first of `GOOD_SECONDS` ended, in each of which so much was answered."""
-    await trio.sleep(GOOD_SECONDS)
-    while (now := trio.current_time()) < since + GIVE_UP_S:
+    crowd.run(CALM, GOOD_SECONDS)
+    while (now := time.monotonic()) < since + GIVE_UP_S:
         if all(crowd.goodput(now - back - 1, now - back) >= wanted for back in range(GOOD_SECONDS)):
             return now - (GOOD_SECONDS - 1) - since
-        await trio.sleep(EVERY_S)
+        crowd.run(CALM, 0.25)
     return GIVE_UP_S
 
 

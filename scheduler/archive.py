@@ -273,7 +273,7 @@ def _zip_entries(archive: IO[bytes]) -> Iterator[_Entry]:
                 raise UsageError(
                     f"the archive has {member.filename!r}", why="only plain files and folders may be in it"
                 )
-            if member.is_dir():
+            if member.filename.endswith("/"):  # `is_dir` fails on an empty name
                 yield _Entry(member.filename, False, None)
             else:
                 with whole.open(member) as content:

@@ -9,6 +9,9 @@ import random
 from collections.abc import Sequence
 
 BYTES_MAX = 4096
+SWOLLEN_BYTES = 64 * 1024
+"""What one read brings, and the longest manifest."""
+
 ROUNDS_MAX = 6
 TELLING = (b"\0", b"\1", b"\x7f", b"\x80", b"\xff", b"\0\0", b"\xff\xff", b"\x7f\xff\xff\xff", b"\x80\0\0\0")
 """Where signs, lengths and counters turn over."""
@@ -19,6 +22,13 @@ def changed(raw: bytes, others: Sequence[bytes], words: Sequence[bytes], rng: ra
     for _ in range(rng.randint(1, ROUNDS_MAX)):
         raw = _once(raw, others, words, rng)
     return raw[:BYTES_MAX]
+
+
+def swollen(raw: bytes, size_bytes: int, rng: random.Random) -> bytes:
+    """A few of its bytes again and again, up to this size: what costs most is mostly much of something small."""
+    at = int(rng.random() * len(raw))
+    part = raw[at : at + 1 + int(rng.random() ** 2 * 24)] or b"\0"
+    return raw[:at] + part * (max(0, size_bytes - len(raw)) // len(part)) + raw[at:]
 
 
 def _once(raw: bytes, others: Sequence[bytes], words: Sequence[bytes], rng: random.Random) -> bytes:

@@ -17,6 +17,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.fuzz.changes import swollen
 from tests.fuzz.corpus import branches, grow, keep, kept
 from tests.fuzz.targets import TARGETS, Target
 
@@ -30,6 +31,7 @@ FLOOR = 0.85
 WARM_UP = 2_000
 """Caches with a bound are filled by then."""
 
+SWOLLEN_EVERY = 200
 FINDINGS_MAX = 5
 SHARE_MIN = 0.2
 """Of tries to find new inputs, for a parser that is slow."""
@@ -61,6 +63,8 @@ def hammer(target: Target, count: int, seed: int) -> Found:
             gc.collect()
             before = resident_mib()
         raw = target.another(inputs, rng)
+        if number % SWOLLEN_EVERY == 1:
+            raw = swollen(rng.choice(inputs), target.swollen_bytes, rng)
         found.inputs += 1
         began = time.perf_counter()
         try:

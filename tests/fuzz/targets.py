@@ -49,8 +49,8 @@ from scheduler.manifest import parse
 from storage import packed_records
 from storage.chunk_index import NewChunk
 from storage.packed_segments import PackedSegments
-from tests.fuzz import links, messages, web, wire
-from tests.fuzz.changes import changed
+from tests.fuzz import archives, links, messages, web, wire
+from tests.fuzz.changes import SWOLLEN_BYTES, changed
 from tests.unit.consensus.memory_disk import MemoryDisk
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -68,6 +68,8 @@ class Target:
             beside each, which write, do I/O, or are counted for another target.
         share: Of the inputs, beside the other targets: one that is slow gets less.
         reshape: A change that knows the format; half of the inputs come of it.
+        swollen_bytes: Of its largest inputs. Less than one read where the time is not the parser's: this target seals
+            each record, answers each frame at length, or carries out each statement.
     """
 
     name: str
@@ -77,6 +79,7 @@ class Target:
     parsers: Mapping[str, str]
     share: float = 1.0
     reshape: Callable[[bytes, random.Random], bytes] | None = None
+    swollen_bytes: int = SWOLLEN_BYTES
 
     def another(self, known: Sequence[bytes], rng: random.Random) -> bytes:
         """One of these inputs, changed."""
@@ -310,6 +313,7 @@ TARGETS = (
         },
         0.5,
         links.with_other_frames,
+        swollen_bytes=16 * 1024,
     ),
     Target(
         "lines",
@@ -334,6 +338,7 @@ TARGETS = (
         (b"fc1_", b"fc2_", b"-", b"_", *messages.WORDS),
         {"mesh/invite.py": ""},
         reshape=messages.with_other_values,
+        swollen_bytes=32 * 1024,  # its length has two bytes
     ),
     Target(
         "rpc",
@@ -354,6 +359,7 @@ TARGETS = (
             "consensus/log_records.py": "GroupWrite GroupLog.small_records GroupLog.note _runs _entry_record",
         },
         0.3,
+        swollen_bytes=8 * 1024,
     ),
     Target(
         "packed",
@@ -416,6 +422,15 @@ TARGETS = (
         0.02,
     ),
     Target(
+        "sources",
+        archives.sources,
+        archives.EXAMPLES,
+        archives.WORDS,
+        {"scheduler/archive.py": "extract _Writer"},
+        0.05,
+        archives.made_up,
+    ),
+    Target(
         "postgresql",
         wire.conversations,
         wire.TALKS,
@@ -427,6 +442,7 @@ TARGETS = (
             "query/pgwire/protocol.py": "next_opening _startup parameters_of",
         },
         0.2,
+        swollen_bytes=8 * 1024,
     ),
     Target(
         "logins",

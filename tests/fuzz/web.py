@@ -121,6 +121,10 @@ def _handshake(head: bytes) -> None:
         assert accept_headers(request) and all(subprotocols(request))
 
 
+TURNS_MAX = 32
+"""A node serves others between two of them: what costs it something is one turn, and not their sum."""
+
+
 def websocket(raw: bytes) -> None:
     """Frames; or an opening handshake, if it begins like one."""
     if raw.startswith((b"GET ", b"PUT ")):
@@ -130,8 +134,10 @@ def websocket(raw: bytes) -> None:
     for piece in (raw[: len(raw) // 2], raw[len(raw) // 2 :], b""):
         if piece:
             machine.receive(piece)
-        while machine.wants_turn:
+        for _ in range(TURNS_MAX):
             machine.go_on()
+            if not machine.wants_turn:
+                break
         machine.take_received()
         machine.take_outgoing()
     machine.receive(b"")

@@ -57,6 +57,10 @@ class TlsStream:
     async def receive_some(self, max_bytes: int, /) -> bytes:
         return bytes(await self._stream.receive_some(max_bytes))
 
+    async def send_eof(self) -> None:
+        """Of the connection below: else who was refused would see its end only after all of the lingering."""
+        await self._stream.transport_stream.send_eof()
+
     async def aclose(self) -> None:
         await self._stream.aclose()
 

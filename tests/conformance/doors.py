@@ -5,10 +5,13 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import ssl
+import tempfile
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache, partial
+from pathlib import Path
 from typing import Any
 
 import trio
@@ -16,8 +19,10 @@ import trio.testing
 
 from daemon.limits import NodeLimits
 from daemon.serving_limits import for_api, for_ingress
+from daemon.tls import api_tls
 from mesh.http.asgi import asgi_handler, serve_asgi
 from mesh.http.client import ClientConnection
+from mesh.identity import create_identity
 from tests.unit.ingress.replicas import field_of, table_of, target_of
 
 API_LIMITS = for_api(NodeLimits())
@@ -37,10 +42,10 @@ of the case, and after so many in the middle of a large one, which would take a 
 
 @dataclass(frozen=True, slots=True)
 class Door:
-    """One of three.
+    """One of four.
 
-    "server": an echo behind the API's server and limits. "relay": an echo behind an ingress. "daemon": the API's port
-    of a real one, which echoes nothing.
+    "server": an echo behind the API's server and limits. "tls": the same as beyond loopback, where the server has no
+    reactor. "relay": an echo behind an ingress. "daemon": the API's port of a real one, which echoes nothing.
     """
 
     name: str
@@ -80,9 +85,38 @@ class Door:
         else:
             async with trio.open_nursery() as nursery:
                 listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-                await nursery.start(partial(serve_asgi, limits=API_LIMITS), echo, listeners)
+                tls = server_context() if self.name == "tls" else None
+                await nursery.start(partial(serve_asgi, limits=API_LIMITS, tls=tls), echo, listeners)
+                if tls is not None:
+                    secure = partial(carry_by_tls, listeners[0].socket.getsockname()[1])
+                    listeners = await nursery.start(partial(trio.serve_tcp, secure, 0, host="127.0.0.1"))
                 yield listeners[0].socket.getsockname()[1]
                 nursery.cancel_scope.cancel()
+
+
+@cache
+def server_context() -> ssl.SSLContext | None:
+    with tempfile.TemporaryDirectory() as folder:
+        return api_tls(create_identity(Path(folder) / "identity"), "192.0.2.1:6780")
+
+
+async def carry_by_tls(port: int, plain: trio.SocketStream) -> None:
+    """Whatever is said on a plain connection, and its end, to a server that speaks TLS; and its answers back."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+
+    async def carry(source: trio.abc.Stream, sink: trio.abc.Stream, below: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError):
+            async for piece in source:
+                await sink.send_all(piece)
+        with suppress(trio.BrokenResourceError):
+            await below.send_eof()
+
+    async with await trio.open_tcp_stream("127.0.0.1", port) as below, trio.open_nursery() as nursery:
+        secured = trio.SSLStream(below, context, https_compatible=True)
+        await secured.do_handshake()
+        nursery.start_soon(carry, plain, secured, below)
+        nursery.start_soon(carry, secured, plain, plain)
 
 
 async def warm_up(stream: trio.SocketStream, host: str) -> int:

@@ -39,19 +39,21 @@ READER_LIMITS = HttpLimits()
 def doors_for(case: dict[str, Any]) -> tuple[str, ...]:
     """What is to be refused needs no echo, and goes to the daemon itself. That refuses any handshake of a stranger."""
     if case["expect"] not in ("reject", "close"):
-        return "relay", "server"
-    return ("relay", "server", "daemon") if case.get("kind") == "handshake" else ("relay", "daemon")
+        return "relay", "server", "tls"
+    return ("relay", "server", "tls", "daemon") if case.get("kind") == "handshake" else ("relay", "tls", "daemon")
 
 
 def cases(name: str, *, kind: str | None = None) -> Any:
     with (DATA / name).open() as file:
         found = [
-            pytest.param(case, door, id=f"{case['id']}-{door}")
+            pytest.param(case, door, way, id=f"{case['id']}-{door}-{way}", marks=pytest.mark.deadline(60))
             for case in map(json.loads, file)
             if case.get("kind") == kind
             for door in doors_for(case)
+            for way in ("whole", "bytewise", "warm")
+            if (door, way) != ("tls", "warm")  # the quick ways of a warm connection are the reactor's
         ]
-    return pytest.mark.parametrize(("case", "door"), found, indirect=["door"])
+    return pytest.mark.parametrize(("case", "door", "way"), found, indirect=["door"])
 
 
 @dataclass(slots=True)
@@ -85,10 +87,6 @@ def daemon() -> Iterator[Door]:
 def door(request: pytest.FixtureRequest) -> Door:
     found: Door = request.getfixturevalue("daemon") if request.param == "daemon" else Door(request.param)
     return found
-
-
-def every_way(test: Any) -> Any:
-    return pytest.mark.deadline(60)(pytest.mark.parametrize("way", ["whole", "bytewise", "warm"])(test))
 
 
 def parts_of(case: dict[str, Any], kind: str, way: str, door: Door) -> list[bytes]:
@@ -153,7 +151,6 @@ async def is_open(stream: trio.SocketStream) -> bool:
     return bool(told.answers)
 
 
-@every_way
 @cases("http1-cases.jsonl")
 async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     expect = case["expect"]
@@ -183,7 +180,6 @@ async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way:
         nursery.cancel_scope.cancel()  # last: a wait behind it would end the test, and pass it
 
 
-@every_way
 @cases("websocket-cases.jsonl", kind="handshake")
 async def test_websocket_handshake_is_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     async with door.connected(way) as stream:
@@ -267,7 +263,6 @@ async def close_codes(frames: Frames) -> tuple[list[int | None], bool]:
     return codes, other
 
 
-@every_way
 @cases("websocket-cases.jsonl", kind="frames")
 async def test_websocket_frames_are_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     sent = trio.Event()

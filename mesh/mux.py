@@ -264,9 +264,7 @@ class Mux:
         if frame.flags & LANE_BITS != stream.lane:
             raise ProtocolError("a frame out of place", why="a stream changed its lane")
         if size > stream.receive_window:
-            raise ProtocolError(
-                "the peer sent more than it may", why="a stream's window was overrun", code="limit.window"
-            )
+            raise ProtocolError("the peer sent more than a stream's window allows", code="limit.window")
         self._lanes[stream.lane].use(size)
         stream.receive_window -= size
         stream.unread_bytes += size

@@ -27,6 +27,7 @@ class LimitWatch:
         self._log = log
         self._cgroups = cgroups
         self._allowed = {"app_pids": pids, "app_descriptors": descriptors}
+        self._forks_refused = 0
         self._found = dict.fromkeys(self._allowed, 0)
 
     def reached(self) -> dict[str, int]:
@@ -42,10 +43,8 @@ class LimitWatch:
             threads += _number(status, b"Threads:")
             is_full = is_full or self._has_no_descriptor(pid, room=_number(status, b"FDSize:"))
         events = b"".join(read_file(f"{path}/pids.events") for path in self._cgroups)
-        if events:
-            self._add("app_pids", _number(events, b"max") - self._found["app_pids"])
-        else:
-            self._add("app_pids", threads >= self._allowed["app_pids"])
+        before, self._forks_refused = self._forks_refused, max(self._forks_refused, _number(events, b"max"))
+        self._add("app_pids", max(self._forks_refused - before, threads >= self._allowed["app_pids"]))
         self._add("app_descriptors", is_full)
 
     def _has_no_descriptor(self, pid: int, *, room: int) -> bool:

@@ -6,9 +6,11 @@ import contextlib
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, is_dataclass
 from enum import Enum
-from typing import Any
+from importlib import import_module
+from pathlib import Path
+from typing import Any, get_args, get_origin, get_type_hints
 
 import msgpack
 import pytest
@@ -16,7 +18,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.errors import ProtocolError, UpgradeNeeded
-from mesh.versioned import Codec, Limits
+from mesh.versioned import DEPTH_MAX, Codec, Limits
+from tests.unit.test_house import PACKAGES
 
 CODEC = Codec(Limits(total_bytes_max=4096, text_bytes_max=100, bytes_max=1000, items_max=50))
 
@@ -112,6 +115,40 @@ def test_fields_of_a_wrong_shape_are_refused(raw: object) -> None:
 def test_no_bytes_make_the_decoder_do_anything_but_refuse(payload: bytes) -> None:
     with contextlib.suppress(ProtocolError, UpgradeNeeded):
         CODEC.decode(payload)
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [bytes(5000), b"\x91" * 4000, *map(msgpack.packb, ("x" * 101, bytes(1001), [0] * 51))],
+    ids=["size", "depth", "text", "bytes", "items"],
+)
+def test_what_is_beyond_a_bound_is_refused_by_its_name(payload: bytes) -> None:
+    with pytest.raises(ProtocolError) as caught:
+        CODEC.decode(payload)
+    assert caught.value.stable_code == "limit.decoder"
+
+
+def depth_of(hint: Any, within: tuple[type, ...] = ()) -> int:
+    """Lists within lists that a value of this type may come to, as if each record were a message of its own."""
+    if isinstance(hint, type) and is_dataclass(hint):
+        assert hint not in within, f"{hint} holds its own kind"
+        return 2 + max((depth_of(each, (*within, hint)) for each in get_type_hints(hint).values()), default=0)
+    parts = [depth_of(each, within) for each in get_args(hint)]
+    return max(parts, default=0) + (get_origin(hint) in (tuple, frozenset))
+
+
+def test_no_message_of_the_program_goes_deeper_than_allowed() -> None:
+    root = Path(__file__).resolve().parents[2]
+    paths = [path for package in PACKAGES for path in (root / package).rglob("*.py") if ".message(" in path.read_text()]
+    modules = [import_module(".".join(path.relative_to(root).with_suffix("").parts)) for path in paths]
+    codecs = {value for module in modules for value in vars(module).values() if isinstance(value, Codec)}
+    depths = [depth_of(cls) for codec in codecs for cls in codec.classes()]
+    assert len(depths) > 100 and max(depths) <= DEPTH_MAX
+
+
+def test_a_message_that_may_not_stand_there_is_not_even_made() -> None:
+    with pytest.raises(ProtocolError, match="Load may not stand here"):
+        CODEC.decode(msgpack.packb(["test.stem", 2, [[], ["a", b"b"], [], ["test.load", 1, "no fields"], None]]))
 
 
 def test_deep_nesting_is_refused_not_overflowed() -> None:

@@ -23,7 +23,7 @@ from scheduler.runtimes.runtime import Allowance
 @pytest.mark.parametrize(
     ("make", "default", "prefixes"),
     [
-        (for_ingress, IngressConfig(), ("http_", "websocket_", "ingress_", "connections")),
+        (for_ingress, IngressConfig(), ("http_", "websocket_", "ingress_", "connections", "descriptors")),
         (for_archives, Limits(), ("archive_",)),
         (for_replicas, Allowance(), ("app_",)),
         (for_handshakes, HandshakeLimits(), ("handshake",)),
@@ -36,7 +36,8 @@ def test_a_part_has_its_defaults_until_one_of_its_settings_is_changed(
 ) -> None:
     assert make(NodeLimits()) == default
     for name in LIMITS:
-        changed = make(limits_of({name: getattr(NodeLimits(), name) - 1})) != default
+        step = 1 if name == "descriptors_kept" else -1
+        changed = make(limits_of({name: getattr(NodeLimits(), name) + step})) != default
         assert changed == name.startswith(prefixes), name
 
 

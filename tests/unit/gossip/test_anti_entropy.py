@@ -118,6 +118,7 @@ def test_more_than_fits_a_message_comes_in_several() -> None:
     asked = one.talk_to(other)
     pages = [request for request in asked if isinstance(request.step, ComparePage)]
     assert len(pages) > 2
+    assert other.knowledge.pages_full == len(pages) - 1
     assert all(one.records.get(id_of(name)) is not None for name in names)
     back = other.talk_to(Side("c", names="".join(NAMES)))
     assert all(

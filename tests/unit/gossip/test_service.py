@@ -138,6 +138,7 @@ async def test_only_so_many_exchanges_are_under_way(tmp_path: Path) -> None:
         wanted = tuple(Exchange(other.node.id, ()) for other in others)
         gossip._perform(replace(gossip._swim.take_output(), exchanges=wanted))
         assert gossip._exchanges == 2
+        assert gossip.statistics().exchanges_put_off >= 1
         await all_alive([asker, *others])
 
 

@@ -8,6 +8,7 @@ import ssl
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
+from math import inf
 from pathlib import Path
 
 import pytest
@@ -138,3 +139,12 @@ async def test_a_refused_connection_is_freed_without_the_collector(said: bytes) 
         assert readers() == before
     finally:
         gc.enable()
+
+
+async def test_who_has_asked_far_ahead_and_waits_in_the_slow_lane_gives_way() -> None:
+    async with door_of(HttpLimits(connections_max=2, ahead_max=0, head_time_s=100)) as door:
+        door.server._lane._next_at = inf  # as behind a crowd
+        for source in ("127.1.1.1", "127.1.2.1"):
+            await door.enter(GET * 50, source)
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        assert (await heard(await door.enter(GET))).endswith(b"hello")

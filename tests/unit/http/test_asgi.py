@@ -17,6 +17,7 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 from mesh.http.asgi import asgi_handler, serve_asgi
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import PeerGone
+from mesh.http.wsframes import SMALL_FRAMES_A_TURN
 from tests.unit.http.served import END, Wire, wire_to
 
 GET = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -252,6 +253,17 @@ async def test_a_slow_application_holds_a_websocket_client_back(limits: HttpLimi
                 await wire.send(frame(1, b"x"))
                 sent += 1
         assert blocked.cancelled_caught and queued <= sent < queued + 6
+        assert wire.server.statistics().reached == (("websocket_queue", 1),)
+
+
+@pytest.mark.autojump
+async def test_a_flood_of_small_frames_takes_turns_and_what_follows_it_arrives() -> None:
+    async with wire_to(asgi_handler(SOCKETS)) as wire:
+        await wire.send(OPEN)
+        await wire.receive_until(END)
+        await wire.send(frame(10) * 100 * SMALL_FRAMES_A_TURN + frame(1, b"hello"))
+        assert (await read_frame(wire))[0] == 1
+        assert wire.server.statistics().slowed == 100
 
 
 @pytest.mark.autojump

@@ -6,6 +6,7 @@ import select
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from itertools import pairwise
 
 import pytest
 import trio
@@ -173,22 +174,21 @@ async def test_closing_a_connection_wakes_who_reads_it() -> None:
 
 
 async def test_one_who_always_has_something_to_say_lets_others_have_their_turn() -> None:
-    async with pairs(2) as [(busy, other), (quiet, _)]:
-        turns = 0
+    async with pairs() as [(busy, other)], trio.open_nursery() as nursery:
+        await other.send_all(bytes(100 * TURNS))
+        seen_at: list[int] = []
+        read = 0
 
-        async def chatter() -> None:
-            nonlocal turns
+        async def look() -> None:
             while True:
-                await other.send_all(b"x")
-                await busy.receive_some(1)
-                turns += 1
+                seen_at.append(read)
+                await trio.lowlevel.checkpoint()
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(chatter)
-            with trio.move_on_after(0.2):
-                await quiet.receive_some(1)
-            nursery.cancel_scope.cancel()
-        assert turns
+        nursery.start_soon(look)
+        while read < 100 * TURNS:
+            read += len(await busy.receive_some(1))
+        nursery.cancel_scope.cancel()
+    assert max(later - earlier for earlier, later in pairwise([0, *seen_at, read])) <= 2 * TURNS
 
 
 async def test_who_waits_for_much_is_not_woken_for_little_but_has_that_in_time() -> None:

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from mesh.http.exchange import Exchange
-from mesh.http.relay import Fate, Outcome, RelayLimits, RequestBody, Upstream, relay
+from mesh.http.relay import HINTS_MAX, Fate, Outcome, RelayLimits, RequestBody, Upstream, relay
 from scheduler.ingress.routes import Asked, find_app
 from scheduler.ingress.shortcut import address_of
 from tests.unit.http.served import END, Wire, wire_to
@@ -35,7 +35,7 @@ async def relayed(head: bytes) -> AsyncIterator[tuple[Wire, Wire, list[Outcome]]
     async def handle(exchange: Exchange) -> None:
         address = address_of(exchange.request, asked, target_of("web-1"))
         outcomes.append(await relay(exchange, Upstream(ours, LIMITS), RequestBody(exchange), address, LIMITS))
-        if outcomes[0].fate is Fate.TIMED_OUT:
+        if outcomes[0].fate in (Fate.TIMED_OUT, Fate.BAD_ANSWER):
             await exchange.respond(504, [])
 
     with trio.fail_after(1000):
@@ -120,3 +120,12 @@ async def test_a_websocket_ends_when_nothing_has_passed_for_its_idle_time() -> N
         began = trio.current_time()
         await client.ended.wait()
         assert trio.current_time() - began == pytest.approx(LIMITS.upgraded_idle_s)
+        assert client.server.statistics().reached == (("websocket_idle_s", 1),)
+
+
+@pytest.mark.parametrize(("hints", "fate"), [(HINTS_MAX, Fate.SERVED), (HINTS_MAX + 1, Fate.BAD_ANSWER)])
+async def test_hints_without_an_end_are_a_bad_answer(hints: int, fate: Fate) -> None:
+    async with relayed(b"GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n") as (client, app, outcomes):
+        await app.send(b"HTTP/1.1 103 Early Hints\r\n\r\n" * hints + b"HTTP/1.1 204 No Content\r\n\r\n")
+        await client.receive_to_end()
+        assert outcomes[0].fate is fate

@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.http.exchange import Exchange
+from mesh.http.exchange import CRUMBS_A_TURN, Exchange
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Endpoints
 from mesh.http.server import HttpServer
@@ -216,3 +216,35 @@ async def test_a_large_body_that_was_read_in_vain_costs_more_than_one_turn() -> 
     for _ in range(3):
         await ask(server, "192.0.2.1", ENDLESS + b"0\r\n\r\n")
     assert trio.current_time() - began == pytest.approx(COSTLY_TURNS * TURN_EVERY_S)
+
+
+@pytest.mark.autojump
+async def test_crumbs_of_a_body_are_handed_on_together_and_take_turns() -> None:
+    taken: list[bytes] = []
+
+    async def read(exchange: Exchange) -> None:
+        while piece := await exchange.receive():
+            taken.append(piece)
+        await exchange.respond(200, [])
+
+    server, chunks = HttpServer(read), 10 * CRUMBS_A_TURN - 1
+    head = ENDLESS.partition(b"4000")[0]
+    assert b" 200 " in await ask(server, "192.0.2.1", head + b"1\r\nx\r\n" * chunks + b"0\r\n\r\n")
+    assert b"".join(taken) == b"x" * chunks
+    assert (len(taken), server.statistics().slowed) == (10, 9)
+
+
+@pytest.mark.autojump
+async def test_an_address_that_was_never_refused_has_one_place_all_the_same() -> None:
+    lane, served = SlowLane(), []
+
+    async def wait(address: str) -> None:
+        await lane.take_turn(address)
+        served.append(address)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(100):
+            nursery.start_soon(wait, "192.0.2.1")
+        await trio.testing.wait_all_tasks_blocked()
+        await wait("192.0.2.2")
+    assert served.index("192.0.2.2") <= 3

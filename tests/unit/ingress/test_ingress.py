@@ -205,6 +205,7 @@ async def test_at_most_one_retry_a_request() -> None:
         async with field.ask() as response:
             assert response.status == 502
         assert len(field.upstreams.opened) == 2
+        assert field.ingress.reached()["ingress_retries"] == 1
 
 
 async def test_retries_stop_when_the_budget_is_spent() -> None:
@@ -217,6 +218,7 @@ async def test_retries_stop_when_the_budget_is_spent() -> None:
                 assert response.status == 502
         retries = field.ingress.statistics().retries
         assert 20 <= retries <= 20 + 60 * 0.2
+        assert field.ingress.reached()["ingress_retries_percent"] == 60 - retries
 
 
 async def test_a_large_body_is_streamed_and_never_kept() -> None:

@@ -150,3 +150,4 @@ async def test_only_a_crowd_is_paced_and_only_while_others_ask(uploading: int, o
                 await uploads.pace(CROWD_BYTES_A_SECOND)
             assert trio.current_time() - began == pytest.approx(expected_s)
             await trio.sleep(REMEMBERED_S)
+    assert uploads.paced == (2 if takes_s else 0)

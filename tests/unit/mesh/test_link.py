@@ -292,6 +292,7 @@ async def test_a_unary_call_without_a_deadline_does_not_keep_a_handler_for_ever(
             nursery.start_soon(end.run)
         with pytest.raises(DeadlineError):
             await call_on(here.link, ECHO, Text("x"), math.inf)
+        assert there.server.statistics().late == 1
         nursery.cancel_scope.cancel()
 
 

@@ -19,6 +19,7 @@ from scheduler.manifest import (
     encode_manifest,
     parse,
 )
+from scheduler.yaml_nodes import TOKENS_MAX, read_tree
 
 MINIMAL = "name: web\ncommand: python app.py\n"
 
@@ -188,3 +189,9 @@ def test_any_text_is_a_manifest_or_a_mistake_at_a_place(text: str) -> None:
         except ManifestError as error:
             assert error.line >= 1
             assert error.column >= 1
+
+
+def test_a_manifest_of_endless_small_words_is_refused_early() -> None:
+    with pytest.raises(ManifestError, match="says too much") as caught:
+        read_tree("command: [" + "a," * 30_000 + "]")
+    assert caught.value.column < 2 * TOKENS_MAX

@@ -14,7 +14,7 @@ import trio
 
 from scheduler.runtimes.cgroups import find_control_groups, folder_of
 from scheduler.runtimes.process import ProcessRuntime
-from scheduler.runtimes.procfs import numbers_in
+from scheduler.runtimes.procfs import boottime, numbers_in
 from scheduler.runtimes.runtime import ResourceLimits
 from scheduler.runtimes.sandbox import Rung
 from scheduler.runtimes.sandbox_probe import LADDER
@@ -44,9 +44,34 @@ time.sleep(600)
         limits = replace(launch.limits, pids=40)
         run = await runtime.start(replace(launch, limits=limits), deadline=soon())
         count = (await caller.hear())["count"]
+        await run.renew(boottime())
         await run.stop(0)
         await caller.wait_dead()
     assert 10 <= count <= 60
+    if GROUPS.controls("pids"):
+        assert dict(run.facts.reached)["app_pids"] >= 1
+        assert "limits.app_pids is 40" in launch.log.read_text()
+
+
+async def test_an_app_without_a_descriptor_left_finds_the_limit_in_its_log(home: Path) -> None:
+    code = """
+tell(ready=True)
+try:
+    while True:
+        os.dup(0)
+except OSError:
+    time.sleep(600)
+"""
+    launch = launch_python(home / "apps" / "web-1", code, spoken=True)
+    launch = replace(launch, limits=replace(launch.limits, descriptors=100))
+    async with hear(launch) as caller:
+        run = await ProcessRuntime(bare_sandbox()).start(launch, deadline=soon())
+        await caller.hear()
+        with trio.fail_at(soon()):
+            while not dict(run.facts.reached)["app_descriptors"]:
+                await run.renew(boottime())
+        await run.stop(0)
+    assert "limits.app_descriptors is 100" in launch.log.read_text()
 
 
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)

@@ -358,6 +358,8 @@ sys.stdout.write("the last, without its end")
     await run.wait_exit()
     files = sorted(path for path in tmp_path.iterdir() if path.name.startswith("app.log"))
     assert len(files) == LOG_FILES
+    reached = dict(run.facts.reached)
+    assert reached["app_log_mib"] >= LOG_FILES and reached["app_log_line_kib"] == 3
     assert all(path.stat().st_size <= small + 64 * 1024 + LOG_LINE_BYTES_MAX for path in files)
     assert all(stat.S_IMODE(path.stat().st_mode) == 0o600 for path in files)
     assert texts(tmp_path / "app.log", "stdout")[-1] == "the last, without its end"

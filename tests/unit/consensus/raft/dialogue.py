@@ -10,6 +10,7 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from consensus.raft.config import RaftConfig
@@ -81,6 +82,7 @@ class Dialogue:
         self.now = 0.0
         configuration = configuration or configuration_of(names(*voters), names(*learners))
         config = config or RaftConfig()
+        self.reached: Counter[str] = Counter()
         self.raft = Raft(
             config,
             mark(me),
@@ -93,6 +95,7 @@ class Dialogue:
             rng=random.Random(seed),
             now=-(config.promise_s if started_s_ago is None else started_s_ago),
             may_vote=may_vote,
+            reached=self.reached,
         )
         self.said: list[tuple[NodeId, Body, int]] = []
         self.events: list[Event] = []

@@ -246,6 +246,7 @@ def test_appends_are_pipelined_up_to_the_window_and_it_is_empty_at_rest() -> Non
         talk.hear(number, Appended(4))
         talk.hear(number, Appended(6))
     assert [(peer.inflight_messages, peer.inflight_bytes) for peer in talk.status.progress] == [(0, 0), (0, 0)]
+    assert set(talk.reached) == {"raft_batch", "raft_in_flight"}
     assert talk.status.uncommitted_bytes == 0
 
 
@@ -395,6 +396,7 @@ def test_proposals_beyond_the_limit_are_refused_until_some_commit() -> None:
     talk.wrote()
     talk.hear(2, Appended(2))
     assert talk.propose(b"y" * 40) == (3, talk.status.term)
+    assert talk.reached == {"raft_uncommitted_mib": 1}
 
 
 def test_only_a_leader_takes_proposals_and_the_others_name_it() -> None:
@@ -417,3 +419,4 @@ def test_the_window_is_bounded_in_bytes_too() -> None:
     talk.become_ready_leader()
     talk.propose(*[b"x" * 1000] * 5)
     assert len(talk.said_to(2, Append)) == 2
+    assert set(talk.reached) == {"raft_batch", "raft_in_flight_mib"}

@@ -235,6 +235,7 @@ def test_nobody_who_is_away_is_sent_a_snapshot_or_keeps_the_place_of_another() -
         for number in (2, 3, 5):
             talk.hear(number, HeartbeatReply(0))
     assert [need.to for need in needs(talk)][-1:] == [name(5)]
+    assert set(talk.reached) == {"raft_kept_entries", "raft_snapshots"}
 
 
 def test_an_unanswered_chunk_is_asked_for_again() -> None:

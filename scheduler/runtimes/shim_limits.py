@@ -8,10 +8,11 @@ Imported by the shim: small modules only.
 from __future__ import annotations
 
 import os
+import time
 
 from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.shim_log import RotatedLog
-from scheduler.runtimes.shim_memory import descendants
+from scheduler.runtimes.shim_memory import LOOK_SHARE_MAX, descendants
 
 
 class LimitWatch:
@@ -28,6 +29,7 @@ class LimitWatch:
         self._cgroups = cgroups
         self._allowed = {"app_pids": pids, "app_descriptors": descriptors}
         self._forks_refused = 0
+        self._due = 0.0
         self._found = dict.fromkeys(self._allowed, 0)
 
     def reached(self) -> dict[str, int]:
@@ -37,6 +39,8 @@ class LimitWatch:
     def look(self) -> None:
         """A control group counts the forks that it refused. Of all else the kernel keeps no count: so it is counted
         how often the app is found at the limit."""
+        if (began := time.monotonic()) < self._due:
+            return
         threads, is_full = 0, False
         for pid in descendants(os.getpid()):
             status = read_file(f"/proc/{pid}/status")
@@ -46,6 +50,7 @@ class LimitWatch:
         before, self._forks_refused = self._forks_refused, max(self._forks_refused, _number(events, b"max"))
         self._add("app_pids", max(self._forks_refused - before, threads >= self._allowed["app_pids"]))
         self._add("app_descriptors", is_full)
+        self._due = began + (time.monotonic() - began) / LOOK_SHARE_MAX
 
     def _has_no_descriptor(self, pid: int, *, room: int) -> bool:
         allowed = self._allowed["app_descriptors"]
@@ -63,5 +68,5 @@ class LimitWatch:
 
 
 def _number(text: bytes, name: bytes) -> int:
-    """What follows the name in the line that begins with it; 0 for none."""
-    return next((int(line.split()[1]) for line in text.splitlines() if line.startswith(name)), 0)
+    """What follows the name in the line that begins with it; 0 for none. An app's own name may hold a CR."""
+    return next((int(line.split()[1]) for line in text.split(b"\n") if line.startswith(name)), 0)

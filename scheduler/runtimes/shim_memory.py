@@ -79,6 +79,6 @@ def _exact_kib(pid: int) -> int:
 
 
 def _kib(path: str, names: tuple[bytes, ...]) -> int | None:
-    """The sum of these lines; None when none is there."""
-    values = [int(line.split()[1]) for line in read_file(path).splitlines() if line.startswith(names)]
+    """The sum of these lines; None when none is there. An app's own name may hold a CR."""
+    values = [int(line.split()[1]) for line in read_file(path).split(b"\n") if line.startswith(names)]
     return sum(values) if values else None

@@ -224,3 +224,19 @@ def test_empty_control_groups_are_given_back_and_full_ones_stay() -> None:
     member.wait()
     groups.release()
     assert not any(root.exists() for _, root in groups.roots)
+
+
+@pytest.mark.parametrize("name", ["\\rThreads:", "\\rRssAnon:"])
+async def test_an_app_cannot_end_its_shim_by_its_name(name: str, home: Path) -> None:
+    code = f"""
+open("/proc/self/comm", "w").write("{name}")
+tell(ready=True)
+time.sleep(600)
+"""
+    launch = launch_python(home / "apps" / "web-1", code, spoken=True)
+    async with hear(launch) as caller:
+        run = await ProcessRuntime(bare_sandbox()).start(launch, deadline=soon())
+        await caller.hear()
+        await trio.sleep(2 * LOOK_EVERY_S)  # nothing tells of a look that found nothing
+        assert await run.renew(boottime())
+        assert (await run.stop(0)).reason == "stopped"

@@ -3,7 +3,7 @@
 Once that queue is longer than clients' patience, each is served just as it leaves, comes again, and keeps the queue as
 long: nobody gets an answer, and it stays so after the cause has gone. A long wait alone does not show that: a burst, or
 a daemon's start, is waited out by all. That clients have left does. From then on whoever is no longer fresh is closed
-unread, at a fiftieth of what serving costs, until for a while nobody was.
+unread, at a fiftieth of what serving costs, for two seconds after the last that left.
 
 Source: Maurer, "Fail at Scale", ACM Queue 13(8), 2015, "Controlled Delay"; Bronson et al., HotOS 2021, §2.1.
 """
@@ -16,13 +16,14 @@ from math import inf
 
 from mesh.transports.tcp import TCP_INFO
 
-GIVEN_UP_MIN = 8
-"""Clients that have left; one or two may just have had nothing more to say (RFC 9112 section 9.6)."""
+GIVEN_UP_MIN = 64
+"""Clients that have left; a few may just have had nothing more to say (RFC 9112 section 9.6)."""
 
 REMEMBERED_S = 2.0
 
-_INFO = struct.Struct("=B51xI72xQ")
-"""Of Linux's `tcp_info`: the state, milliseconds since anything came, how many bytes have come (a FIN is one)."""
+_INFO = struct.Struct("=B43xI80xQ")
+"""Of Linux's `tcp_info`: the state, milliseconds since this side last sent (never, so its age, which no client can
+change), how many bytes have come (a FIN is one)."""
 
 _ESTABLISHED = 1
 
@@ -46,10 +47,9 @@ class Backlog:
         if now >= self._until:
             self._given_up = 0
         self._given_up += has_left
-        is_behind = self._given_up >= GIVEN_UP_MIN
-        if has_left or is_behind:
+        if has_left:
             self._until = now + REMEMBERED_S
-        return is_behind
+        return self._given_up >= GIVEN_UP_MIN
 
 
 def wait_of(sock: socket.socket) -> tuple[float, bool]:

@@ -113,7 +113,16 @@ class _At(Enum):
 class ChunkedBody:
     """Chunks, their extensions and the trailer section; the last two are read and dropped."""
 
-    __slots__ = ("_at", "_chunk_left", "_extension_bytes", "_limits", "_received", "_size_max", "_trailer_bytes")
+    __slots__ = (
+        "_at",
+        "_chunk_left",
+        "_extension_bytes",
+        "_limits",
+        "_received",
+        "_size_max",
+        "_trailer_bytes",
+        "_trailer_fields",
+    )
     remaining: None = None  # nobody knows
 
     def __init__(self, limits: HttpLimits, size_max: int) -> None:
@@ -123,7 +132,7 @@ class ChunkedBody:
         self._chunk_left = 0
         self._received = 0
         self._extension_bytes = 0
-        self._trailer_bytes = 0
+        self._trailer_bytes = self._trailer_fields = 0
 
     def next(self, inbox: Inbox) -> bytes | Signal:
         """The next piece of content, END after the trailer section.
@@ -198,7 +207,8 @@ class ChunkedBody:
             self._at = _At.DONE
             return True
         self._trailer_bytes += len(line) + 2
-        if self._trailer_bytes > self._limits.trailer_bytes_max:
+        self._trailer_fields += 1
+        if self._trailer_bytes > self._limits.trailer_bytes_max or self._trailer_fields > self._limits.fields_max:
             raise _long_trailer()
         name, colon, value = line.partition(b":")
         if not colon or value.translate(None, _TRAILER_BYTES):

@@ -142,8 +142,8 @@ class Exchange:
         return piece
 
     def _with_further_crumbs(self, first: bytes) -> bytes:
+        """The first is not counted: alone it is what a slow sender's read brings, which costs no more than others."""
         pieces = [first]
-        self._crumbs += 1
         with suppress(HttpRefused, PeerGone):  # the reader says it again when these have been taken
             while len(pieces[-1]) < CRUMB_BYTES and (piece := self._next_crumb()):
                 pieces.append(piece)

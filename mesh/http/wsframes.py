@@ -121,7 +121,7 @@ class WebSocketMachine:
             self._take_events()
 
     def _take_events(self) -> None:
-        for event in self._frames.events():
+        for place, event in enumerate(self._frames.events()):
             match event:
                 case TextMessage() | BytesMessage():
                     self._take_part(event)
@@ -133,7 +133,8 @@ class WebSocketMachine:
                     pass  # a pong has done its work by coming
             if self.over:
                 return
-            self._small_frames += not isinstance(event, TextMessage | BytesMessage) or len(event.data) < SMALL_BYTES
+            is_small = not isinstance(event, TextMessage | BytesMessage) or len(event.data) < SMALL_BYTES
+            self._small_frames += is_small and place > 0  # one alone is what a slow sender's read brings
             if self._small_frames >= SMALL_FRAMES_A_TURN:
                 self._small_frames, self.wants_turn = 0, True
                 return

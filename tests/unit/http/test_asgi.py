@@ -261,7 +261,7 @@ async def test_a_flood_of_small_frames_takes_turns_and_what_follows_it_arrives()
     async with wire_to(asgi_handler(SOCKETS)) as wire:
         await wire.send(OPEN)
         await wire.receive_until(END)
-        await wire.send(frame(10) * 100 * SMALL_FRAMES_A_TURN + frame(1, b"hello"))
+        await wire.send(frame(10) * 100 * (1 + SMALL_FRAMES_A_TURN) + frame(1, b"hello"))
         assert (await read_frame(wire))[0] == 1
         assert wire.server.statistics().slowed == 100
 

@@ -27,11 +27,12 @@ def test_who_leaves_at_once_proves_nothing() -> None:
     assert not backlog.is_stale(0.0, 5.0, has_left=False)
 
 
-def test_shedding_lasts_while_there_is_something_to_shed_and_ends_by_itself() -> None:
+def test_shedding_lasts_while_clients_leave_and_ends_by_itself() -> None:
     backlog = Backlog(0.25)
     assert [backlog.is_stale(0.0, 1.0, has_left=True) for _ in range(GIVEN_UP_MIN)][-1]
     for now in range(60):
-        assert backlog.is_stale(now, 0.3, has_left=False)
+        assert backlog.is_stale(now, 0.3, has_left=True)
+        assert backlog.is_stale(now + 0.5, 0.3, has_left=False)
         assert not backlog.is_stale(now, 0.2, has_left=False)
     assert not backlog.is_stale(59 + REMEMBERED_S, 5.0, has_left=False)
 
@@ -52,6 +53,7 @@ async def test_behind_clients_that_have_left_only_the_fresh_are_served(leaving: 
             ask().close()
         patient = ask()
         await trio.sleep(1.1)  # the fault's own length, by the kernel's clock
+        patient.sendall(b"\r\n")  # which makes it no younger
         async with trio.open_nursery() as nursery:
             await nursery.start(server.run, listeners)
             assert (await heard(trio.SocketStream(trio.socket.from_stdlib_socket(patient))))[-5:] == told

@@ -13,6 +13,8 @@ from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Endpoints
 from mesh.http.server import HttpServer
 from mesh.http.slow_lane import ADDRESSES_MAX, COSTLY_TURNS, DEBT, REMEMBERED_S, TURN_EVERY_S, SlowLane
+from tests.unit.http.served import wire_to
+from tests.unit.http.test_admission import answer as read_all
 from tests.unit.http.test_server import connected
 
 GET = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -248,3 +250,21 @@ async def test_an_address_that_was_never_refused_has_one_place_all_the_same() ->
         await trio.testing.wait_all_tasks_blocked()
         await wait("192.0.2.2")
     assert served.index("192.0.2.2") <= 3
+
+
+@pytest.mark.autojump
+async def test_small_chunks_that_come_one_by_one_take_no_turn() -> None:
+    async with wire_to(read_all) as wire:
+        await wire.send(ENDLESS.partition(b"4000")[0])
+        for _ in range(3 * CRUMBS_A_TURN):
+            await wire.send(b"1\r\nx\r\n")
+            await trio.sleep(0.005)
+        await wire.send(b"0\r\n\r\n")
+        assert b" 200 " in await wire.receive()
+        assert wire.server.statistics().slowed == 0
+
+
+@pytest.mark.autojump
+async def test_a_trailer_has_no_more_fields_than_a_head() -> None:
+    said = ENDLESS.partition(b"4000")[0] + b"0\r\n" + b"a:\r\n" * 101 + b"\r\n"
+    assert b"limit.trailer" in await ask(HttpServer(read_all), "192.0.2.1", said)

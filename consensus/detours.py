@@ -32,18 +32,18 @@ class Detours:
         self._sources = sources
         self._answers = answers
         self._failed: list[NodeId] = []  # the last few that were of no use, the latest last
-        self._out_of_reach: NodeId | None = None  # the node that a call could not be brought to straight, the last time
+        self._out_of_reach: set[NodeId] = set()  # of these, who did not even answer on the link
 
     def note(self, via: NodeId, answers: Sequence[Answer]) -> None:
         """What came of a call to this node; no answers: it failed. A helper is kept for as long as it is of use."""
-        if not answers and not self._answers(via):
-            self._out_of_reach = via
         if not answers or isinstance(answers[0], NotTaken):
             self._failed = [*(each for each in self._failed[-REMEMBERED:] if each != via), via]
+            if not answers and not self._answers(via):
+                self._out_of_reach = {via, *self._out_of_reach.intersection(self._failed)}
 
     def way_to(self, to: NodeId, *, but_for: NodeId | None = None) -> NodeId:
         """Itself; or, where nothing passes between it and this node, somebody else who may reach it."""
-        if self._group.is_hearsay or (to == self._out_of_reach and not self._answers(to)):
+        if self._group.is_hearsay or (to in self._out_of_reach and not self._answers(to)):
             helpers = [each for each in self._sources() if each not in (to, but_for) and self._answers(each)]
             return min(helpers, key=lambda each: self._failed.index(each) if each in self._failed else -1, default=to)
         return to

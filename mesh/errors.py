@@ -29,7 +29,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import ClassVar
 
-LIMIT = "limit."
+LIMIT = "limit"
 """What the code of an error begins with when a limit was hit."""
 
 

@@ -10,6 +10,7 @@ import trio
 
 from mesh.batch import Batch
 from mesh.errors import RefusedError
+from mesh.frame_rate import FrameRate
 from mesh.hello import Hello, exchange_hellos
 from mesh.last_word import LastWord, Reason, last_word_frame
 from mesh.link import Link
@@ -56,7 +57,7 @@ class Greeter:
         await self._choose_twin(tls, greeted.hello)
         if self._trust.by_certificate(peer.certificate) is None:
             raise RefusedError("the peer was removed a moment ago", code=STRANGER)
-        return Link(
+        link = Link(
             tls,
             certificate=peer.certificate,
             greeted=greeted,
@@ -64,6 +65,9 @@ class Greeter:
             config=self._config,
             batch=self._batch,
         )
+        if not peer.trusted:
+            link.frame_rate = FrameRate(link.opened_at)
+        return link
 
     def last_word(self, reason: Reason) -> bytes:
         """The frame that closes a link for good."""

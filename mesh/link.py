@@ -19,6 +19,7 @@ from mesh.batch import Batch
 from mesh.clock import reader
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, UpgradeNeeded
+from mesh.frame_rate import FrameRate
 from mesh.framing import PAYLOAD_BYTES_MAX, Frame, FrameKind, encode_frame
 from mesh.hello import Greeted, Hello
 from mesh.lanes import Lane
@@ -111,6 +112,7 @@ class Link:
         self.certificate = certificate
         self.dialled = dialled
         self.is_bridged = False  # it goes through another node
+        self.frame_rate: FrameRate | None = None  # of a peer that is not trusted
         self._now = reader()
         self.opened_at = self._now()
         self.mux = Mux(config, dialled=dialled, now=self.opened_at)
@@ -265,6 +267,8 @@ class Link:
     def _arrived(self, received: bytes) -> None:
         now, are_notices = self._now(), True
         for frame in self._greeted.decoder.feed(received):
+            if self.frame_rate is not None:
+                self.frame_rate.take(now, len(frame.payload))
             if frame.kind == FrameKind.NOTICE:
                 self.mux.receive(now, frame)
             else:

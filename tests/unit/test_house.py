@@ -59,6 +59,7 @@ MACHINES = (
     "query/pgwire/scram.py",
     "query/pgwire/statements.py",
     "storage/chunks.py",
+    "mesh/frame_rate.py",
     "mesh/framing.py",
     "mesh/keepalive.py",
     "mesh/mux_events.py",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import get_args
 
@@ -11,6 +12,7 @@ import trio
 from daemon.documents.status import RefusalKind
 from daemon.refusals import SETTLING_S, TELL_EVERY_S, WHAT, Refusals
 from mesh.errors import ExhaustedError, RefusedError, UsageError
+from mesh.frame_rate import AT_ONCE_MAX
 from mesh.framing import HEADER_BYTES, FrameKind, encode_frame
 from mesh.http.server import HttpStatistics
 from mesh.lanes import Lane
@@ -133,3 +135,16 @@ async def test_who_speaks_no_tls_to_the_mesh_port_is_a_stranger(tmp_path: Path) 
         await stream.send_all(b"GET / HTTP/1.1\r\n\r\n")
         await until(lambda: refusals.counts()["stranger"] == 1)
         await stream.aclose()
+
+
+@pytest.mark.parametrize("trusted", [False, True])
+async def test_a_flood_of_empty_frames_costs_a_guest_its_link(tmp_path: Path, trusted: bool) -> None:
+    refusals = Refusals(lambda kind, text: None)
+    async with linked(tmp_path, first_is_trusted=trusted) as (first, second):
+        refusals.ask_links(second.peers, second.server)
+        link = first.peers.link_to(second.id)
+        assert link is not None
+        with suppress(trio.BrokenResourceError):
+            await link._stream.send_all(encode_frame(FrameKind.PONG, bytes(8)) * 20 * AT_ONCE_MAX)
+        assert await link.prove(20.0) == trusted
+        await until(lambda: refusals.limits_hit() == ({} if trusted else {"limit.frame-rate": 1}))

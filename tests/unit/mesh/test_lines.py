@@ -48,12 +48,13 @@ async def serving(nodes: list[Node]) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def linked(folder: Path) -> AsyncIterator[tuple[Node, Node]]:
+async def linked(folder: Path, *, first_is_trusted: bool = True) -> AsyncIterator[tuple[Node, Node]]:
     first, second = make_nodes(folder, 2)
     for node in (first, second):
         node.server.register(LARGE, back)
         node.server.register(ECHO, echo)
     async with serving([first, second]):
+        second.knows(first.member(trusted=first_is_trusted), second.member())
         await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
         yield first, second
 

@@ -114,12 +114,18 @@ class HttpConnection:
         return self._request is None and self._underway is None and not is_sending
 
     async def take_turn(self) -> None:
-        """Wait in the slow lane; meanwhile this connection gives way to a newcomer."""
+        """Wait in the slow lane; meanwhile this connection gives way to a newcomer.
+
+        Raises:
+            OSError: The client is gone, and not just done with asking: what it has sent ahead is not worked off.
+        """
         self._is_in_lane = True
         try:
             await self._lane.take_turn(self._address)
         finally:
             self._is_in_lane = False
+        if isinstance(self._stream, ReactorStream) and self._stream.ending:
+            self._stream.send_now((b"",))
 
     def drain(self) -> None:
         """Answer what has begun, take no further request: an idle connection ends at once."""
@@ -164,8 +170,6 @@ class HttpConnection:
                 or (self._lane.held and not first and self._lane.holds(self._address))
             ):
                 await self.take_turn()
-                if isinstance(self._stream, ReactorStream) and self._stream.ending:
-                    self._stream.send_now((b"",))  # raises if the client is gone, and not just done with asking
             try:
                 await self._handle(exchange)
             finally:

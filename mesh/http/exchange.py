@@ -34,9 +34,9 @@ CREDIT_S = 10.0
 """A body that is ahead of the slowest pace may pause for so long at most before it counts as lagging."""
 
 CRUMB_BYTES = 4096
-CRUMBS_A_TURN = 128
+CRUMBS_A_TURN = 48
 """A chunk costs the same whatever its size, and one read may bring ten thousand. So small ones are handed on together,
-and for every so many of them, half a millisecond's work, their sender takes a turn in the slow lane."""
+and for every so many of them, a third of a millisecond, their sender takes a turn in the slow lane."""
 
 Handler = Callable[["Exchange"], Awaitable[None]]
 
@@ -94,11 +94,14 @@ class Exchange:
         self.refused = False
         """Whether it was refused here, at the edge."""
         self.sent_on = False
-        """Whether the client went on for long with a body that nobody wanted any more."""
+        """Whether the client went on for long with a body that nobody wanted any more, or broke a WebSocket's rules."""
 
     async def take_turn(self) -> None:
-        """Wait in the slow lane: the client has caused much work with few bytes."""
-        await self._connection.take_turn()
+        """Wait in the slow lane: the client has caused much work with few bytes. Raises PeerGone."""
+        try:
+            await self._connection.take_turn()
+        except BROKEN as error:
+            raise self._reader.fail(PeerGone("the client broke off")) from error
 
     def note_reached(self, limit: str) -> None:
         """Count that the limit of this name has made somebody wait, or has ended what was silent."""

@@ -85,6 +85,7 @@ class _Conversation:
                 failure = error
             await self._part(1000 if failure is None else 1011)
             nursery.cancel_scope.cancel()
+        self._exchange.sent_on = self._machine.has_failed
         if self._stopped_reading:
             raise StoppedReading
         if failure is not None and not self._over.is_set():

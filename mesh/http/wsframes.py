@@ -90,6 +90,8 @@ class WebSocketMachine:
         self._outgoing = bytearray()
         self._received: list[Received] = []
         self._over = False
+        self.has_failed = False
+        """The other side broke the protocol, or a limit."""
         self._small_frames = 0
         self.wants_turn = False
         """It has stopped after many small frames, and has more to say after `go_on`."""
@@ -186,6 +188,7 @@ class WebSocketMachine:
         self._end(Closed(int(event.code), event.reason or ""))
 
     def _fail(self, code: int, reason: str) -> None:
+        self.has_failed = True
         self._outgoing += self.close(code, reason)
         self._end(Closed(int(code), reason))
 

@@ -17,7 +17,7 @@ import trio
 
 from mesh.descriptors import raise_limit
 from tests.e2e import harm
-from tests.e2e.harm import ARRIVED, CLOSED, DROPPED, Act, Attacker
+from tests.e2e.harm import ARRIVED, CLOSED, DROPPED, HELD_BACK, Act, Attacker
 
 ADDRESSES = tuple(f"127.{1 + number // 100}.{1 + number % 100}.1" for number in range(200))
 APP = "victim"
@@ -34,6 +34,7 @@ class Attack:
         at_once: What they meet as soon as the attack is what it is meant to be.
         at_last: What they meet at the limit that it is aimed at.
         besides: What else they may meet.
+        set_in_with: So many have to meet `at_once`: until each was found out once, it costs what an honest client does.
     """
 
     kind: str
@@ -43,12 +44,13 @@ class Attack:
     at_once: str
     at_last: str
     besides: tuple[str, ...] = ()
+    set_in_with: int = 1
 
     def __str__(self) -> str:
         return f"{self.connections} {self.kind} at the {self.door} port"
 
     def is_under_way(self, tally: Counter[str]) -> bool:
-        return tally[ARRIVED] == self.connections and tally[self.at_once] > 0
+        return tally[ARRIVED] == self.connections and tally[self.at_once] >= self.set_in_with
 
     def unexpected(self, tally: Counter[str]) -> set[str]:
         """What they have met that shows the attack to have missed its aim."""
@@ -80,9 +82,9 @@ ATTACKS = (
     *(refused("long-trailers", door, harm.long_trailer, "limit.trailer") for door in BOTH),
     refused("huge-sources", "http", harm.huge_source, "limit.bundle"),
     Attack("trickles", "http", 200, harm.trickle, ARRIVED, "limit.body-time"),
-    *(Attack("crumbs", door, 200, harm.crumbs, ARRIVED, ARRIVED) for door in BOTH),
-    Attack("pongs", "http", 200, harm.pongs, "101", "101", ("refused",)),
-    Attack("giant-messages", "http", 200, harm.giant_message, DROPPED, DROPPED, ("101", "refused")),
+    *(Attack("crumbs", door, 200, harm.crumbs, HELD_BACK, ARRIVED) for door in BOTH),
+    Attack("pongs", "http", 200, harm.pongs, HELD_BACK, "101", ("refused",)),
+    Attack("giant-messages", "http", 200, harm.giant_message, DROPPED, DROPPED, ("101", "refused"), 200),
 )
 """What meets the limits of any node; `bench.attacks` measures what it costs others."""
 

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import socket
+import struct
 import tarfile
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -29,10 +30,13 @@ CHUNK = b"10000\r\n" + b"x" * 65536 + b"\r\n"
 HALF_A_HELLO = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(32)
 """A TLS record of 512 bytes with a ClientHello, up to its random (RFC 8446 section 4.1.2)."""
 
+RESET = struct.pack("ii", 1, 0)
+"""As SO_LINGER: or the kernel would go on with an attack long after its process has ended."""
+
 ESTABLISHED = b"\x01"
 
-ARRIVED, CLOSED, DROPPED = "arrived", "closed", "dropped"
-"""In a tally, beside the answers: has connected; was closed without a word; has lost a WebSocket that was open."""
+ARRIVED, CLOSED, DROPPED, HELD_BACK = "arrived", "closed", "dropped", "held back"
+"""In a tally, beside the answers: has connected; was closed without a word; has lost an open WebSocket; has to wait."""
 
 
 @dataclass(slots=True)
@@ -182,19 +186,33 @@ async def trickle(stream: trio.SocketStream, attacker: Attacker) -> None:
         await stream.send_all(b"x")
 
 
+async def flood(stream: trio.SocketStream, attacker: Attacker, block: bytes) -> None:
+    """Again and again; it is noted when the server has taken nothing of it for two seconds."""
+    while True:
+        rest = memoryview(block)
+        while rest:
+            with trio.move_on_after(2.0) as waiting:
+                try:
+                    rest = rest[await stream.socket.send(rest) :]
+                except OSError as error:
+                    raise trio.BrokenResourceError from error
+            if waiting.cancelled_caught:
+                attacker.note(HELD_BACK)
+
+
 async def crumbs(stream: trio.SocketStream, attacker: Attacker) -> None:
     """A body in chunks of one byte, as fast as they are taken."""
+    stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
     await stream.send_all(CHECK + b" HTTP/1.1\r\n" + attacker.fields + CHUNKED)
-    while True:
-        await stream.send_all(b"1\r\nx\r\n" * 10_000)
+    await flood(stream, attacker, b"1\r\nx\r\n" * 10_000)
 
 
 async def pongs(stream: trio.SocketStream, attacker: Attacker) -> None:
     """The smallest frames of a WebSocket, as fast as they are taken."""
+    stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
     await stream.send_all(b"GET /v1/events HTTP/1.1\r\n" + attacker.fields + UPGRADE)
     if await attacker.hear(stream) == "101":
-        while True:
-            await stream.send_all(PONG * 10_000)
+        await flood(stream, attacker, PONG * 10_000)
 
 
 async def writes(stream: trio.SocketStream, attacker: Attacker) -> None:

@@ -125,3 +125,8 @@ def test_binary_rows_are_the_same_however_they_are_cut() -> None:
             found += reader.feed(said[at : at + size])
         found += reader.feed(b"", is_last=True)
         assert found == whole
+
+
+@pytest.mark.parametrize("size", range(1, 12))
+async def test_a_piece_may_end_anywhere_within_quotes(size: int) -> None:
+    assert await taken(b'1,"a\nb\nc"\n2,"""d\n"\n', CSV, size) == [(1, "a\nb\nc"), (2, '"d\n')]

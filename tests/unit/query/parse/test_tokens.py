@@ -27,6 +27,7 @@ def cut(text: str) -> list[tuple[str, str]]:
         ("/* a /* b */ c */ 'it''s'", [("string", "it's")]),
         ("'a' -- b\n 'c'", [("string", "ac")]),
         ("'a' 'c'", [("string", "a"), ("string", "c")]),
+        ("'a'\n-- 'c'", [("string", "a")]),
         ("$a$ '$$ $a$ $$$$", [("string", " '$$ "), ("string", "")]),
         (r"E'\xc3\xa9\n\'\ud83d\ude00\q\x'", [("string", "é\n'😀qx")]),
         (r"'\n' N'a'", [("string", r"\n"), ("string", "a")]),

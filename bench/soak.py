@@ -29,7 +29,7 @@ STAMPS = ROOT / ".soak" / "stamps"
 CODE = (*(f"{folder}/**/*" for folder in (*PACKAGES, "bench", "examples", "tests")), "requirements*.txt")
 """All that a part may run. Not the documents: the page changes with each part."""
 
-TAIL_LINES = 60
+TAIL_LINES = 120
 """Of a part's output: the simulator's progress is of no use afterwards, its summary is."""
 
 FUZZ = "Changed inputs to every parser: none raises, takes over 100 ms, or leaves 64 MiB behind."

@@ -39,16 +39,17 @@ class LimitWatch:
     def look(self) -> None:
         """A control group counts the forks that it refused. Of all else the kernel keeps no count: so it is counted
         how often the app is found at the limit."""
+        events = b"".join(read_file(f"{path}/pids.events") for path in self._cgroups)
+        before, self._forks_refused = self._forks_refused, max(self._forks_refused, _number(events, b"max"))
+        self._add("app_pids", self._forks_refused - before)
         if (began := time.monotonic()) < self._due:
-            return
+            return  # what follows is dear, and rationed
         threads, is_full = 0, False
         for pid in descendants(os.getpid()):
             status = read_file(f"/proc/{pid}/status")
             threads += _number(status, b"Threads:")
             is_full = is_full or self._has_no_descriptor(pid, room=_number(status, b"FDSize:"))
-        events = b"".join(read_file(f"{path}/pids.events") for path in self._cgroups)
-        before, self._forks_refused = self._forks_refused, max(self._forks_refused, _number(events, b"max"))
-        self._add("app_pids", max(self._forks_refused - before, threads >= self._allowed["app_pids"]))
+        self._add("app_pids", self._forks_refused == before and threads >= self._allowed["app_pids"])
         self._add("app_descriptors", is_full)
         self._due = began + (time.monotonic() - began) / LOOK_SHARE_MAX
 

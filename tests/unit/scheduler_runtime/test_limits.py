@@ -18,6 +18,8 @@ from scheduler.runtimes.procfs import boottime, numbers_in
 from scheduler.runtimes.runtime import ResourceLimits
 from scheduler.runtimes.sandbox import Rung
 from scheduler.runtimes.sandbox_probe import LADDER
+from scheduler.runtimes.shim_limits import LimitWatch
+from scheduler.runtimes.shim_log import RotatedLog
 from scheduler.runtimes.shim_memory import LOOK_EVERY_S
 from tests.unit.scheduler_runtime.launching import bare_sandbox, hear, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
@@ -51,6 +53,20 @@ time.sleep(600)
     if GROUPS.controls("pids"):
         assert dict(run.facts.reached)["app_pids"] >= 1
         assert "limits.app_pids is 40" in launch.log.read_text()
+
+
+def test_forks_refused_between_two_looks_are_counted_however_soon_the_second_comes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The second may be the last: the app has ended."""
+    monkeypatch.setattr("scheduler.runtimes.shim_limits.LOOK_SHARE_MAX", 1e-12)  # as if the first had taken long
+    log = RotatedLog(str(tmp_path / "log"), file_bytes_max=1 << 20, files=2, line_bytes_max=200)
+    watch = LimitWatch(log, [str(tmp_path)], pids=10_000, descriptors=1 << 20)
+    watch.look()
+    (tmp_path / "pids.events").write_text("max 3\n")
+    watch.look()
+    log.finish()
+    assert watch.reached()["app_pids"] == 3
 
 
 async def test_an_app_without_a_descriptor_left_finds_the_limit_in_its_log(home: Path) -> None:

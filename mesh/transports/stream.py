@@ -11,7 +11,7 @@ RECEIVE_BYTES = 64 * 1024
 class Losses(NamedTuple):
     """What a transport knows of its way; zeroes where it knows nothing."""
 
-    retransmitted: int = 0  # packets, since it was opened
+    lost: int = 0  # packets, since it was opened; fewer again when one that was sent anew had arrived after all
     rtt_s_min: float = 0.0
 
 

@@ -34,7 +34,8 @@ that the kernel takes, and above the round trips of any link that heartbeats pas
 TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)  # some builds of Python have no name for it
 TCP_RTO_MAX_MS = 44  # since Linux 6.15; Python has no name for it
 TCP_INFO: int = getattr(socket, "TCP_INFO", 11)
-_LOSSES = struct.Struct("=100xI44xI")  # tcpi_total_retrans and tcpi_min_rtt (µs) of Linux's struct tcp_info
+_LOSSES = struct.Struct("=100xI44xI64xI")
+"""Of Linux's struct tcp_info: tcpi_total_retrans, tcpi_min_rtt (µs), tcpi_dsack_dups (since 4.19)."""
 
 CONNECT_STAGGER_S = 0.25  # RFC 8305 section 5: the wait before the next address of a name is tried too
 
@@ -147,10 +148,11 @@ class TcpStream:
 
     def losses(self) -> Losses:
         try:
-            retransmitted, rtt_us = _LOSSES.unpack(self._socket.getsockopt(socket.IPPROTO_TCP, TCP_INFO, _LOSSES.size))
-        except (OSError, struct.error):  # closed, no TCP, or another system
+            told = self._socket.getsockopt(socket.IPPROTO_TCP, TCP_INFO, _LOSSES.size)
+        except OSError:  # closed, no TCP, or another system
             return Losses()
-        return Losses(retransmitted, rtt_us / 1e6)
+        retransmitted, rtt_us, arrived_twice = _LOSSES.unpack(told.ljust(_LOSSES.size, b"\0"))
+        return Losses(max(0, retransmitted - arrived_twice), rtt_us / 1e6)
 
     def carry_bulk(self) -> BulkStream | None:
         if self._closed or not is_for_outsiders(self._descriptor):

@@ -41,7 +41,7 @@ class MemoryStream:
         self._stream = stream
         self._rest = b""
         self.send_broken = False
-        self.retransmitted = 0
+        self.lost = 0
 
     async def send_all(self, payload: bytes) -> None:
         if self.send_broken:
@@ -51,7 +51,7 @@ class MemoryStream:
         await self._stream.send_all(payload)
 
     def losses(self) -> Losses:
-        return Losses(self.retransmitted)
+        return Losses(self.lost)
 
     def try_send(self, payload: bytes) -> bool:
         self._rest += payload  # nothing leaves a memory stream without waiting
@@ -171,10 +171,10 @@ async def test_two_quiet_ends_keep_their_link() -> None:
 
 
 @pytest.mark.autojump
-@pytest.mark.parametrize("retransmitted", [0, 1])
-async def test_a_probe_follows_a_burst_where_packets_were_lost_and_harms_nobody(retransmitted: int) -> None:
+@pytest.mark.parametrize("lost", [0, 1])
+async def test_a_probe_follows_a_burst_where_packets_were_lost_and_harms_nobody(lost: int) -> None:
     here, there = link_pair()
-    here.stream.retransmitted = retransmitted
+    here.stream.lost = lost
     async with trio.open_nursery() as nursery:
         nursery.start_soon(here.run)
         nursery.start_soon(there.run)
@@ -183,7 +183,7 @@ async def test_a_probe_follows_a_burst_where_packets_were_lost_and_harms_nobody(
             assert await here.link.prove(1.0)
         burst_at = trio.current_time()
         await trio.sleep(0.01)
-        assert (there.link.mux.time.last_heard > burst_at) == bool(retransmitted)
+        assert (there.link.mux.time.last_heard > burst_at) == bool(lost)
         assert await here.link.prove(1.0)
         nursery.cancel_scope.cancel()
 

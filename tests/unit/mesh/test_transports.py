@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import resource
 import socket
+import struct
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from mesh.errors import ProtocolError, RefusedError, UnreachableError, UsageErro
 from mesh.identity import create_identity
 from mesh.tls import STRANGER, TlsContexts, TlsStream, join_context
 from mesh.transports.stream import Stream
-from mesh.transports.tcp import TCP_RTO_MAX_MS, TcpStream, dial_tcp, split_address
+from mesh.transports.tcp import TCP_INFO, TCP_RTO_MAX_MS, TcpStream, dial_tcp, split_address
 from mesh.trust import TrustStore
 from tests.unit.mesh.nodes import Node
 from tests.unit.mesh.stream_suite import check_stream
@@ -42,6 +43,27 @@ async def test_what_was_sent_into_a_cut_is_tried_again_every_second() -> None:
             pytest.skip("a kernel before 6.15 cannot be told")
         TcpStream(sock)
         assert sock.getsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS) == 1000
+
+
+async def test_what_the_kernel_sends_again_for_a_delayed_acknowledgement_is_no_loss() -> None:
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    with listener.socket, trio.socket.socket() as sock:
+        await sock.connect(listener.socket.getsockname())
+        stream = TcpStream(sock)
+        async with await listener.accept() as silent:
+            with trio.move_on_after(5) as in_vain:
+                while not struct.unpack("=100xI", sock.getsockopt(socket.IPPROTO_TCP, TCP_INFO, 104))[0]:
+                    silent.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
+                    await stream.send_all(b"?")
+                    await stream.send_all(b"?")
+                    await trio.sleep(0.015)  # the kernel probes before that, and acknowledges after
+                    await silent.send_all(await silent.receive_some())
+            if in_vain.cancelled_caught:
+                pytest.skip("this kernel sends no probes of its own")
+            await silent.send_all(b"!")
+            with trio.fail_after(10):
+                while stream.losses().lost:
+                    await trio.lowlevel.checkpoint()
 
 
 async def test_tls_is_a_stream(tmp_path: Path) -> None:

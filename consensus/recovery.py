@@ -204,6 +204,6 @@ class Recovery:
         before = self._group.announce(request.number)
         self._wake()
         while self._group.status().announced < request.number:
-            self._moved = self._moved or trio.Event()
+            self._moved = trio.Event() if self._moved is None else self._moved
             await self._moved.wait()
         return Announced(before)

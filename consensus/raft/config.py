@@ -20,6 +20,8 @@ class RaftConfig:
             clocks differ by less.
         commit_wait_s: How far the log is committed is told with the next entries, or alone after this time; but at once
             when it is much.
+        catch_up_s: While entries are committed more often than that, followers that no majority needs and at which
+            nobody waits get theirs no later than this.
         batch_entries_max, batch_bytes_max: Of one Append (etcd: by bytes alone; hashicorp: 64 entries).
         inflight_messages_max, inflight_bytes_max: Sent to one follower and not acknowledged.
         uncommitted_bytes_max: Proposals beyond this are refused until some commit; a single one always passes.
@@ -38,6 +40,7 @@ class RaftConfig:
     lease_s: float = 0.1
     promise_s: float = 0.15
     commit_wait_s: float = 0.005
+    catch_up_s: float = 0.025
     batch_entries_max: int = 64
     batch_bytes_max: int = 1024 * 1024
     inflight_messages_max: int = 256

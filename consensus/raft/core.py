@@ -75,6 +75,7 @@ class Core:
         self.is_news = True  # whether the message taken last did more than show that its sender lives
         self.to_send: list[Outgoing] = []
         self.after_persist: list[Outgoing] = []
+        self.read_at: dict[NodeId, int] = {}  # followers that were just told to apply so much before they read
         self.answers: list[ReadReady | ReadRefused] = []
         self.needs: list[NeedSnapshot] = []
         self.chunks: list[ReceivedChunk] = []

@@ -181,6 +181,7 @@ class Reads:
             self._answer(read, REFUSED)
         self._in_round = []
         self._waiting = []
+        self._core.read_at.clear()
         self._acknowledged = {}
         self._promised = {}
         self._lease = None
@@ -211,6 +212,8 @@ class Reads:
     def _answer(self, read: _Read, index: int) -> None:
         if read.asker is not None:
             self._core.send(read.asker.node_id, ReadReply(read.token, read.asker.boot_nonce, index))
+            if index != REFUSED:
+                self._core.read_at[read.asker.node_id] = index
         elif index == REFUSED:
             self._refuse(read.token, "leadership ended")
         else:

@@ -9,6 +9,8 @@ and the window.
 
 from __future__ import annotations
 
+from math import inf
+
 from consensus.raft import quorum
 from consensus.raft.core import LONG_TO_APPLY, Core
 from consensus.raft.messages import UNASKED, Append, Appended, AppendRefused, Envelope, Heartbeat, ReplicaMark
@@ -37,6 +39,8 @@ class Replication:
         self.peers: dict[NodeId, Progress] = {}
         self.uncommitted_bytes = core.log.size_bytes(core.log.commit + 1, core.log.last_index)
         self.tell_at = ASLEEP  # when those hear what is new who were neither sent it nor told that it is committed
+        self._tell_by = ASLEEP  # how long that may be put off
+        self._observers: dict[NodeId, int] = {}  # the last entry that each waits for, at some follower
         self._thrift = Thrift(core)
         self._batch: _Batch | None = None  # the last one of this flush
         self.sync_peers()
@@ -66,11 +70,16 @@ class Replication:
         """Send what each follower lacks, as far as its window allows. Returns whether any waits for a snapshot."""
         is_telling, self._batch = self.is_telling, None
         is_waiting = False
+        while self._core.read_at:
+            node_id, index = self._core.read_at.popitem()
+            if (reader := self.peers.get(node_id)) is not None:
+                reader.awaited = max(reader.awaited, index)
         for peer in self.peers.values():
             self._feed(peer, read_round, is_telling=is_telling)
             is_waiting = is_waiting or peer.transfer is not None
         if is_telling:
-            self.tell_at = ASLEEP
+            self.tell_at, commit = ASLEEP, self._core.log.commit
+            self._observers = {node_id: index for node_id, index in self._observers.items() if index > commit}
         return is_waiting
 
     def _feed(self, peer: Progress, read_round: int, *, is_telling: bool) -> None:
@@ -100,6 +109,17 @@ class Replication:
     def _tell_later(self) -> None:
         if self.tell_at == ASLEEP:
             self.tell_at = self._core.now + self._core.config.commit_wait_s
+            self._tell_by = self._core.now + self._core.config.catch_up_s
+
+    def _put_off_telling(self, commit_before: int) -> None:
+        """The followers that are fed at once do for a majority, and more is likely to follow.
+
+        An observer whose last entry was committed before has proposed none since: it stands still until it has that
+        one, from a follower that may be any.
+        """
+        now = self._core.now
+        if now < self.tell_at < ASLEEP and min(self._observers.values(), default=inf) > commit_before:
+            self.tell_at = min(now + self._core.config.commit_wait_s, self._tell_by)
 
     def _untold(self, peer: Progress) -> int:
         """How many entries this follower has, and does not know that it may apply them."""
@@ -252,9 +272,14 @@ class Replication:
             self._thrift.start_race()
 
     def hurry(self, node_id: NodeId) -> None:
-        """Somebody at this follower waits to see there what is in the log by now: it is sent and told it at once."""
+        """Somebody at this follower waits to see there what is in the log by now: it is sent and told it at once.
+
+        For one at an observer, the followers are told without being put off.
+        """
         peer = self.peers.get(node_id)
-        if peer is not None:
+        if peer is None:
+            self._observers[node_id] = self._core.log.last_index
+        else:
             peer.awaited = self._core.log.last_index
             self._thrift.prefer(peer)
 
@@ -277,6 +302,7 @@ class Replication:
             return False
         core.log.commit_to(index)
         self.uncommitted_bytes -= core.log.size_bytes(before + 1, index)
+        self._put_off_telling(before)
         return True
 
     # --- who lives --------------------------------------------------------------------------------------------

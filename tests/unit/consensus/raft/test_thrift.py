@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import pytest
+
 from consensus.raft.config import RaftConfig
-from consensus.raft.messages import Append, Appended
+from consensus.raft.messages import Append, Appended, ReadRequest
 from consensus.raft.thrift import LACKING_BYTES_MAX, LACKING_MAX
 from tests.unit.consensus.raft.dialogue import Dialogue, name
 
 LATER_S = RaftConfig().commit_wait_s
+LATEST_S = RaftConfig().catch_up_s
+BRISK_S = 0.4 * LATER_S
 
 
 def leader(*voters: int) -> Dialogue:
@@ -26,6 +30,18 @@ def sent(talk: Dialogue, number: int) -> int:
     return sum(len(append.entries) for append in talk.said_to(number, Append) if isinstance(append, Append))
 
 
+def write_briskly(talk: Dialogue, count: int, *, observer: int | None = None) -> None:
+    """One entry after the other, each committed with the second replica."""
+    for _ in range(count):
+        talk.raft.propose(talk.now, [b"x"])
+        if observer is not None:
+            talk.raft.tell_soon(name(observer))
+        talk.take()
+        talk.wrote()
+        talk.pass_time(BRISK_S)
+        talk.hear(2, Appended(talk.status.last_index))
+
+
 def test_whom_no_majority_needs_is_sent_many_entries_together() -> None:
     talk = leader()
     for payload in (b"a", b"b", b"c"):
@@ -36,6 +52,40 @@ def test_whom_no_majority_needs_is_sent_many_entries_together() -> None:
     assert (sent(talk, 2), sent(talk, 3)) == (3, 0)
     talk.pass_time(LATER_S)
     assert sent(talk, 3) == 3 and len(talk.said_to(3, Append)) == 1
+
+
+@pytest.mark.parametrize("observer", [None, 9])
+def test_while_entries_are_committed_briskly_the_others_wait_longer_but_not_for_ever(observer: int | None) -> None:
+    talk = leader()
+    talk.pass_time(LATER_S)
+    write_briskly(talk, 1)  # the race after the first heartbeat
+    talk.pass_time(LATER_S)
+    write_briskly(talk, int(LATEST_S / BRISK_S), observer=observer)
+    assert sent(talk, 3) == 1
+    write_briskly(talk, 1, observer=observer)
+    assert sent(talk, 3) == talk.status.last_index - 1
+
+
+def test_when_commits_cease_the_others_wait_no_longer_than_for_a_single_entry() -> None:
+    talk = leader()
+    write_briskly(talk, 5)
+    talk.propose(b"the second replica never answers")
+    talk.pass_time(LATER_S)
+    assert sent(talk, 3) == 6
+
+
+def test_the_writes_of_others_do_not_keep_an_observer_waiting_for_its_own() -> None:
+    talk = leader()
+    write_briskly(talk, 1, observer=9)
+    write_briskly(talk, 3)
+    assert sent(talk, 3) == 4
+
+
+def test_a_follower_that_reads_is_sent_at_once_what_it_has_to_apply_first() -> None:
+    talk = leader()
+    write_briskly(talk, 3)
+    talk.hear(3, ReadRequest(1))
+    assert sent(talk, 3) == 3
 
 
 def test_a_majority_is_had_without_the_one_that_is_silent() -> None:

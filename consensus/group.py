@@ -401,7 +401,8 @@ class Group:
         elif core.log.is_quiet:
             self._observer.advance()
         core.save_if_due()
-        self._choose_mode()
+        if replica is None or core.leader is None:
+            self._choose_mode()
         return core.drain(pull=self._observer.puller.take(), can_apply=replica is not None and replica.raft.can_apply)
 
     def _drain(self, replica: Replica) -> None:
@@ -422,7 +423,7 @@ class Group:
     def _choose_mode(self) -> None:
         """Follow the configuration, when nothing is on its way to the disk."""
         core = self._core
-        if not core.log.is_quiet or (self._replica is not None and core.leader is not None):
+        if not core.log.is_quiet:
             return
         included = core.log.mirror.acting.includes(core.me) and not (self._replica is None and core.keeps_still())
         if self._replica is None and included and core.machine.applied != self._left_behind_at:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
+from math import inf
 
 from consensus.beginnings import epoch_of
 from consensus.group_effects import SaveSnapshot
@@ -22,6 +23,9 @@ from mesh.machine import ASLEEP
 
 SNAPSHOT_RETRY_S = 60.0
 """After a snapshot that found the disk full."""
+
+NOTED_AFTER = 1 / 10
+"""Of `commit_note_s`. In a stream of small writes a note with each would be half of what is sealed and written."""
 
 
 @dataclass(slots=True)
@@ -57,6 +61,8 @@ class GroupLog:
         self._noted_commit = recovered.commit
         self._commit = recovered.commit
         self.note_at = ASLEEP
+        self._noted_from = -inf  # from when on news of it are taken along with entries again
+        self._told_at = -inf  # when there were news last
         self._queue: deque[PendingWrite] = deque()
         self._given = False
         self._save: SaveSnapshot | None = None
@@ -88,11 +94,11 @@ class GroupLog:
     def queue(
         self, write: GroupWrite, *, ticket: PersistTicket | None = None, then_send: Sequence[Outgoing] = ()
     ) -> None:
-        """Have this written after what is queued; the newest known commit index goes with it."""
-        if self._commit > self._noted_commit:
+        """Have this written after what is queued; the newest known commit index goes with it, unless one just did."""
+        if self._commit > self._noted_commit and (self._told_at >= self._noted_from or not write.entries):
             write = write.noting(self._commit)
-            self._noted_commit = self._commit
-        self.note_at = ASLEEP
+            self._noted_commit, self.note_at = self._commit, ASLEEP
+            self._noted_from = self._told_at + NOTED_AFTER * self._commit_note_s
         self._queue.append(PendingWrite(write, ticket, then_send))
 
     def begin_behind(self, meta: SnapshotMeta) -> None:
@@ -116,7 +122,7 @@ class GroupLog:
 
     def note_commit(self, index: int, now: float) -> None:
         """Everything up to `index` is committed, and in the mirror."""
-        self._commit = max(self._commit, index)
+        self._commit, self._told_at = max(self._commit, index), now
         if self._commit > self._noted_commit and self.note_at == ASLEEP:
             self.note_at = now + self._commit_note_s
 

@@ -112,13 +112,13 @@ class Ledger:
         self._host = Host(log, snapshots, peers, server, sources=self._sources_of_copies, settle=self._copies.settle)
         self._make_requests(server, rng, wall_ms, config.pending_max)
         self._host.add(LEDGER_GROUP, self._group, self._take_output, self.read_indexes.tell_lease)
-        self._moved = trio.Event()
+        self._moved: trio.Event | None = None  # while somebody waits for a change
         self._watchers = Watchers()
         self._pace = Pace()
         self._untold = trio.Event()  # something was applied, and it was too early to tell
         self._seen: tuple[object, ...] = (None, False, self._group.configuration, self.state.members_at)  # told at once
         self._seen_applied = self.state.applied
-        self._told_news_at = self.state.news_at
+        self._told_news = self.state.news
 
     def _make_requests(self, server: RpcServer, rng: random.Random, wall_ms: Callable[[], int], waiting: int) -> None:
         me, group, peers, wake = self._me, self._group, self._peers, self._host.wake
@@ -390,9 +390,10 @@ class Ledger:
         if self.state.applied == self._seen_applied and seen == self._seen:
             return
         self._seen_applied = self.state.applied
-        self._moved.set()
-        self._moved = trio.Event()
-        if seen == self._seen and self.state.news_at == self._told_news_at:
+        if self._moved is not None:
+            self._moved.set()
+            self._moved = None
+        if seen == self._seen and self.state.news == self._told_news:
             return  # it is about files, say: nobody acts on that, and a dozen tasks would look at all else anew
         if seen != self._seen or self._pace.next_at() <= trio.current_time():
             self._seen = seen
@@ -409,8 +410,8 @@ class Ledger:
                 self._tell()
 
     def _tell(self) -> None:
-        self._pace.note(trio.current_time())
-        self._told_news_at = self.state.news_at
+        self._pace.note(trio.current_time(), self.state.news - self._told_news)
+        self._told_news = self.state.news
         if self._untold.is_set():
             self._untold = trio.Event()
         if (mesh := self.state.mesh) is not None:
@@ -438,13 +439,12 @@ class Ledger:
     # --- waiting ----------------------------------------------------------------------------------------------
 
     async def _wait_moved(self, deadline: float, what: str) -> None:
-        moved = self._moved
-        with trio.move_on_at(deadline) as scope:
-            await moved.wait()
-        if scope.cancelled_caught:
-            raise DeadlineError(what)
+        self._moved = trio.Event() if self._moved is None else self._moved
+        with trio.move_on_at(deadline):
+            return await self._moved.wait()
+        raise DeadlineError(what)
 
     async def _pause(self, deadline: float) -> None:
         """Until something changes; a refusal without a change is asked again after a moment."""
-        with trio.move_on_at(min(deadline, trio.current_time() + RETRY_S)):
-            await self._moved.wait()
+        with suppress(DeadlineError):
+            await self._wait_moved(min(deadline, trio.current_time() + RETRY_S), "nothing has changed")

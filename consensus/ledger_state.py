@@ -185,8 +185,8 @@ class LedgerState:
         """The index of the last applied entry; 0 before the first."""
         self.members_at = 0
         """The last index at which the members may have changed."""
-        self.news_at = 0
-        """The last index at which more changed than what a stored part holds."""
+        self.news = 0
+        """How often, since this copy was made, more changed than what a stored part holds."""
         self.members = MappingProxyType(self._facts.members)
         """Every member that ever was; removed ones stay as tombstones."""
         self._read: dict[bytes, Proposal] = {}  # entries that may come, and what stands in them
@@ -233,7 +233,7 @@ class LedgerState:
 
     def advance(self, index: int) -> None:
         """Note that the entry at this index was Raft's own (a no-op, a configuration) and means nothing here."""
-        self.news_at = index  # a leader's first entry, or other voters: rare, and somebody may wait for it
+        self.news += 1  # a leader's first entry, or other voters: rare, and somebody may wait for it
         self.applied = max(self.applied, index)
         if self._ahead:
             self._look_ahead()
@@ -307,9 +307,9 @@ class LedgerState:
             elif entry.part in self.stored_parts:
                 self._batch.begin(self.stored_parts[entry.part])
                 return self._parts[entry.part].run(entry.payload, context)
-            self.news_at = context.index
+            self.news += 1
             return self._parts[entry.part].run(entry.payload, context)
-        self.news_at = context.index
+        self.news += 1
         return APPLY[type(entry)](self._facts, entry, context)
 
     def snapshot(self) -> bytes:
@@ -342,7 +342,8 @@ class LedgerState:
             part.restore(held.get(name, b""))
         self._facts = from_snapshot(message, self._facts.limits)
         self.members = MappingProxyType(self._facts.members)
-        self.applied = self.members_at = self.news_at = message.applied
+        self.applied = self.members_at = message.applied
+        self.news += 1
         self._ahead = list(self.stored_parts.values())
         self._look_ahead()
 

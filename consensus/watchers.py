@@ -1,7 +1,7 @@
 """Who is told that the ledger changed: each at its own pace, none of them ever in the way of applying.
 
 Everyone who is told looks at the whole state anew, which takes a dozen tasks a millisecond together. Under a load of
-writes that would be much of a node's work: a burst is told change by change, what follows on it four times a second.
+writes that would be much of a node's work: a burst is told as it comes, what follows on it four times a second.
 """
 
 from __future__ import annotations
@@ -17,20 +17,24 @@ TELL_EVERY_S = 0.25
 BURST = 40
 """A deploy or a join is a few changes; they are to be acted on at once."""
 
+APART_S = 0.01
+"""Changes that come quicker than this are told together: the tasks would do nothing but look."""
+
 
 class Pace:
     """How often something is done: a burst at once, then one at a time (the generic cell rate algorithm, GCRA)."""
 
     def __init__(self) -> None:
-        self._used_until = 0.0
+        self._used_until = self._done_at = 0.0
 
     def next_at(self) -> float:
         """When it may be done next."""
-        return self._used_until - BURST * TELL_EVERY_S
+        return max(self._used_until - BURST * TELL_EVERY_S, self._done_at + APART_S)
 
-    def note(self, now: float) -> None:
-        """It is done now. What could not wait for its turn leaves no debt: that would grow without a bound."""
-        self._used_until = min(max(self._used_until, now), now + BURST * TELL_EVERY_S) + TELL_EVERY_S
+    def note(self, now: float, changes: int) -> None:
+        """It is done now, for so many. They leave no debt beyond one turn: that would grow without a bound."""
+        used_until = max(self._used_until, now) + max(1, changes) * TELL_EVERY_S
+        self._used_until, self._done_at = min(used_until, now + (BURST + 1) * TELL_EVERY_S), now
 
 
 @dataclass(frozen=True, slots=True)

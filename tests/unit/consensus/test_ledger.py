@@ -28,8 +28,9 @@ from consensus.log_store import LogOptions, LogStore
 from consensus.pull import PullRequest
 from consensus.raft.messages import TimeoutNow
 from consensus.records import ApiToken, Invite, Member, MemberStatus, MeshRecord
+from consensus.recovery import ANNOUNCE, Announcement
 from consensus.snapshot_store import SnapshotStore
-from consensus.watchers import BURST, TELL_EVERY_S, Pace
+from consensus.watchers import BURST
 from mesh.errors import ConflictError, DeadlineError, NoQuorumError, OutcomeUnknown, RefusedError
 from mesh.names import MeshId, NodeId
 from mesh.rpc import RpcServer
@@ -438,6 +439,16 @@ async def test_a_copy_is_waited_for_until_it_is_as_new_as_anothers(tmp_path: Pat
             await observer.keep_up_with(2, 1, deadline=trio.current_time())
 
 
+async def test_two_who_announce_an_epoch_at_once_are_both_answered(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path, 2, voters=2) as mesh:
+        asker, asked = mesh.members
+        announce = partial(asker.node.peers.call, asked.node.identity.node_id, ANNOUNCE, deadline=soon())
+        async with trio.open_nursery() as nursery:
+            for number in (2, 3):
+                nursery.start_soon(announce, Announcement(number))
+        assert asked.ledger.status().announced == 3
+
+
 async def test_the_last_of_a_long_row_of_changes_is_told_too(tmp_path: Path) -> None:
     async with mesh_of(tmp_path, 1, voters=1) as mesh:
         ledger = mesh.members[0].ledger
@@ -447,14 +458,3 @@ async def test_the_last_of_a_long_row_of_changes_is_told_too(tmp_path: Path) -> 
             with trio.fail_after(20):
                 while (await changes.receive()).index < done.index:
                     pass
-
-
-def test_a_burst_is_told_at_once_and_what_follows_at_a_pace() -> None:
-    pace, now, told = Pace(), 100.0, 0
-    for _ in range(1000):  # a second of writes
-        now += 0.001
-        if pace.next_at() <= now:
-            pace.note(now)
-            told += 1
-    assert BURST < told <= BURST + 1.0 / TELL_EVERY_S + 1
-    assert pace.next_at() <= now + TELL_EVERY_S

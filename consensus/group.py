@@ -139,7 +139,7 @@ class Group:
         self._core.now = now
         return self._replica.propose(proposals) if self._replica else dict.fromkeys(proposals, self._not_leader())
 
-    def tell_soon(self, node_id: NodeId) -> None:
+    def tell_soon(self, node_id: NodeId | None) -> None:
         """See `Raft.tell_soon`."""
         if self._replica is not None:
             self._replica.raft.tell_soon(node_id)

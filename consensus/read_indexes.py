@@ -178,5 +178,5 @@ class ReadIndexes:
             index = await self._ask_raft() if self._group.mode is Mode.REPLICA else None
         if index is None:
             raise NoQuorumError("this node knows no leader that could prove to lead")
-        self._group.tell_soon(caller.node_id)
+        self._group.tell_soon(None)
         return ReadIndexAnswer(index)

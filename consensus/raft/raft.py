@@ -268,7 +268,7 @@ class Raft:
         self.step_down(now, "a durable write failed")
         self._writes.fail()
 
-    def tell_soon(self, node_id: NodeId) -> None:
+    def tell_soon(self, node_id: NodeId | None) -> None:
         """See `Replication.hurry`."""
         self._is_flushed = False
         if self._roles.leadership is not None:

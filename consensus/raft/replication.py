@@ -40,6 +40,7 @@ class Replication:
         self.uncommitted_bytes = core.log.size_bytes(core.log.commit + 1, core.log.last_index)
         self.tell_at = ASLEEP  # when those hear what is new who were neither sent it nor told that it is committed
         self._tell_by = ASLEEP  # how long that may be put off
+        self._commit_then = 0  # when it was set
         self._observers: dict[NodeId, int] = {}  # the last entry that each waits for, at some follower
         self._thrift = Thrift(core)
         self._batch: _Batch | None = None  # the last one of this flush
@@ -110,16 +111,22 @@ class Replication:
         if self.tell_at == ASLEEP:
             self.tell_at = self._core.now + self._core.config.commit_wait_s
             self._tell_by = self._core.now + self._core.config.catch_up_s
+            self._commit_then = self._core.log.commit
 
     def _put_off_telling(self, commit_before: int) -> None:
-        """The followers that are fed at once do for a majority, and more is likely to follow.
+        """From the second commit on while the others wait: those who are fed at once do, and more is likely to come.
 
-        An observer whose last entry was committed before has proposed none since: it stands still until it has that
-        one, from a follower that may be any.
+        Not for a learner, which is to be found caught up. Nor for an observer whose last entry was committed before: it
+        has proposed none since, and stands still until it has that one, from a follower that may be any.
         """
-        now = self._core.now
-        if now < self.tell_at < ASLEEP and min(self._observers.values(), default=inf) > commit_before:
-            self.tell_at = min(now + self._core.config.commit_wait_s, self._tell_by)
+        core = self._core
+        is_brisk = core.now < self.tell_at < ASLEEP and commit_before > self._commit_then
+        if (
+            is_brisk
+            and not core.members.current.learners
+            and min(self._observers.values(), default=inf) > commit_before
+        ):
+            self.tell_at = min(core.now + core.config.commit_wait_s, self._tell_by)
 
     def _untold(self, peer: Progress) -> int:
         """How many entries this follower has, and does not know that it may apply them."""
@@ -271,13 +278,14 @@ class Replication:
             peer.probe()
             self._thrift.start_race()
 
-    def hurry(self, node_id: NodeId) -> None:
+    def hurry(self, node_id: NodeId | None) -> None:
         """Somebody at this follower waits to see there what is in the log by now: it is sent and told it at once.
 
-        For one at an observer, the followers are told without being put off.
+        For an observer that proposes see `_put_off_telling`. None: one reads, and nobody is put off any further.
         """
-        peer = self.peers.get(node_id)
-        if peer is None:
+        if node_id is None:
+            self._tell_by = self.tell_at
+        elif (peer := self.peers.get(node_id)) is None:
             self._observers[node_id] = self._core.log.last_index
         else:
             peer.awaited = self._core.log.last_index

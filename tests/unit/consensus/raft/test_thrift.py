@@ -42,6 +42,17 @@ def write_briskly(talk: Dialogue, count: int, *, observer: int | None = None) ->
         talk.hear(2, Appended(talk.status.last_index))
 
 
+def brisk_leader() -> Dialogue:
+    """One whose second replica has won the race after the first heartbeat, too; all have everything."""
+    talk = leader()
+    talk.pass_time(LATER_S)
+    write_briskly(talk, 1)
+    talk.hear(3, Appended(2))
+    talk.pass_time(LATER_S)
+    talk.said.clear()
+    return talk
+
+
 def test_whom_no_majority_needs_is_sent_many_entries_together() -> None:
     talk = leader()
     for payload in (b"a", b"b", b"c"):
@@ -56,18 +67,15 @@ def test_whom_no_majority_needs_is_sent_many_entries_together() -> None:
 
 @pytest.mark.parametrize("observer", [None, 9])
 def test_while_entries_are_committed_briskly_the_others_wait_longer_but_not_for_ever(observer: int | None) -> None:
-    talk = leader()
-    talk.pass_time(LATER_S)
-    write_briskly(talk, 1)  # the race after the first heartbeat
-    talk.pass_time(LATER_S)
-    write_briskly(talk, int(LATEST_S / BRISK_S), observer=observer)
-    assert sent(talk, 3) == 1
+    talk = brisk_leader()
+    write_briskly(talk, count := int(LATEST_S / BRISK_S), observer=observer)
+    assert sent(talk, 3) == 0
     write_briskly(talk, 1, observer=observer)
-    assert sent(talk, 3) == talk.status.last_index - 1
+    assert sent(talk, 3) == count + 1
 
 
 def test_when_commits_cease_the_others_wait_no_longer_than_for_a_single_entry() -> None:
-    talk = leader()
+    talk = brisk_leader()
     write_briskly(talk, 5)
     talk.propose(b"the second replica never answers")
     talk.pass_time(LATER_S)
@@ -75,14 +83,30 @@ def test_when_commits_cease_the_others_wait_no_longer_than_for_a_single_entry() 
 
 
 def test_the_writes_of_others_do_not_keep_an_observer_waiting_for_its_own() -> None:
-    talk = leader()
+    talk = brisk_leader()
+    write_briskly(talk, 2)
     write_briskly(talk, 1, observer=9)
     write_briskly(talk, 3)
-    assert sent(talk, 3) == 4
+    assert sent(talk, 3) == 6
+
+
+def test_a_single_entry_is_told_no_later_for_having_been_committed() -> None:
+    talk = brisk_leader()
+    write_briskly(talk, 1, observer=9)
+    talk.pass_time(1.01 * LATER_S - BRISK_S)
+    assert sent(talk, 3) == 1
+
+
+def test_an_observer_that_reads_ends_the_putting_off() -> None:
+    talk = brisk_leader()
+    write_briskly(talk, 4)
+    talk.raft.tell_soon(None)
+    write_briskly(talk, 3)
+    assert sent(talk, 3) == 7
 
 
 def test_a_follower_that_reads_is_sent_at_once_what_it_has_to_apply_first() -> None:
-    talk = leader()
+    talk = brisk_leader()
     write_briskly(talk, 3)
     talk.hear(3, ReadRequest(1))
     assert sent(talk, 3) == 3

@@ -17,6 +17,9 @@ TELL_EVERY_S = 0.25
 BURST = 40
 """A deploy or a join is a few changes; they are to be acted on at once."""
 
+CHARGED_MAX = 8
+"""Of the changes that are told together: a node that has just caught up has most of its burst left."""
+
 APART_S = 0.01
 """Changes that come quicker than this are told together: the tasks would do nothing but look."""
 
@@ -33,7 +36,7 @@ class Pace:
 
     def note(self, now: float, changes: int) -> None:
         """It is done now, for so many. They leave no debt beyond one turn: that would grow without a bound."""
-        used_until = max(self._used_until, now) + max(1, changes) * TELL_EVERY_S
+        used_until = max(self._used_until, now) + min(max(1, changes), CHARGED_MAX) * TELL_EVERY_S
         self._used_until, self._done_at = min(used_until, now + (BURST + 1) * TELL_EVERY_S), now
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.watchers import APART_S, BURST, TELL_EVERY_S, Pace
+from consensus.watchers import APART_S, BURST, CHARGED_MAX, TELL_EVERY_S, Pace
 
 
 def told_of(changes: int, *, every_s: float) -> int:
@@ -23,7 +23,13 @@ def test_a_burst_is_told_change_by_change_and_what_follows_at_a_pace() -> None:
 
 
 def test_a_stream_of_changes_uses_the_burst_up_in_a_few_tellings() -> None:
-    assert told_of(1000, every_s=0.001) <= BURST * 0.001 / APART_S + 1 / TELL_EVERY_S + 2
+    assert told_of(1000, every_s=0.001) <= BURST / CHARGED_MAX + 1 / TELL_EVERY_S + 2
+
+
+def test_a_node_that_has_caught_up_has_most_of_its_burst_left() -> None:
+    pace = Pace()
+    pace.note(100.0, 5000)
+    assert pace.next_at() == 100.0 + APART_S
 
 
 def test_what_had_to_be_told_at_once_delays_the_next_news_by_one_step_at_most() -> None:

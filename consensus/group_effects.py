@@ -96,7 +96,7 @@ class GroupConfig:
         snapshot_bytes: or entries of so many bytes, and as many as the last snapshot had: all of them lie in memory,
         calm_entries, calm_s: or only so many, but the last one is so old: who is seldom written to stays small,
         cheap_s: or is so old, and all of the state is less than what has come since: then it costs next to nothing.
-        commit_note_s: What was committed is noted on the disk with the next write, or alone after this time; so that a
+        commit_note_s: What was committed is noted on the disk with a later write, or alone after this time; so that a
             restarted node knows its members, and hence whom to trust, before there is a leader.
         pending_max: Proposals waiting for their result here.
         lost_s: A replica that heard no leader for so long asks its peers whether the group went on without it.

@@ -131,7 +131,7 @@ class GroupLog:
         if now >= self.note_at and not self._queue:
             self.queue(GroupWrite(self._group))
         elif now >= self.note_at:
-            self.note_at = now + self._commit_note_s
+            self.note_at, self._noted_from = now + self._commit_note_s, -inf  # the very next one takes it
 
     def take_write(self) -> GroupWrite | None:
         """The write to be done now, once."""

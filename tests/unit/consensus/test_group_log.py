@@ -31,3 +31,13 @@ def test_in_a_stream_some_do_and_the_last_note_is_written_alone_in_time() -> Non
     assert 0.9 <= len(notes) * NOTED_AFTER * NOTE_S <= 1.1
     log.tick((notes[-1] + 2) * 0.001 + NOTE_S)
     assert log.take_write() == GroupWrite(1, commit=1000)
+
+
+def test_a_note_that_is_due_while_entries_are_written_goes_with_the_next_ones() -> None:
+    log, _ = notes_with(3, every_s=0.001)
+    log.queue(GroupWrite(1, entries=(entry(4, 1),)))
+    log.take_write()
+    log.tick(log.note_at)
+    log.written()
+    log.queue(GroupWrite(1, entries=(entry(5, 1),)))
+    assert log.take_write() == GroupWrite(1, entries=(entry(5, 1),), commit=3)

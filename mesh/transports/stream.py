@@ -11,7 +11,7 @@ RECEIVE_BYTES = 64 * 1024
 class Losses(NamedTuple):
     """What a transport knows of its way; zeroes where it knows nothing."""
 
-    lost: int = 0  # packets, since it was opened; fewer again when one that was sent anew had arrived after all
+    lost: int = 0  # packets sent anew, less those that arrived twice, for whatever reason: only its changes tell
     rtt_s_min: float = 0.0
 
 

@@ -152,7 +152,7 @@ class TcpStream:
         except OSError:  # closed, no TCP, or another system
             return Losses()
         retransmitted, rtt_us, arrived_twice = _LOSSES.unpack(told.ljust(_LOSSES.size, b"\0"))
-        return Losses(max(0, retransmitted - arrived_twice), rtt_us / 1e6)
+        return Losses(retransmitted - arrived_twice, rtt_us / 1e6)
 
     def carry_bulk(self) -> BulkStream | None:
         if self._closed or not is_for_outsiders(self._descriptor):

@@ -37,7 +37,7 @@ def test_losses_are_forgotten_until_there_is_another() -> None:
     assert probe.is_lossy
 
 
-@pytest.mark.parametrize(("lost", "is_lossy"), [((1, 0), False), ((2, 1), True), ((1, 2, 1), True)])
+@pytest.mark.parametrize(("lost", "is_lossy"), [((1, 0), False), ((2, 1), True), ((1, 2, 1), True), ((-5, -4), True)])
 def test_a_packet_that_has_arrived_after_all_was_no_loss(lost: tuple[int, ...], is_lossy: bool) -> None:
     probe = TailProbe()
     for now, count in enumerate(lost):

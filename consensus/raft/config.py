@@ -18,8 +18,7 @@ class RaftConfig:
         lease_s: So long after a round of reads began that a quorum has heard, the leader answers reads without another.
         promise_s: So long whoever has answered such a round helps nobody else to lead. By half longer than the lease:
             clocks differ by less.
-        commit_wait_s: How far the log is committed is told with the next entries, or alone after this time; but at once
-            when it is much.
+        commit_wait_s: How far the log is committed is told with the next entries, or alone after this time.
         catch_up_s: While entries are committed more often than that, followers that no majority needs and at which
             nobody waits get theirs no later than this.
         batch_entries_max, batch_bytes_max: Of one Append (etcd: by bytes alone; hashicorp: 64 entries).

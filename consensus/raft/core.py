@@ -35,11 +35,6 @@ ASKED_AFTER = 1 / 2
 do: as configured it gets one for four heartbeats, and asks twice more for one that was lost."""
 
 
-LONG_TO_APPLY = 8
-"""So many entries keep a replica busy for longer than a message or a turn of its loop. They are applied while its disk
-writes, and what is committed of them is told at once, not with those that follow: these should be written first."""
-
-
 class Core:
     """The shared state of one replica."""
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from math import inf
 
 from consensus.raft import quorum
-from consensus.raft.core import LONG_TO_APPLY, Core
+from consensus.raft.core import Core
 from consensus.raft.messages import UNASKED, Append, Appended, AppendRefused, Envelope, Heartbeat, ReplicaMark
 from consensus.raft.progress import Progress, ProgressState, Window
 from consensus.raft.thrift import Thrift
@@ -102,7 +102,7 @@ class Replication:
         if peer.commit_sent >= self._core.log.commit:
             return
         untold = self._untold(peer)
-        if untold >= LONG_TO_APPLY or (untold > 0 and (is_telling or peer.commit_sent < peer.awaited)):
+        if untold > 0 and (is_telling or peer.commit_sent < peer.awaited):
             self._send_heartbeat(peer, read_round, asks=False)
         elif untold > 0:
             self._tell_later()
@@ -116,16 +116,12 @@ class Replication:
     def _put_off_telling(self, commit_before: int) -> None:
         """From the second commit on while the others wait: those who are fed at once do, and more is likely to come.
 
-        Not for a learner, which is to be found caught up. Nor for an observer whose last entry was committed before: it
-        has proposed none since, and stands still until it has that one, from a follower that may be any.
+        Not if an observer's last entry was committed before: it has proposed none since, and stands still until it has
+        that one, from a follower that may be any.
         """
         core = self._core
         is_brisk = core.now < self.tell_at < ASLEEP and commit_before > self._commit_then
-        if (
-            is_brisk
-            and not core.members.current.learners
-            and min(self._observers.values(), default=inf) > commit_before
-        ):
+        if is_brisk and min(self._observers.values(), default=inf) > commit_before:
             self.tell_at = min(core.now + core.config.commit_wait_s, self._tell_by)
 
     def _untold(self, peer: Progress) -> int:
@@ -189,7 +185,7 @@ class Replication:
         """Whether an answer of this follower leaves nothing to say before the next entries come, or `tell_at`."""
         untold = self._untold(peer)
         is_awaited = peer.commit_sent < peer.awaited
-        is_told = untold <= 0 or (untold < LONG_TO_APPLY and self.tell_at < ASLEEP and not is_awaited)
+        is_told = untold <= 0 or (self.tell_at < ASLEEP and not is_awaited)
         if not is_told or self.is_telling or not self.is_feeding_all:
             return False
         has_all = peer.next_index > self._core.log.last_index

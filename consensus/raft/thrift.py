@@ -16,7 +16,7 @@ from __future__ import annotations
 from consensus.raft.core import Core
 from consensus.raft.progress import Progress
 
-LACKING_MAX = 64
+LACKING_MAX = 256
 """Entries; and what is long on its way should begin with it:"""
 
 LACKING_BYTES_MAX = 64 * 1024
@@ -59,5 +59,7 @@ class Thrift:
         """Whether this follower is sent later what it lacks now."""
         if not self.first or peer in self.first or peer.awaited >= peer.next_index:
             return False
+        if peer.node_id in self._core.members.current.learners:
+            return False  # it is to be found caught up
         lacking = self._core.log.last_index + 1 - peer.next_index
         return lacking < LACKING_MAX and uncommitted_bytes < LACKING_BYTES_MAX

@@ -147,6 +147,16 @@ def test_who_proposes_is_sent_what_it_waits_for() -> None:
     assert (sent(talk, 2), sent(talk, 3)) == (0, 1)
 
 
+def test_a_learner_is_not_kept_waiting() -> None:
+    talk = Dialogue((1, 2, 3), learners=(4,))
+    talk.become_ready_leader()
+    for number in (3, 4):
+        talk.hear(number, Appended(1))
+    talk.said.clear()
+    talk.propose(b"a")
+    assert (sent(talk, 3), sent(talk, 4)) == (0, 1)
+
+
 def test_what_is_much_goes_to_all_at_once() -> None:
     for payloads in ([b"x"] * LACKING_MAX, [b"x" * LACKING_BYTES_MAX]):
         talk = leader()

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum
+from functools import cache
 from types import MemberDescriptorType
 from typing import Any
 
@@ -157,7 +158,7 @@ class _Making(_Source):
     """Writes lines that check a variable, and returns the expression of what it means."""
 
     def __init__(self, kinds: Mapping[type, Kind], other: Convert) -> None:
-        super().__init__({"new": object.__new__, "other_than": _other_than, "too_few": _too_few, "damaged": _damaged})
+        super().__init__({"other_than": _other_than, "too_few": _too_few, "damaged": _damaged})
         self._kinds = kinds
         self._other = other
 
@@ -176,9 +177,10 @@ class _Making(_Source):
         if not _has_slots_alone(cls, [name for name, _ in fields]):
             return f"{self.know(cls)}({', '.join(values)})"
         [made] = self.variables(1)
-        self.line(f"{made} = new({self.know(cls)})")
+        self.line(f"{made} = {self.know(_thawed(cls))}()")
         for value, (name, _) in zip(values, fields, strict=True):
-            self.line(f"{self.know(getattr(cls, name).__set__)}({made}, {value})")
+            self.line(f"{made}.{name} = {value}")
+        self.line(f"{made}.__class__ = {self.know(cls)}")
         return made
 
     def _parts(self, count: int, raw: str) -> list[str]:
@@ -277,6 +279,13 @@ def _made_later(make: Callable[[], Convert]) -> Convert:
         return made[0](value)
 
     return convert
+
+
+@cache
+def _thawed(cls: type) -> type:
+    """The same class, empty and not frozen: to fill one of these and then to make it the other takes half the time."""
+    plain = {name: getattr(object, name) for name in ("__init__", "__setattr__", "__delattr__")}
+    return type(cls.__name__, (cls,), {"__slots__": (), **plain})
 
 
 def _has_slots_alone(cls: type, names: Sequence[str]) -> bool:

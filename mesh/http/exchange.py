@@ -34,9 +34,9 @@ CREDIT_S = 10.0
 """A body that is ahead of the slowest pace may pause for so long at most before it counts as lagging."""
 
 CRUMB_BYTES = 4096
-CRUMBS_A_TURN = 48
+CRUMBS_A_TURN = 24
 """A chunk costs the same whatever its size, and one read may bring ten thousand. So small ones are handed on together,
-and for every so many of them, a third of a millisecond, their sender takes a turn in the slow lane."""
+and for every so many of them, a fifth of a millisecond, their sender takes a turn in the slow lane."""
 
 Handler = Callable[["Exchange"], Awaitable[None]]
 

@@ -20,7 +20,8 @@ atexit.register(GROUPS.release)
 
 
 async def rung(which: Rung, home: Path) -> Sandbox:
-    sandbox, why = await probe_rung(which, home / "apps", seed="test", groups=GROUPS)
+    # Tests that run side by side must not share a uid: its processes are counted together.
+    sandbox, why = await probe_rung(which, home / "apps", seed=f"test-{os.getpid()}", groups=GROUPS)
     if sandbox is None:
         pytest.skip(f"no {which.value} on this machine: {why}")
     return sandbox

@@ -48,7 +48,7 @@ def test_what_was_replaced_takes_no_memory_of_the_system(tmp_path: Path) -> None
         found_in_memory.append(disk.read_at_once(file, 0, 1024 * 1024) is not None)
         assert disk.read(file, 0, 1024 * 1024) == bytes(1024 * 1024)
         disk.close(file)
-    assert not all(found_in_memory)
+    assert sum(found_in_memory) <= 5
 
 
 def test_what_is_not_there_is_missing_and_may_be_removed(disk: Disk) -> None:

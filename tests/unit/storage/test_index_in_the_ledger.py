@@ -59,11 +59,15 @@ async def test_who_watches_the_ledger_hears_nothing_of_objects(tmp_path: Path) -
         member = mesh.members[0]
         await change(member, MakeBucket("photos", "1"))
         async with member.ledger.watch() as changes:
+            await propose(member.ledger, "a token")
+            with trio.fail_after(20):  # changes that come close together are told together, a moment later
+                while (await changes.receive()).index < member.ledger.state.applied:
+                    pass
+            news = member.ledger.state.news
             await change(member, put("a", "1"))
+            assert member.ledger.state.news == news, "it would be told in that moment"
             with pytest.raises(trio.WouldBlock):
                 changes.receive_nowait()
-            await propose(member.ledger, "a token")
-            assert changes.receive_nowait().index == member.ledger.state.applied
 
 
 EXPECTED = [f"{number:03}" for number in range(OBJECTS) if number != 7]

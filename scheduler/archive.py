@@ -32,6 +32,9 @@ NAME_BYTES_MAX = 255
 DEPTH_MAX = 32
 PIECE_BYTES = 256 * 1024
 
+INFLATED_BYTES = 64 * 1024
+"""Of a tar at once: after each time the thread waits for Python's lock, and for each header the rest is copied."""
+
 HEADER_BYTES_MAX = 64 * 1024
 """Of a header that tarfile reads whole into memory: its size is whatever the archive claims."""
 
@@ -47,7 +50,6 @@ DAMAGED = (
     NotImplementedError,
     ValueError,  # of names that are no text, and numbers that are none
     RecursionError,  # of extended headers in a row
-    AttributeError,  # tarfile reads a gzip's extra field before it has set what a failure there is compared with
 )
 
 
@@ -254,7 +256,11 @@ _EXTENDED = (tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE, tarfile.
 
 
 def _tar_entries(archive: IO[bytes]) -> Iterator[_Entry]:
-    with tarfile.open(fileobj=archive, mode="r|gz", errorlevel=2, tarinfo=_Member) as tar:
+    # Not tarfile's own "r|gz": it inflates 10 KiB at once, whatever comes of them, which may be 10 MiB.
+    with (
+        gzip.GzipFile(fileobj=archive, mode="rb") as inflated,
+        tarfile.open(fileobj=inflated, mode="r|", bufsize=INFLATED_BYTES, errorlevel=2, tarinfo=_Member) as tar,
+    ):
         for member in tar:
             if not (member.isreg() or member.isdir()) or member.issparse():
                 raise UsageError(f"the archive has {member.name!r}", why="only files and folders may be in it")

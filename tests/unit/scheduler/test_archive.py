@@ -7,6 +7,7 @@ import io
 import stat
 import tarfile
 import tempfile
+import tracemalloc
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
@@ -16,7 +17,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mesh.errors import FailedError, FreecloudError
-from scheduler.archive import Limits, extract
+from scheduler.archive import PIECE_BYTES, Limits, extract
 
 
 def tar(*members: tuple[tarfile.TarInfo, bytes]) -> bytes:
@@ -149,6 +150,20 @@ def test_the_number_of_entries_and_bytes_is_bounded(tmp_path: Path) -> None:
     for limits in (Limits(entries_max=4), Limits(bytes_max=499)):
         with pytest.raises(FreecloudError, match=r"more than|unpacks to"):
             unpack(content, tmp_path / "b", limits)
+
+
+@pytest.mark.parametrize("form", ["tar", "zip"])
+def test_a_bomb_is_never_in_memory_but_for_a_few_pieces(form: str, tmp_path: Path) -> None:
+    zeros = bytes(32 << 20)
+    bomb = tar((entry("zeros"), zeros)) if form == "tar" else zipped(("zeros", zeros, 0o644))
+    tracemalloc.start()
+    try:
+        with pytest.raises(FreecloudError, match="times its size"):
+            unpack(bomb, tmp_path / "out")
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 8 * PIECE_BYTES
 
 
 def test_a_folder_that_was_there_is_neither_used_nor_removed(tmp_path: Path) -> None:

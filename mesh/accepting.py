@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import socket
 from collections.abc import Callable, Sequence
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 import trio
 
@@ -31,29 +31,40 @@ SHED_IN_A_ROW = 64
 
 T = TypeVar("T")
 Admit = Callable[[trio.SocketListener, trio.SocketStream], None]
-Sheds = Callable[[socket.socket], bool]
 
 
-async def accept_all(listeners: Sequence[trio.SocketListener], admit: Admit, sheds: Sheds = lambda sock: False) -> None:
-    """Hand on every connection until cancelled, but those that `sheds` has closed at once.
+class Shedder(Protocol):
+    """Judges those who come out of one listener's queue."""
+
+    def sheds(self, sock: socket.socket) -> bool:
+        """Whether this one is closed unread."""
+
+    def caught_up(self) -> None:
+        """Nobody waits in the queue."""
+
+
+async def accept_all(
+    listeners: Sequence[trio.SocketListener], admit: Admit, shedder: Callable[[], Shedder | None] = lambda: None
+) -> None:
+    """Hand on every connection until cancelled, but those that are shed; `shedder` is called for each listener.
 
     Raises:
         OSError: A listener itself is broken.
     """
     async with trio.open_nursery() as nursery:
         for listener in listeners:
-            nursery.start_soon(_accept, listener, admit, sheds)
+            nursery.start_soon(_accept, listener, admit, shedder())
 
 
-async def _accept(listener: trio.SocketListener, admit: Admit, sheds: Sheds) -> None:
+async def _accept(listener: trio.SocketListener, admit: Admit, shedder: Shedder | None) -> None:
     plain = socket.socket(fileno=listener.socket.fileno())  # borrowed: trio's own takes a turn for each
     try:
         plain.setblocking(False)
         while True:
             await trio.lowlevel.checkpoint()
             for _ in range(SHED_IN_A_ROW):
-                sock, _ = await _next(plain)
-                if not sheds(sock):
+                sock, _ = await _next(plain, shedder)
+                if shedder is None or not shedder.sheds(sock):
                     admit(listener, trio.SocketStream(trio.socket.from_stdlib_socket(sock)))
                     break
                 sock.close()
@@ -84,11 +95,13 @@ async def accept_chosen(
             await trio.sleep(REST_S)
 
 
-async def _next(listener: socket.socket) -> tuple[socket.socket, str]:
+async def _next(listener: socket.socket, shedder: Shedder | None = None) -> tuple[socket.socket, str]:
     while True:
         try:
             sock, address = listener.accept()
         except BlockingIOError:
+            if shedder is not None:
+                shedder.caught_up()
             await trio.lowlevel.wait_readable(listener)
         except OSError as error:
             if error.errno not in OUT_OF_RESOURCES | CONNECTION_ERRORS:

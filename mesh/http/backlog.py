@@ -3,7 +3,7 @@
 Once that queue is longer than clients' patience, each is served just as it leaves, comes again, and keeps the queue as
 long: nobody gets an answer, and it stays so after the cause has gone. A long wait alone does not show that: a burst, or
 a daemon's start, is waited out by all. That clients have left does. From then on whoever is no longer fresh is closed
-unread, at a fiftieth of what serving costs, for two seconds after the last that left.
+unread, at a fiftieth of what serving costs, for two seconds after the last that left, or until the queue is empty.
 
 Source: Maurer, "Fail at Scale", ACM Queue 13(8), 2015, "Controlled Delay"; Bronson et al., HotOS 2021, §2.1.
 """
@@ -12,7 +12,10 @@ from __future__ import annotations
 
 import socket
 import struct
+from collections.abc import Callable
 from math import inf
+
+import trio
 
 from mesh.transports.tcp import TCP_INFO
 
@@ -29,19 +32,32 @@ _ESTABLISHED = 1
 
 
 class Backlog:
-    """Judges the connections of one server as they are accepted.
+    """Judges the connections of one listener as they are accepted.
 
     Args:
         wait_s_max: How long one may have waited while the server is behind.
+        count: Called for each that is shed.
     """
 
-    def __init__(self, wait_s_max: float) -> None:
+    def __init__(self, wait_s_max: float, count: Callable[[], None] = lambda: None) -> None:
         self._wait_s_max = wait_s_max
+        self._count = count
         self._given_up = 0
         self._until = -inf
 
-    def is_stale(self, now: float, waited_s: float, *, has_left: bool) -> bool:
+    def sheds(self, sock: socket.socket) -> bool:
         """Whether this one is to be closed unread."""
+        waited_s, has_left = wait_of(sock)
+        if is_stale := self.is_stale(trio.current_time(), waited_s, has_left=has_left):
+            self._count()
+        return is_stale
+
+    def caught_up(self) -> None:
+        """The queue is empty, so those who left it say nothing about the next who wait."""
+        self._until = -inf
+
+    def is_stale(self, now: float, waited_s: float, *, has_left: bool) -> bool:
+        """The judgement itself, of one that has waited for so long."""
         if waited_s <= self._wait_s_max:
             return False
         if now >= self._until:

@@ -16,7 +16,7 @@ from mesh.accepting import accept_all
 from mesh.budget import source_of
 from mesh.dataclass import dataclass
 from mesh.http.admission import Admission, Visitor
-from mesh.http.backlog import Backlog, wait_of
+from mesh.http.backlog import Backlog
 from mesh.http.connection import Counts, HttpConnection, Shortcut
 from mesh.http.exchange import Exchange, Handler, Underway
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
@@ -169,15 +169,11 @@ class HttpServer:
             self._accepted += 1
             nursery.start_soon(self._admit, stream)
 
-        def sheds(sock: socket.socket) -> bool:
-            waited_s, has_left = wait_of(sock)
-            if is_stale := backlog.is_stale(trio.current_time(), waited_s, has_left=has_left):
-                self._admission.turn_away("limit.backlog")
-            return is_stale
+        def shedder() -> Backlog:
+            return Backlog(self._limits.backlog_s, lambda: self._admission.turn_away("limit.backlog"))
 
-        backlog = Backlog(self._limits.backlog_s)
         with self._accepting:
-            await accept_all(listeners, admit, sheds)
+            await accept_all(listeners, admit, shedder)
 
     async def _admit(self, stream: trio.SocketStream) -> None:
         try:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import socket
+import time
 from contextlib import ExitStack
 
 import pytest
 import trio
+import trio.testing
 
 from mesh.http.backlog import GIVEN_UP_MIN, REMEMBERED_S, Backlog
 from mesh.http.limits import HttpLimits
@@ -60,3 +62,23 @@ async def test_behind_clients_that_have_left_only_the_fresh_are_served(leaving: 
             assert (await heard(trio.SocketStream(trio.socket.from_stdlib_socket(ask())))).endswith(b"hello")
             nursery.cancel_scope.cancel()
     assert dict(server.statistics().refused).get("limit.backlog", 0) == (leaving and leaving - GIVEN_UP_MIN + 2)
+
+
+async def test_once_the_queue_was_empty_the_next_burst_is_waited_out_again() -> None:
+    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    address = listeners[0].socket.getsockname()
+    server = HttpServer(answer, HttpLimits(backlog_s=0.05))
+    for _ in range(2 * GIVEN_UP_MIN):
+        with socket.create_connection(address) as leaving:
+            leaving.sendall(GET)
+    await trio.sleep(0.1)  # the fault's own length, by the kernel's clock
+    with trio.fail_after(20):
+        async with trio.open_nursery() as nursery:
+            await nursery.start(server.run, listeners)
+            await trio.testing.wait_all_tasks_blocked()
+            assert dict(server.statistics().refused)["limit.backlog"] > 0
+            patient = socket.create_connection(address)
+            patient.sendall(GET)
+            time.sleep(0.1)
+            assert (await heard(trio.SocketStream(trio.socket.from_stdlib_socket(patient)))).endswith(b"hello")
+            nursery.cancel_scope.cancel()

@@ -8,19 +8,15 @@ CPython's own extraction filters were not enough (CVE-2025-4517). Synchronous: t
 from __future__ import annotations
 
 import contextlib
-import gzip
 import os
 import shutil
-import stat
-import tarfile
-import zipfile
-import zlib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FailedError, UsageError
+from scheduler.archive_entries import DAMAGED, Entry, entries, too_many
 
 ENTRIES_MAX = 20_000
 BYTES_MAX = 1024 * 1024 * 1024
@@ -30,27 +26,9 @@ RATIO_MAX = 100
 RATIO_FREE_BYTES = 1024 * 1024
 NAME_BYTES_MAX = 255
 DEPTH_MAX = 32
-PIECE_BYTES = 256 * 1024
 
-INFLATED_BYTES = 64 * 1024
-"""Of a tar at once: after each time the thread waits for Python's lock, and for each header the rest is copied."""
-
-HEADER_BYTES_MAX = 64 * 1024
-"""Of a header that tarfile reads whole into memory: its size is whatever the archive claims."""
-
-DIRECTORY_BYTES_MAX = 4 * 1024 * 1024
-"""Of a zip's directory, which zipfile reads whole: 20,000 entries with paths of 150 bytes."""
-
-DAMAGED = (
-    tarfile.TarError,
-    zipfile.BadZipFile,
-    gzip.BadGzipFile,
-    zlib.error,
-    EOFError,
-    NotImplementedError,
-    ValueError,  # of names that are no text, and numbers that are none
-    RecursionError,  # of extended headers in a row
-)
+NAMES_BYTES_MAX = 4 * 1024 * 1024
+"""Of all paths together, which are kept."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,13 +41,6 @@ class Limits:
 
 
 LIMITS = Limits()
-
-
-@dataclass(frozen=True, slots=True)
-class _Entry:
-    name: str
-    executable: bool
-    content: IO[bytes] | None  # None: a folder
 
 
 def extract(archive: IO[bytes], folder: Path, limits: Limits = LIMITS) -> int:
@@ -108,7 +79,7 @@ def inspect(archive: IO[bytes], limits: Limits = LIMITS) -> frozenset[str]:
     """
     with _told():
         packed = os.fstat(archive.fileno()).st_size
-        return frozenset("/".join(parts) for parts in _Reader(packed, limits).read(archive))
+        return frozenset(_Reader(packed, limits).read(archive))
 
 
 @contextlib.contextmanager
@@ -130,39 +101,42 @@ class _Reader:
         self._limits = limits
         self._entries = 0
         self._bytes = 0
-        self._seen: set[tuple[str, ...]] = set()
+        self._names_bytes = 0
+        self._seen: set[str] = set()
 
-    def read(self, archive: IO[bytes]) -> set[tuple[str, ...]]:
+    def read(self, archive: IO[bytes]) -> set[str]:
         """All of it; the files' paths."""
-        for entry in _entries(archive):
+        for entry in entries(archive, self._limits.entries_max):
             self._take(entry)
         return self._seen
 
-    def _take(self, entry: _Entry) -> None:
+    def _take(self, entry: Entry) -> None:
         self._entries += 1
         if self._entries > self._limits.entries_max:
-            raise ExhaustedError(
-                f"the archive has more than {self._limits.entries_max} entries", code="limit.archive-entries"
-            )
+            raise too_many(self._limits.entries_max)
+        self._names_bytes += len(os.fsencode(entry.name))
+        if self._names_bytes > NAMES_BYTES_MAX:
+            why = f"more than {NAMES_BYTES_MAX >> 20} MiB together"
+            raise ExhaustedError("the archive's paths are too long", why=why, code="limit.archive-entries")
         parts = _parts(entry.name)
-        if entry.content is None:
+        if entry.pieces is None:
             self._make(parts)
             return
-        if not parts or parts in self._seen:
-            raise UsageError(f"the archive has {entry.name!r} twice, or as a file without a name")
-        self._seen.add(parts)
-        self._write(parts, entry, entry.content)
+        if not parts or (path := "/".join(parts)) in self._seen:
+            raise UsageError(f"the archive has {entry.name[:200]!r} twice, or as a file without a name")
+        self._seen.add(path)
+        self._write(parts, entry, self._counted(entry.pieces))
 
     def _make(self, parts: tuple[str, ...]) -> None:
         """A folder."""
 
-    def _write(self, parts: tuple[str, ...], entry: _Entry, content: IO[bytes]) -> None:
+    def _write(self, parts: tuple[str, ...], entry: Entry, pieces: Iterator[bytes]) -> None:
         """A file."""
-        for _ in self._pieces(content):
+        for _ in pieces:
             continue
 
-    def _pieces(self, content: IO[bytes]) -> Iterator[bytes]:
-        while piece := content.read(PIECE_BYTES):
+    def _counted(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        for piece in pieces:
             self._bytes += len(piece)
             if self._bytes > self._limits.bytes_max:
                 raise ExhaustedError(
@@ -203,7 +177,7 @@ class _Writer(_Reader):
             current = below
         return current
 
-    def _write(self, parts: tuple[str, ...], entry: _Entry, content: IO[bytes]) -> None:
+    def _write(self, parts: tuple[str, ...], entry: Entry, pieces: Iterator[bytes]) -> None:
         above = self._folder(parts[:-1])
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
         try:
@@ -213,7 +187,7 @@ class _Writer(_Reader):
         finally:
             os.close(above)
         with os.fdopen(target, "wb") as file:
-            for piece in self._pieces(content):
+            for piece in pieces:
                 file.write(piece)
             os.fchmod(file.fileno(), 0o755 if entry.executable else 0o644)
 
@@ -221,80 +195,10 @@ class _Writer(_Reader):
 def _parts(name: str) -> tuple[str, ...]:
     """The path's parts; refused if it could mean anything but a path below the folder."""
     if name.startswith("/") or "\\" in name or "\0" in name:
-        raise UsageError(f"the archive has the path {name!r}", why="paths are relative, with / between their parts")
+        raise UsageError(
+            f"the archive has the path {name[:200]!r}", why="paths are relative, with / between their parts"
+        )
     parts = tuple(part for part in name.split("/") if part not in ("", "."))
     if ".." in parts or len(parts) > DEPTH_MAX or any(len(os.fsencode(part)) > NAME_BYTES_MAX for part in parts):
         raise UsageError(f"the archive has the path {name[:200]!r}", why="no .., no long names, not too deep")
     return parts
-
-
-def _entries(archive: IO[bytes]) -> Iterator[_Entry]:
-    start = archive.read(4)
-    archive.seek(0)
-    if start[:2] == b"\x1f\x8b":
-        yield from _tar_entries(archive)
-    elif start[:2] == b"PK":
-        yield from _zip_entries(archive)
-    else:
-        raise UsageError("the source is neither a .tar.gz nor a .zip archive")
-
-
-class _Member(tarfile.TarInfo):
-    """A header that is bounded before it is read; `_proc_member` is tarfile's own hook for such."""
-
-    def _proc_member(self, archive: tarfile.TarFile) -> tarfile.TarInfo:
-        if self.type not in tarfile.REGULAR_TYPES and self.type != tarfile.DIRTYPE:
-            if self.type not in _EXTENDED:
-                raise UsageError(f"the archive has {self.name[:200]!r}", why="only files and folders may be in it")
-            if self.size > HEADER_BYTES_MAX:
-                raise UsageError("the archive has a header that is too long", why=f"{self.size} bytes")
-        member: tarfile.TarInfo = super()._proc_member(archive)  # type: ignore[misc]
-        return member
-
-
-_EXTENDED = (tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE, tarfile.GNUTYPE_LONGNAME)
-
-
-def _tar_entries(archive: IO[bytes]) -> Iterator[_Entry]:
-    # Not tarfile's own "r|gz": it inflates 10 KiB at once, whatever comes of them, which may be 10 MiB.
-    with (
-        gzip.GzipFile(fileobj=archive, mode="rb") as inflated,
-        tarfile.open(fileobj=inflated, mode="r|", bufsize=INFLATED_BYTES, errorlevel=2, tarinfo=_Member) as tar,
-    ):
-        for member in tar:
-            if not (member.isreg() or member.isdir()) or member.issparse():
-                raise UsageError(f"the archive has {member.name!r}", why="only files and folders may be in it")
-            content = tar.extractfile(member) if member.isreg() else None
-            yield _Entry(member.name, bool(member.mode & 0o100), content)
-
-
-def _zip_entries(archive: IO[bytes]) -> Iterator[_Entry]:
-    _check_directory(archive)
-    with zipfile.ZipFile(archive) as whole:
-        for member in whole.infolist():
-            mode = member.external_attr >> 16
-            kind = stat.S_IFMT(mode)
-            plain = member.compress_type in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) and not member.flag_bits & 0x1
-            if kind not in (0, stat.S_IFREG, stat.S_IFDIR) or not plain:
-                raise UsageError(
-                    f"the archive has {member.filename!r}", why="only plain files and folders may be in it"
-                )
-            if member.filename.endswith("/"):  # `is_dir` fails on an empty name
-                yield _Entry(member.filename, False, None)
-            else:
-                with whole.open(member) as content:
-                    yield _Entry(member.filename, bool(mode & 0o100), content)
-
-
-def _check_directory(archive: IO[bytes]) -> None:
-    """Bound a zip's directory before zipfile makes an object of every entry that it claims."""
-    end = archive.seek(0, os.SEEK_END)
-    tail_bytes = min(end, 22 + 0xFFFF)
-    archive.seek(end - tail_bytes)
-    tail = archive.read(tail_bytes)
-    found = tail.rfind(b"PK\x05\x06")
-    if found < 0 or len(tail) < found + 22:
-        raise UsageError("the source is a damaged archive", why="its directory is missing")
-    if tail.find(b"PK\x06\x07") >= 0 or int.from_bytes(tail[found + 12 : found + 16], "little") > DIRECTORY_BYTES_MAX:
-        raise ExhaustedError("the archive has too large a directory", code="limit.archive-entries")
-    archive.seek(0)

@@ -34,6 +34,9 @@ KEPT_S_MIN = 600.0
 TAG_BYTES = 16
 SUFFIX = ".bundle"
 
+INSPECTIONS_MAX = 2
+"""At a time. Each may take seconds and some 30 MB, and a thread of those that replicas and files need as well."""
+
 
 @dataclass(frozen=True, slots=True)
 class StoredBundle:
@@ -65,6 +68,7 @@ class BundleStore:
     ) -> None:
         self._bytes_max = bytes_max
         self._unpacked = unpacked
+        self._inspections = trio.CapacityLimiter(INSPECTIONS_MAX)
         self._folder = folder
         self._on_new = on_new
         self._key = key
@@ -169,7 +173,8 @@ class BundleStore:
         Raises:
             UsageError, ExhaustedError: It is no archive that any node would unpack.
         """
-        return await self._with_archive(bundle, lambda archive: inspect(archive, self._unpacked))
+        async with self._inspections:
+            return await self._with_archive(bundle, lambda archive: inspect(archive, self._unpacked))
 
     async def _with_archive(self, bundle: str, use: Callable[[IO[bytes]], T]) -> T:
         """Do something with the archive itself, checked as a whole, in a worker thread."""

@@ -97,6 +97,7 @@ EXCESSES = (
     Attack("quiet-websockets", "ingress", 200, harm.quiet_websocket, "101", DROPPED, ("ingress.busy",)),
     refused("many-files", "http", harm.deploys(11, 1), "limit.archive-entries", "limit.streams"),
     refused("large-files", "http", harm.deploys(1, 3 << 20, is_noise=True), "limit.archive-bytes", "limit.streams"),
+    refused("bombs", "http", harm.deploys(1, 3 << 19), "limit.archive-ratio", "limit.streams"),
     refused("endless-invites", "http", harm.endless_invite, "limit.invite"),
     refused("large-secrets", "http", harm.large_secret, "limit.secret", "limit.proposals"),
     refused("writes", "http", harm.writes, "limit.proposals", "200"),

@@ -16,7 +16,8 @@ from scheduler.archive import Limits, inspect
 LIMITS = Limits(entries_max=6, bytes_max=4096)
 NAMES = ("a", "b/c", "b", "../x", "/x", "./d", ".", "a\\b", "x" * 300, "d/" * 40 + "e", "é")
 KINDS = (tarfile.REGTYPE, tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.XHDTYPE, tarfile.GNUTYPE_SPARSE)
-WORDS = (b"PK\x05\x06", b"PK\x06\x07", b"PK\x01\x02", b"../", b"ustar", b"\x1f\x8b")
+RECORDS = {"./d": {"size": "-1"}, "a": {"GNU.sparse.major": "1"}, ".": {str(key): "" for key in range(101)}}
+WORDS = (b" path=", b" size=", b"PK\x05\x06", b"PK\x06\x07", b"PK\x01\x02", b"../", b"ustar", b"\x1f\x8b")
 
 
 def sources(raw: bytes) -> None:
@@ -37,7 +38,9 @@ def as_tar(entries: list[tuple[str, bytes, int]]) -> bytes:
     for name, kind, size in entries:
         entry = tarfile.TarInfo(name)
         entry.type, entry.size = kind, size
-        blocks += [entry.tobuf(), bytes(-(-size // 512) * 512)]
+        entry.pax_headers = RECORDS.get(name, {})
+        form = tarfile.GNU_FORMAT if size == 3000 else tarfile.PAX_FORMAT
+        blocks += [entry.tobuf(form), bytes(-(-size // 512) * 512)]
     return b"".join(blocks) + bytes(1024)
 
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import gzip
 import io
+import random
 import stat
+import struct
+import subprocess
 import tarfile
 import tempfile
 import tracemalloc
@@ -17,7 +20,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mesh.errors import FailedError, FreecloudError
-from scheduler.archive import PIECE_BYTES, Limits, extract
+from scheduler.archive import Limits, extract
+from scheduler.archive_entries import PIECE_BYTES
 
 
 def tar(*members: tuple[tarfile.TarInfo, bytes]) -> bytes:
@@ -91,6 +95,48 @@ def zip_with_large_directory() -> bytes:
     return bytes(content)
 
 
+def header(name: str, kind: bytes = tarfile.REGTYPE, content: bytes = b"") -> bytes:
+    """With what follows it; `tar` would not write all of these."""
+    info = entry(name, kind)
+    info.size = len(content)
+    return info.tobuf(tarfile.GNU_FORMAT) + content + bytes(-len(content) % 512)
+
+
+def with_records(**records: str) -> bytes:
+    info = entry("a")
+    info.pax_headers = records
+    return tar((info, b"x"))
+
+
+def endless_sparse_map() -> bytes:
+    first = bytearray(header("s", tarfile.GNUTYPE_SPARSE))
+    first[482], first[148:156] = 1, b" " * 8  # more of the map follows; the checksum counts itself as spaces
+    first[148:155] = b"%06o\0" % sum(first)
+    return gzip.compress(first + (b"00000007777\0" * 42 + b"\1" + bytes(7)) * 10_000 + bytes(2048))
+
+
+def zip_of_folders(count: int, *, is_hidden: bool = False) -> bytes:
+    """Its directory alone; hidden, it is zip64's, whose locator stands before the longest comment."""
+    folders = (struct.pack("<4s4B4HL2L5H2L", b"PK\1\2", 20, 3, 20, *[0] * 8, 2, *[0] * 6) + b"d/") * count
+    if not is_hidden:
+        return folders + struct.pack("<4s4H2LH", b"PK\5\6", 0, 0, 1, 1, len(folders), 0, 0)
+    end = struct.pack("<4sQ2H2L4Q", b"PK\6\6", 44, 45, 45, 0, 0, count, count, len(folders), 0)
+    end += struct.pack("<4sLQL", b"PK\6\7", 0, len(folders), 1)
+    return folders + end + struct.pack("<4s4H2LH", b"PK\5\6", 0, 0, 1, 1, 48, 0, 0xFFFF) + b" " * 0xFFFF
+
+
+GLOBAL = tarfile.TarInfo.create_pax_global_header({f"{key:x}": "1" for key in range(6000)})
+BOMBS: dict[str, Callable[[], bytes]] = {
+    "zeros": lambda: tar((entry("zeros"), bytes(32 << 20))),
+    "global headers for each": lambda: gzip.compress(GLOBAL + header("d", tarfile.DIRTYPE) * 300 + header("../x")),
+    "long paths": lambda: gzip.compress(header("./" * 30_000 + "d", tarfile.DIRTYPE) * 500),
+    "headers without an entry": lambda: gzip.compress(GLOBAL * 700),
+    "sparse map": endless_sparse_map,
+    "zip: zeros": lambda: zipped(("zeros", bytes(32 << 20), 0o644)),
+    "zip: folders": lambda: zip_of_folders(30_000),
+    "zip: folders behind a comment": lambda: zip_of_folders(30_000, is_hidden=True),
+}
+
 HOSTILE: dict[str, Callable[[], bytes]] = {
     "absolute": lambda: tar((entry("/etc/x"), b"x")),
     "parent": lambda: tar((entry("../x"), b"x")),
@@ -103,6 +149,14 @@ HOSTILE: dict[str, Callable[[], bytes]] = {
     "block device": lambda: tar((entry("a", tarfile.BLKTYPE), b"")),
     "unknown type": lambda: tar((entry("a", b"Q"), b"")),
     "sparse": lambda: gzip.compress(entry("a", tarfile.GNUTYPE_SPARSE).tobuf(tarfile.GNU_FORMAT) + bytes(1024)),
+    "sparse by a record": lambda: with_records(**{"GNU.sparse.major": "1"}),
+    "negative size": lambda: with_records(size="-512"),
+    "size that is none": lambda: with_records(size="many"),
+    "parent by a record": lambda: with_records(path="../x"),
+    "too many records": lambda: with_records(**{f"k{key}": "" for key in range(101)}),
+    "digits for records": lambda: gzip.compress(header("x", tarfile.XHDTYPE, b"1" * 60_000) + header("a")),
+    "damaged second header": lambda: gzip.compress(header("a") + b"x" * 512 + header("b")),
+    "wrong checksum": lambda: tar((entry("a"), b"x"))[:-8] + bytes(8),
     "twice": lambda: tar((entry("a"), b"1"), (entry("a"), b"2")),
     "twice by another spelling": lambda: tar((entry("a/b"), b"1"), (entry("a/./b"), b"2")),
     "file, then folder": lambda: tar((entry("a"), b"1"), (entry("a/b"), b"2")),
@@ -152,13 +206,22 @@ def test_the_number_of_entries_and_bytes_is_bounded(tmp_path: Path) -> None:
             unpack(content, tmp_path / "b", limits)
 
 
-@pytest.mark.parametrize("form", ["tar", "zip"])
-def test_a_bomb_is_never_in_memory_but_for_a_few_pieces(form: str, tmp_path: Path) -> None:
-    zeros = bytes(32 << 20)
-    bomb = tar((entry("zeros"), zeros)) if form == "tar" else zipped(("zeros", zeros, 0o644))
+@pytest.mark.parametrize("form", ["gnu", "oldgnu", "ustar", "pax"])
+def test_what_the_real_tar_packs_is_unpacked(form: str, tmp_path: Path) -> None:
+    files = {"b" * 90 + "/" + "c" * 90: b"long", "grüße": b"", "large": random.Random(1).randbytes(3 * PIECE_BYTES + 1)}
+    for name, content in files.items():
+        (tmp_path / "in" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "in" / name).write_bytes(content)
+    packed = subprocess.check_output(["tar", "-cz", f"--format={form}", "-C", tmp_path / "in", "."])
+    assert unpack(packed, tmp_path / "out") == len(files) and tree(tmp_path / "out") == files
+
+
+@pytest.mark.parametrize("case", BOMBS)
+def test_a_bomb_is_never_in_memory_but_for_a_few_pieces(case: str, tmp_path: Path) -> None:
+    bomb = BOMBS[case]()
     tracemalloc.start()
     try:
-        with pytest.raises(FreecloudError, match="times its size"):
+        with pytest.raises(FreecloudError):
             unpack(bomb, tmp_path / "out")
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:

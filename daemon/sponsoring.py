@@ -43,7 +43,9 @@ TURN_S = 0.02
 NEWS_EVERY_S = 20.0
 """What a guest says of itself becomes an entry at most so often: it may say something else each second."""
 
-GUESTS = Codec(Limits(total_bytes_max=1024 * 1024, text_bytes_max=512, bytes_max=1024, items_max=1024))
+GUESTS = Codec(
+    Limits(total_bytes_max=1024 * 1024, text_bytes_max=512, bytes_max=1024, items_max=1024, lists_max=20_000)
+)
 
 
 @GUESTS.message("guest.introduce")

@@ -13,6 +13,7 @@ Source: chained versions as in Garage's `util/migrate.rs`; limits: see `Limits`.
 
 from __future__ import annotations
 
+import itertools
 import struct
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
@@ -40,15 +41,18 @@ _LARGE_HEAD = struct.Struct(">BI")
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What a decoder accepts; everything is checked before memory is taken for it.
+    """What a decoder accepts.
 
-    Bulk payloads (chunks, archives, Raft entries) are single byte strings under `bytes_max`.
+    Bulk payloads (chunks, archives, Raft entries) are single byte strings under `bytes_max`. `items_max` is of one
+    list. `lists_max` is of a whole message, for large ones that may come from nodes that are not trusted: a list takes
+    one byte on the wire, eighty in memory, and a microsecond.
     """
 
     total_bytes_max: int = 1024 * 1024 + 1024
     text_bytes_max: int = 64 * 1024
     bytes_max: int = 1024 * 1024
     items_max: int = 10_000
+    lists_max: int | None = None
 
 
 DEFAULT_LIMITS = Limits()
@@ -149,6 +153,7 @@ class Codec:
                 max_array_len=limits.items_max,
                 max_map_len=0,
                 max_ext_len=0,
+                list_hook=_counting(limits.lists_max) if limits.lists_max and len(payload) > limits.lists_max else None,
             )
         except (ValueError, msgpack.exceptions.UnpackException, RecursionError) as error:
             raise _unreadable(error) from error
@@ -201,6 +206,18 @@ class Codec:
 
     def _build_encoder(self, cls: type) -> Convert:
         return taker(cls, self._by_class)
+
+
+def _counting(lists_max: int) -> Callable[[list[Any]], list[Any]]:
+    """Is shown every list of one message."""
+    numbers = itertools.count(1)
+
+    def count(items: list[Any]) -> list[Any]:
+        if next(numbers) > lists_max:
+            raise ProtocolError("not a message", why=f"it has more than {lists_max} lists", code=DECODER)
+        return items
+
+    return count
 
 
 def _unreadable(error: Exception) -> ProtocolError:

@@ -13,7 +13,7 @@ from mesh.rpc import Method, Shape
 from mesh.versioned import Codec, Limits
 from storage.chunks import CHUNK_BYTES
 
-CHUNKS = Codec(Limits(text_bytes_max=128, bytes_max=CHUNK_BYTES + 512, items_max=4096))
+CHUNKS = Codec(Limits(text_bytes_max=128, bytes_max=CHUNK_BYTES + 512, items_max=4096, lists_max=20_000))
 
 NAMES_MAX = 4096
 """In one answer."""

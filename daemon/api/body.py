@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from types import NoneType
 from typing import Any
 
@@ -26,6 +27,12 @@ INTEGER_MAX = 2**53 - 1
 
 ITEMS_MAX = 1_000
 
+CONTAINERS_MAX = 10_000
+"""Lists and objects in one body. Half a million fit, and would take 46 MiB and hold up the node for half a second."""
+
+_STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
+"""It need not end, so that nothing is looked at twice."""
+
 
 async def json_of(call: Call, schema: dict[str, Any]) -> dict[str, Any]:
     """`read_json`, within the limit of the node that is called."""
@@ -45,14 +52,26 @@ async def read_json(request: Request, schema: dict[str, Any], bytes_max: int = J
         if len(content) > bytes_max:
             why = f"limits.api_body_kib is {bytes_max >> 10}"
             raise ExhaustedError("the request's body is too large", why=why, code="limit.body")
+    return parse(bytes(content), schema)
+
+
+def parse(content: bytes, schema: dict[str, Any]) -> dict[str, Any]:
+    """The object in a whole body, which is UTF-8 (RFC 8259 §8.1); raises as `read_json` does."""
+    if _containers(content) > CONTAINERS_MAX and _containers(_STRING.sub(b"", content)) > CONTAINERS_MAX:
+        why = f"the limit is {CONTAINERS_MAX}"
+        raise ExhaustedError("the request's body has too many lists and objects", why=why, code="limit.body")
     try:
-        value = json.loads(content or b"{}")
+        value = json.loads(content.decode("utf-8-sig") or "{}")
     except (ValueError, RecursionError) as error:
         raise UsageError("the request's body is no JSON", why=str(error)) from error
     if not isinstance(value, dict):
         raise UsageError("the request's body is no JSON object")
     check(value, schema)
     return value
+
+
+def _containers(content: bytes) -> int:
+    return content.count(b"[") + content.count(b"{")
 
 
 def check(value: dict[str, Any], schema: dict[str, Any]) -> None:

@@ -401,6 +401,7 @@ TARGETS = (
         0.7,
         web.with_other_lines,
     ),
+    Target("json", web.body, web.BODIES, web.BODY_WORDS, {"daemon/api/body.py": "json_of read_json check_query"}, 0.2),
     Target(
         "websocket",
         web.websocket,
@@ -426,7 +427,7 @@ TARGETS = (
         archives.sources,
         archives.EXAMPLES,
         archives.WORDS,
-        {"scheduler/archive.py": "extract _Writer"},
+        {"scheduler/archive.py": "extract _Writer", "scheduler/archive_entries.py": ""},
         0.05,
         archives.made_up,
     ),

@@ -12,6 +12,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from daemon.api.body import parse
+from daemon.api.operations import schema
+from mesh.errors import FreecloudError
 from mesh.http.head import parse_request_head
 from mesh.http.http1 import RequestReader, ResponseReader
 from mesh.http.limits import HttpLimits
@@ -27,6 +30,23 @@ LIMITS = HttpLimits(
     chunk_extensions_total_bytes_max=64,
     trailer_bytes_max=64,
 )
+
+
+BODY_SCHEMA = schema(("name",), name="string", count="integer", on="boolean", words="string[]")
+BODIES = (
+    b'{"name": "x", "count": 1, "on": true, "words": ["a"]}',
+    b'{"name": null}',
+    b'{"name": "x", "words": [1]}',
+    b'{"name": "x", "count": true}',
+    b"[]",
+    b"",
+)
+BODY_WORDS = (b'"name":', b'"words":', b"null", b"[", b"{", b'"\\ud800"', b"1" * 20, b"1e999", b"\\")
+
+
+def body(raw: bytes) -> None:
+    with suppress(FreecloudError):
+        parse(raw, BODY_SCHEMA)
 
 
 class Reading:

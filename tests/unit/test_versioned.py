@@ -18,7 +18,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.errors import ProtocolError, UpgradeNeeded
+from mesh.methods import Method
 from mesh.versioned import DEPTH_MAX, Codec, Limits
+from tests.tools.declared import methods
 from tests.unit.test_house import PACKAGES
 
 CODEC = Codec(Limits(total_bytes_max=4096, text_bytes_max=100, bytes_max=1000, items_max=50))
@@ -125,6 +127,15 @@ def test_no_bytes_make_the_decoder_do_anything_but_refuse(payload: bytes) -> Non
 def test_what_is_beyond_a_bound_is_refused_by_its_name(payload: bytes) -> None:
     with pytest.raises(ProtocolError) as caught:
         CODEC.decode(payload)
+    assert caught.value.stable_code == "limit.decoder"
+
+
+@pytest.mark.parametrize("method", [each for each in methods().values() if each.for_guests], ids=lambda each: each.name)
+def test_a_node_that_is_not_trusted_cannot_answer_with_a_million_lists(method: Method[Any, Any]) -> None:
+    limits = method.codec.limits
+    lists = [[[]] * limits.items_max] * 200
+    with pytest.raises(ProtocolError) as caught:
+        method.codec.decode(msgpack.packb(lists))
     assert caught.value.stable_code == "limit.decoder"
 
 

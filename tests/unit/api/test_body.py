@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -11,7 +12,7 @@ from hypothesis import strategies as st
 from daemon.api.app import OPERATIONS
 from daemon.api.asgi import Request
 from daemon.api.auth import LINK, SCOPES
-from daemon.api.body import INTEGER_MAX, ITEMS_MAX, check, check_query
+from daemon.api.body import CONTAINERS_MAX, INTEGER_MAX, ITEMS_MAX, check, check_query, parse
 from daemon.api.operations import ARCHIVE, openapi, schema
 from daemon.api.problems import problem
 from mesh.errors import ExhaustedError, FreecloudError, ManifestError, UsageError
@@ -52,6 +53,14 @@ def test_what_does_not_fit_is_told_by_its_field(value: dict[str, Any], field: st
     with pytest.raises(UsageError) as told:
         check(value, SCHEMA)
     assert field in str(told.value)
+
+
+@pytest.mark.parametrize("name", ["x", '"', "\\", '\\"'])
+def test_lists_are_counted_before_they_are_made_and_brackets_in_a_text_are_none(name: str) -> None:
+    with pytest.raises(ExhaustedError, match="too many lists"):
+        parse(json.dumps({"name": name, "words": [[]] * CONTAINERS_MAX}).encode(), SCHEMA)
+    honest = {"name": name + "[{" * CONTAINERS_MAX}
+    assert parse(json.dumps(honest).encode(), SCHEMA) == honest
 
 
 def test_a_list_has_a_limit() -> None:

@@ -18,7 +18,7 @@ import statistics
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -86,6 +86,16 @@ class Visitor(AtWork):
 
 
 def measure(run: Run) -> None:
+    def drawn(names: Sequence[str], rng: random.Random) -> Iterator[str]:
+        until = time.monotonic() + run.count * 60
+        while time.monotonic() < until:
+            yield rng.choice(names)
+
+    endure(run, drawn)
+
+
+def endure(run: Run, order: Callable[[Sequence[str], random.Random], Iterable[str]]) -> None:
+    """The faults that `order` picks of all that there are."""
     if why := missing():
         raise NotMeasuredError(why)
     account = Account()
@@ -97,8 +107,7 @@ def measure(run: Run) -> None:
         began = time.monotonic()
         faults = {**{name: partial(cut, mesh) for name, cut in CUTS.items()}, **others(mesh, rng)}
         look(run, account, mesh, clerks, "the start", began)
-        while time.monotonic() - began < run.count * 60:
-            name = rng.choice(sorted(faults))
+        for name in order(sorted(faults), rng):
             strike(run, account, name, faults[name])
             look(run, account, mesh, clerks, name, began)
         changes = sum(clerk.changes for clerk in clerks)

@@ -61,6 +61,7 @@ def parts(smoke: bool) -> tuple[Part, ...]:
 
     size = () if smoke else ("--full",)
     runs = ("--seeds", "4") if smoke else ("--seeds", "20000", "--keep", ".soak/sim.run")
+    schedules = ("--seeds", "20") if smoke else ("--seeds", "100000", "--keep", ".soak/sim.collecting")
     return (
         sim("run", "Whole nodes under faults, every checker on.", *runs),
         sim("hunt", "Each planted bug, and the first seed that catches it.", *(("--budget", "2") if smoke else ())),
@@ -69,7 +70,7 @@ def parts(smoke: bool) -> tuple[Part, ...]:
         sim(
             "cut_graphs", "Five voters under every way in which links can be missing.", *(("--kinds",) if smoke else ())
         ),
-        sim("collecting", "What no object needs goes, and nothing else.", "--seeds", "20" if smoke else "100000"),
+        sim("collecting", "What no object needs goes, and nothing else.", *schedules),
         Part("fuzz", ("-m", "tests.fuzz.run", "--inputs", "9000" if smoke else "10000000"), FUZZ),
         *sql_answers(smoke),
         *(Part(name, ("-m", f"bench.{name}", *size), claim.text) for name, claim in CLAIMS.items()),

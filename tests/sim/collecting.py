@@ -37,6 +37,7 @@ from storage.index_rules import PART, version_name
 from storage.objects import Objects
 from storage.uploads import LATE_S, UPLOAD_S_MAX
 from storage.versions import Versions
+from tests.kept import KeptLines, code_digest
 from tests.sim.file_nodes import CHUNK_BYTES, FileNode, GuestNode, Life, World, made_up
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger
 
@@ -254,11 +255,28 @@ def run(seed: int, say: Say = lambda text: None) -> list[str]:
         return trio.run(play, Path(folder), clock=clock)
 
 
+def run_all(seeds: range, keep: Path) -> tuple[int, int]:
+    """How many of these are wrong, and how many this file knew to be right; it is told of the others that are."""
+    bad = 0
+    with KeptLines(keep, code_digest(["tests/sim/collecting.py"])) as kept:
+        right = {line["seed"] for line in kept.lines}
+        left = [seed for seed in seeds if seed not in right]
+        with multiprocessing.get_context("forkserver").Pool() as pool:
+            for seed, wrong in zip(left, pool.imap(run, left, chunksize=20), strict=True):
+                if wrong:
+                    bad += 1
+                    print(f"WRONG seed {seed}: {'; '.join(wrong)}", flush=True)
+                else:
+                    kept.add({"seed": seed})
+    return bad, len(seeds) - len(left)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim.collecting", description=__doc__)
     parser.add_argument("--seeds", type=int, default=1000)
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--seed", type=int, help="one schedule, told step by step")
+    parser.add_argument("--keep", type=Path, help="note each seed in this file, and go on from what is in it")
     options = parser.parse_args()
     if options.seed is not None:
         wrong = run(options.seed, partial(print, flush=True))
@@ -266,13 +284,10 @@ def main() -> int:
         return 1 if wrong else 0
     began = time.monotonic()
     seeds = range(options.first, options.first + options.seeds)
-    bad = 0
-    with multiprocessing.get_context("forkserver").Pool() as pool:
-        for seed, wrong in zip(seeds, pool.imap(run, seeds, chunksize=20), strict=True):
-            if wrong:
-                bad += 1
-                print(f"WRONG seed {seed}: {'; '.join(wrong)}", flush=True)
-    print(f"{len(seeds)} schedules, {bad} of them wrong, {time.monotonic() - began:.0f} s")
+    with tempfile.TemporaryDirectory() as folder:
+        bad, known = run_all(seeds, options.keep or Path(folder, "kept"))
+    before = f" ({known} of them were run before, by the same code)" if known else ""
+    print(f"{len(seeds)} schedules{before}, {bad} of them wrong, {time.monotonic() - began:.0f} s")
     return 1 if bad else 0
 
 

@@ -1,4 +1,4 @@
-"""The entries of a .tar.gz or a .zip, one after the other, in bounded memory and in time that is linear in their size.
+"""The entries of a .tar.gz or a .zip, one after the other, in bounded memory and time.
 
 Of `tarfile` only the reader of one header block is used. Its own loop inflates 10 KiB at once, which may make 10 MiB;
 it keeps every member, each with a copy of all global headers; it reads maps of sparse files without a bound; and it
@@ -31,8 +31,8 @@ HEADER_BYTES_MAX = 64 * 1024
 HEADERS_BYTES_MAX = 32 * 1024 * 1024
 """Of all of them: a KiB for each of 20,000 entries, and its own block."""
 
-RECORDS_MAX = 100
-"""In one extended header: times, owners, a file's extended attributes."""
+RECORDS_MAX, ALL_RECORDS_MAX = 100, 300_000
+"""In one extended header, and in all: times, owners, a file's extended attributes."""
 
 DIRECTORY_BYTES_MAX = 4 * 1024 * 1024
 """Of a zip's directory, which zipfile reads whole: 20,000 entries with paths of 150 bytes."""
@@ -109,11 +109,11 @@ class _Inflated(io.RawIOBase):
 class _Tar:
     def __init__(self, archive: IO[bytes]) -> None:
         self._inflated = io.BufferedReader(_Inflated(archive), PIECE_BYTES)
-        self._headers_bytes = 0
+        self._headers_bytes = self._records = 0
 
     def entries(self) -> Iterator[Entry]:
         extended: dict[str, str] = {}
-        while (block := self._inflated.read(BLOCK_BYTES)).strip(b"\0"):
+        while (block := self._exactly(BLOCK_BYTES)).strip(b"\0"):
             header = tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
             if header.type in _EXTENDED:
                 extended |= self._extended(header)
@@ -130,12 +130,16 @@ class _Tar:
         if header.size > HEADER_BYTES_MAX:
             raise UsageError("the archive has a header that is too long", why=f"{header.size} bytes")
         self._headers_bytes += BLOCK_BYTES + header.size + -header.size % BLOCK_BYTES
-        if self._headers_bytes > HEADERS_BYTES_MAX:
+        if self._headers_bytes > HEADERS_BYTES_MAX or self._records > ALL_RECORDS_MAX:
             raise ExhaustedError("the archive has too many extended headers", code="limit.archive-entries")
         content = b"".join(self._pieces(header.size))
         if header.type == tarfile.GNUTYPE_LONGNAME:
             return {"path": _text(content.partition(b"\0")[0])}
-        return {} if header.type == tarfile.XGLTYPE else _records(content)
+        if header.type == tarfile.XGLTYPE:
+            return {}
+        records = list(_records(content))
+        self._records += len(records)
+        return {_text(key): _text(value) for key, value in records if key in (b"path", b"size")}
 
     def _pieces(self, size_bytes: int) -> Iterator[bytes]:
         if size_bytes < 0:
@@ -146,16 +150,15 @@ class _Tar:
 
     def _exactly(self, size_bytes: int) -> bytes:
         if len(piece := self._inflated.read(size_bytes)) < size_bytes:
-            raise EOFError("it ends within an entry")
+            raise EOFError("the tar has no end within the first gzip")
         return piece
 
 
-def _records(content: bytes) -> dict[str, str]:
-    """Path and size among the records of a pax header, each "LENGTH KEY=VALUE\\n"."""
-    found: dict[str, str] = {}
+def _records(content: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Keys and values of a pax header, whose records are each "LENGTH KEY=VALUE\\n"."""
     for _ in range(RECORDS_MAX + 1):
         if content[:1] in (b"", b"\0"):
-            return found
+            return
         digits = content[:8].partition(b" ")[0]
         length = int(digits) if digits.isdigit() else 0
         key, equals, value = content[len(digits) + 1 : length].partition(b"=")
@@ -163,8 +166,7 @@ def _records(content: bytes) -> dict[str, str]:
             raise ValueError("an extended header is none")
         if key.startswith(b"GNU.sparse."):
             raise UsageError("the archive has a sparse file", why="only plain files and folders may be in it")
-        if key in (b"path", b"size"):
-            found[key.decode()] = _text(value[:-1])
+        yield key, value[:-1]
         content = content[length:]
     raise UsageError("the archive has a header that is too long", why=f"more than {RECORDS_MAX} records")
 

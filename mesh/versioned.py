@@ -16,7 +16,7 @@ from __future__ import annotations
 import itertools
 import struct
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 import msgpack
 
@@ -153,6 +153,8 @@ class Codec:
                 max_array_len=limits.items_max,
                 max_map_len=0,
                 max_ext_len=0,
+                object_hook=_never,  # empty ones pass those bounds
+                ext_hook=_never,
                 list_hook=_counting(limits.lists_max) if limits.lists_max and len(payload) > limits.lists_max else None,
             )
         except (ValueError, msgpack.exceptions.UnpackException, RecursionError) as error:
@@ -206,6 +208,10 @@ class Codec:
 
     def _build_encoder(self, cls: type) -> Convert:
         return taker(cls, self._by_class)
+
+
+def _never(*_: object) -> NoReturn:
+    raise ValueError("it has a map or an extension")
 
 
 def _counting(lists_max: int) -> Callable[[list[Any]], list[Any]]:

@@ -30,8 +30,8 @@ ITEMS_MAX = 1_000
 CONTAINERS_MAX = 10_000
 """Lists and objects in one body. Half a million fit, and would take 46 MiB and hold up the node for half a second."""
 
-_STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
-"""It need not end, so that nothing is looked at twice."""
+_TO_A_BRACKET = re.compile(rb'(?:[^"\[{]++|"(?:[^"\\]++|\\.)*+"?)*+[\[{]', re.DOTALL)
+"""To the next one that opens and stands in no string; nothing is looked at twice."""
 
 
 async def json_of(call: Call, schema: dict[str, Any]) -> dict[str, Any]:
@@ -57,7 +57,7 @@ async def read_json(request: Request, schema: dict[str, Any], bytes_max: int = J
 
 def parse(content: bytes, schema: dict[str, Any]) -> dict[str, Any]:
     """The object in a whole body, which is UTF-8 (RFC 8259 §8.1); raises as `read_json` does."""
-    if _containers(content) > CONTAINERS_MAX and _containers(_STRING.sub(b"", content)) > CONTAINERS_MAX:
+    if _has_too_many_containers(content):
         why = f"the limit is {CONTAINERS_MAX}"
         raise ExhaustedError("the request's body has too many lists and objects", why=why, code="limit.body")
     try:
@@ -70,8 +70,15 @@ def parse(content: bytes, schema: dict[str, Any]) -> dict[str, Any]:
     return value
 
 
-def _containers(content: bytes) -> int:
-    return content.count(b"[") + content.count(b"{")
+def _has_too_many_containers(content: bytes) -> bool:
+    if content.count(b"[") + content.count(b"{") <= CONTAINERS_MAX:
+        return False
+    place = 0
+    for _ in range(CONTAINERS_MAX + 1):
+        if (found := _TO_A_BRACKET.match(content, place)) is None:
+            return False
+        place = found.end()
+    return True
 
 
 def check(value: dict[str, Any], schema: dict[str, Any]) -> None:

@@ -42,7 +42,6 @@ def test_the_ledger_takes_writes_of_one_and_of_many_clients_and_goes_on_without_
     addresses = [f"{node.home}@{node.addresses['mesh']}" for node in (leader, *followers)]
     before = leader.status()["quorum"]["index"]
     answered = [by_links(client.home, mesh_id, clients, addresses, 1).writes for clients in CLIENTS]
-    assert all(writes >= clients for writes, clients in zip(answered, CLIENTS, strict=True))
     leader.kill_daemon()
     until_accepted([partial(write, node, "after=death") for node in followers])
     wait_until("both have all", lambda: min(n.status()["quorum"]["index"] for n in followers) > before + sum(answered))

@@ -13,6 +13,7 @@ import msgpack
 
 from mesh.errors import ProtocolError, UpgradeNeeded
 from mesh.versioned import Codec
+from storage.chunk_calls import CHUNKS, ChunkNames
 from tests.tools.declared import codecs
 from tests.tools.examples import example_of
 
@@ -23,6 +24,7 @@ WORDS = (b"\x92", b"\xc0", b"\xdd\xff\xff\xff\xff", b"\xdb\0\1\0\0", b"\xcb\x7f\
 
 CLASSES = tuple((codec, cls) for codec in codecs() for cls in codec.classes())
 EXAMPLES = tuple(codec.encode(example_of(cls, codec)) for codec, cls in CLASSES)
+MANY_LISTS = msgpack.packb([CHUNKS.kind_of(ChunkNames(())), 1, [[[]] * 4096] * 5])
 
 
 def _kind_in(raw: bytes) -> bytes:

@@ -343,7 +343,7 @@ TARGETS = (
     Target(
         "rpc",
         messages.messages,
-        messages.EXAMPLES,
+        (*messages.EXAMPLES, messages.MANY_LISTS),
         messages.WORDS,
         {"mesh/versioned.py": "Codec.message Codec.encode_parts", "mesh/record_maker.py": ""},
         1.5,
@@ -401,7 +401,14 @@ TARGETS = (
         0.7,
         web.with_other_lines,
     ),
-    Target("json", web.body, web.BODIES, web.BODY_WORDS, {"daemon/api/body.py": "json_of read_json check_query"}, 0.2),
+    Target(
+        "json",
+        web.body,
+        (*web.BODIES, *web.BRACKETS),
+        web.BODY_WORDS,
+        {"daemon/api/body.py": "json_of read_json check_query"},
+        0.2,
+    ),
     Target(
         "websocket",
         web.websocket,

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from daemon.api.body import parse
+from daemon.api.body import CONTAINERS_MAX, parse
 from daemon.api.operations import schema
 from mesh.errors import FreecloudError
 from mesh.http.head import parse_request_head
@@ -41,6 +41,7 @@ BODIES = (
     b"[]",
     b"",
 )
+BRACKETS = (b"[" * (CONTAINERS_MAX + 1), b'{"name": "%b"}' % (b"[" * CONTAINERS_MAX))
 BODY_WORDS = (b'"name":', b'"words":', b"null", b"[", b"{", b'"\\ud800"', b"1" * 20, b"1e999", b"\\")
 
 

@@ -139,6 +139,13 @@ def test_a_node_that_is_not_trusted_cannot_answer_with_a_million_lists(method: M
     assert caught.value.stable_code == "limit.decoder"
 
 
+@pytest.mark.parametrize("empty", [b"\x80", b"\xc7\x00\x01"], ids=["map", "extension"])
+def test_not_even_an_empty_map_or_extension_is_made(empty: bytes) -> None:
+    with pytest.raises(ProtocolError) as caught:
+        CODEC.decode(b"\x91" + empty)
+    assert "a map or an extension" in caught.value.why
+
+
 def depth_of(hint: Any, within: tuple[type, ...] = ()) -> int:
     """Lists within lists that a value of this type may come to, as if each record were a message of its own."""
     if isinstance(hint, type) and is_dataclass(hint):

@@ -12,6 +12,7 @@ import pytest
 from consensus.disk import Disk, NoSpace, RealDisk, is_disk_failure, read_file, replace_file
 from mesh.errors import DiskError, MissingError
 from tests.unit.consensus.memory_disk import MemoryDisk
+from tests.unit.consensus.page_cache import share_in_memory
 
 
 @pytest.fixture(params=["real", "memory"])
@@ -41,14 +42,9 @@ def test_what_was_replaced_takes_no_memory_of_the_system(tmp_path: Path) -> None
     if "tmpfs" in subprocess.run(["stat", "-f", "-c", "%T", tmp_path], capture_output=True, text=True).stdout:
         pytest.skip("this folder is nowhere but in memory")
     disk = RealDisk(tmp_path)
-    found_in_memory = []
-    for _ in range(10):  # the very question has the file read ahead, and on a busy machine that may be done first
-        replace_file(disk, "one", bytes(1024 * 1024))
-        file = disk.open("one")
-        found_in_memory.append(disk.read_at_once(file, 0, 1024 * 1024) is not None)
-        assert disk.read(file, 0, 1024 * 1024) == bytes(1024 * 1024)
-        disk.close(file)
-    assert sum(found_in_memory) <= 5
+    replace_file(disk, "one", bytes(1024 * 1024))
+    assert share_in_memory(tmp_path / "one") < 0.5
+    assert (tmp_path / "one").read_bytes() == bytes(1024 * 1024)
 
 
 def test_what_is_not_there_is_missing_and_may_be_removed(disk: Disk) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import random
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +19,7 @@ from storage.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
 from storage.chunks import name_of
 from storage.packed_segments import PackedSegments
 from tests.unit.consensus.memory_disk import MemoryDisk, PowerCut
+from tests.unit.consensus.page_cache import nothing_in_memory, share_in_memory
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 
 CHUNKS = {name_of(content): content for content in (random.Random(seed).randbytes(1500) for seed in range(6))}
@@ -128,10 +128,8 @@ def test_a_small_chunk_is_had_at_once_if_nothing_has_to_be_waited_for(tmp_path: 
     assert store.get_at_once(name_of(large)) is None
     assert store.get_at_once(NAMES[1]) is None
     (segment,) = (tmp_path / PACKED).iterdir()
-    with segment.open("rb") as file:
-        os.fsync(file.fileno())
-        assert store.get_at_once(NAME) == CONTENT
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    assert store.get_at_once(NAME) == CONTENT
+    with nothing_in_memory():
         assert store.get_at_once(NAME) is None, "it is on the disk alone"
     assert store.get(NAME) == CONTENT
     with store._index._lock:  # type: ignore[attr-defined]
@@ -148,11 +146,11 @@ def test_a_large_chunk_is_opened_at_once_if_nothing_has_to_be_waited_for(tmp_pat
     assert store.get_opened_at_once(name, bytes) is None
     store.put(name, large)
     path = tmp_path / name.hex()[:2] / name.hex()
-    with path.open("rb") as file:
-        assert store.get_opened_at_once(name, bytes) is None, "what was put takes no memory"
-        assert store.get(name) == large
-        assert store.get_opened_at_once(name, bytes) == large
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    assert share_in_memory(path) < 0.5, "what was put takes no memory"
+    assert store.get(name) == large
+    assert share_in_memory(path) == 1
+    assert store.get_opened_at_once(name, bytes) == large
+    with nothing_in_memory():
         assert store.get_opened_at_once(name, bytes) is None, "it is on the disk alone"
 
     def refuse(sealed: bytes | bytearray) -> bytes:

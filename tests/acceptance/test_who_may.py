@@ -272,7 +272,8 @@ HALF = "\ud800"
 APP = "name: a\nsource: .\ncommand: x"
 BAD_BODIES: tuple[tuple[str, str, Any, int], ...] = (
     ("POST", "/v1/invites", b"{", 400),
-    ("POST", "/v1/invites", b"[" * 100_000, 400),
+    ("POST", "/v1/invites", b"[" * 5_000, 400),
+    ("POST", "/v1/invites", b"[" * 100_000, 413),
     ("POST", "/v1/invites", b'"text"', 400),
     ("POST", "/v1/invites", b"\xff\xfe\x00", 400),
     ("POST", "/v1/invites", b'{"uses": NaN, "life_ms": 1}', 400),

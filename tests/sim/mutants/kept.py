@@ -6,7 +6,7 @@ from tests.sim.mutants.mutant import Kept
 
 KEPT: dict[str, Kept] = {
     "vote not fsynced": Kept(1, 1.0, "one-leader"),
-    "append acknowledged before fsync": Kept(9, 1.0, "committed"),
+    "append acknowledged before fsync": Kept(10, 0.25, "committed"),
     "old-term entry committed by counting": Kept(19, 0.25, "committed"),
     "no-op skipped": Kept(61, 0.25, "witness"),
     "lease from receive time": Kept(1, 0.25, "witness"),

@@ -26,19 +26,21 @@ from pathlib import Path
 
 from bench.cuts import CUTS, STEPPED_S
 from bench.harness import Claim, Figure, Run, main
+from bench.machine import ROOT
 from bench.processes import own_mib
 from bench.samples import NotMeasuredError
 from mesh.errors import FreecloudError
 from tests.e2e.at_work import AtWork
 from tests.e2e.clerk import Clerk
 from tests.e2e.cluster import forget, wait_until
-from tests.e2e.cuts import WHEREAMI, agree, lives, mesh_with_apps, overlaps
+from tests.e2e.cuts import WHEREAMI, disagreements, keep_evidence, lives, mesh_with_apps, overlaps
 from tests.e2e.namespaces import NetworkCluster, Resident, missing
 
 ELDERS = 2
 CLERKS = 4
 VISIT_PAUSE_S = 0.1
 SEED = 67
+EVIDENCE = ROOT / ".soak" / "endurance"
 HEALED_S_MAX = 60.0
 WARM_S = 3600.0
 """By then what is bounded has reached its bound: events, records of requests that failed, notes of gossip. These fill
@@ -135,12 +137,14 @@ def look(run: Run, account: Account, mesh: NetworkCluster, clerks: Sequence[Cler
     with resting(clerks):
         since = time.monotonic()
         try:
-            wait_until("all to agree", lambda: agree(mesh.nodes), HEALED_S_MAX)
+            wait_until("all to agree", partial(agreed, mesh), HEALED_S_MAX)
         except AssertionError as error:
+            keep_evidence(mesh.nodes, folder := EVIDENCE / str(time.time_ns()))
+            run.note(f"what the nodes said and logged is in {folder.relative_to(ROOT)}")
             account.unhealed.append(f"after {after}: {error}")
             run.note(account.unhealed[-1])
             try:
-                wait_until("all to agree after all", lambda: agree(mesh.nodes), 5 * HEALED_S_MAX)
+                wait_until("all to agree after all", partial(agreed, mesh), 5 * HEALED_S_MAX)
             except AssertionError as never:
                 raise NotMeasuredError(f"after {after}, {sum(account.faults.values())} faults in: {never}") from never
         took_s = time.monotonic() - since
@@ -156,6 +160,13 @@ def look(run: Run, account: Account, mesh: NetworkCluster, clerks: Sequence[Cler
     last = [account.samples[node.name][-1] for node in mesh.nodes[:ELDERS]]
     memory = ", ".join(f"{each.memory_mib:.1f} MiB and {each.descriptors} descriptors" for each in last)
     run.note(f"{at_s / 60:.1f} min: all agree {took_s:.1f} s after {after}; {len(lost)} lost; {memory}")
+
+
+def agreed(mesh: NetworkCluster) -> bool:
+    """True, or an AssertionError that says why not."""
+    found = disagreements({node.name: node.status() for node in mesh.nodes})
+    assert not found, "; ".join(found)
+    return True
 
 
 @contextmanager

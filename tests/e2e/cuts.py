@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import tempfile
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import groupby, pairwise
 from pathlib import Path
 from typing import Any
 
+from mesh.errors import FreecloudError
 from scheduler.service import COPIES_OF_FIVE
 from tests.e2e.cluster import wait_until
 from tests.e2e.namespaces import NetworkCluster, Resident, network_cluster
@@ -67,14 +69,37 @@ def leads(nodes: Collection[Resident]) -> bool:
 
 def agree(nodes: Collection[Resident]) -> bool:
     """Each of them says: one leader, heard by itself, the same index, all alive, all that is wanted healthy."""
-    told = [node.status() for node in nodes]
-    return (
-        len({(each["quorum"]["leader"], each["quorum"]["term"], each["quorum"]["index"]) for each in told}) == 1
-        and all(each["quorum"]["has_quorum"] and not each["quorum"]["by_hearsay"] for each in told)
-        and all(each["nodes"].get("alive") == len(nodes) for each in told)
-        and all(other["direct"] for each in told for other in each["sees"])
-        and all(each["apps"]["healthy"] == each["apps"]["replicas"] for each in told)
-    )
+    return not disagreements({node.name: node.status() for node in nodes})
+
+
+def disagreements(told: Mapping[str, dict[str, Any]]) -> list[str]:
+    """Why these statuses, by their nodes' names, do not `agree`."""
+    ledgers = {name: tuple(each["quorum"][word] for word in ("leader", "term", "index")) for name, each in told.items()}
+    found = [f"leader, term and index are {ledgers}"] if len(set(ledgers.values())) != 1 else []
+    for name, each in told.items():
+        checks = {
+            "has no quorum": each["quorum"]["has_quorum"],
+            "knows the leader by hearsay": not each["quorum"]["by_hearsay"],
+            f"counts the nodes as {each['nodes']}": each["nodes"].get("alive") == len(told),
+            f"sees {each['sees']}": all(other["direct"] for other in each["sees"]),
+            f"counts the apps as {each['apps']}": each["apps"]["healthy"] == each["apps"]["replicas"],
+        }
+        found += [f"{name} {what}" for what, is_right in checks.items() if not is_right]
+    return found
+
+
+def keep_evidence(nodes: Collection[Resident], folder: Path) -> None:
+    """What each node says and has logged, in this folder: their homes are gone when the mesh ends."""
+    for node in nodes:
+        (folder / node.name).mkdir(parents=True)
+        for log in node.home.glob("*.log*"):
+            shutil.copy(log, folder / node.name)
+        for path in ("status", "nodes", "apps/whereami", "apps/witness"):
+            try:
+                said = json.dumps(node.client.get(f"/v1/{path}"), indent=1)
+            except (FreecloudError, OSError) as error:
+                said = str(error)
+            (folder / node.name / f"{path.replace('/', '-')}.json").write_text(said)
 
 
 def state(seer: Resident, node: Resident) -> str:

@@ -133,12 +133,14 @@ class Replica:
 
         A heartbeat that knows less than what is applied here is of a leader that does not hear this replica, as after a
         twin of it was registered. Such a one gets no entries, and has to look around like one that hears no leader.
+        So has one that cannot follow a heartbeat's commit index: it was an observer for a moment, has forgotten how far
+        its log is the leader's, and is sent nothing that would show it until somebody writes.
         """
         core = self._core
         is_news = self.raft.receive(core.now, envelope)
         body = envelope.body
-        is_deaf = isinstance(body, Heartbeat) and body.commit < core.machine.applied
-        if isinstance(body, FROM_LEADER) and self.raft.leader == envelope.sender.node_id and not is_deaf:
+        is_in_vain = isinstance(body, Heartbeat) and not core.machine.applied <= body.commit <= self.raft.commit
+        if isinstance(body, FROM_LEADER) and self.raft.leader == envelope.sender.node_id and not is_in_vain:
             core.heard_at = core.now
             core.term_seen = max(core.term_seen, envelope.term)
         return is_news

@@ -387,6 +387,10 @@ class Raft:
         return self._core.term
 
     @property
+    def commit(self) -> int:
+        return self._core.log.commit
+
+    @property
     def leader(self) -> NodeId | None:
         return self._core.leader
 

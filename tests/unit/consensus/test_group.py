@@ -769,3 +769,19 @@ def test_no_term_of_an_epoch_is_one_of_another() -> None:
     assert second.hard_state is not None
     assert second.hard_state.term - first.hard_state.term > 100 * 365 * 24 * 3600  # an election a second
     assert first.entries[0].term == first.hard_state.term > 100 * 365 * 24 * 3600
+
+
+def test_a_replica_that_began_anew_behind_its_leader_s_back_gets_the_last_entry_without_another_write() -> None:
+    """So it does when a peer's answer is news to it. The leader knows that it has all, and sends heartbeats alone."""
+    cluster = founded("abc")
+    cluster.propose(b"last")
+    leader = cluster.leader()
+    assert leader.group is not None
+    last = leader.group.status().last_index
+    others = [node for node in cluster.nodes.values() if node is not leader]
+    follower = next(node for node in others if node.group is not None and node.group.status().last_index == last)
+    assert follower.group is not None and b"last" not in follower.tape, "it has it, and was not told yet"
+    follower.group._become_observer()
+    follower.perform()
+    cluster.run(10)
+    assert follower.tape == leader.tape

@@ -93,6 +93,7 @@ class Group:
         self._replica: Replica | None = None
         self._observer = Observer(self._core, rng)
         self._left_behind_at = -1  # where a replica stood when it heard that the group went on without it; else -1
+        self._lost_since = ASLEEP  # when the replica began to ask its peers, for want of a leader
         self._newest_epoch = 0  # that was heard of
         self._choose_mode()
 
@@ -120,6 +121,7 @@ class Group:
         if self._replica is not None:
             self._replica.raft.tick(now)
             if now >= self._lost_at():
+                self._lost_since = now
                 self._observer.puller.start(now, patient=False)
             if now >= core.retry_at:
                 self._replica.apply(())
@@ -415,7 +417,8 @@ class Group:
         if self._newest_epoch > core.log.epoch:
             # The mesh was recovered without this replica, whatever leader it may still hear (rule T5).
             self._observer.puller.start(core.now, patient=False)
-        elif follows and not core.is_stranger():
+        elif (follows or core.heard_at > self._lost_since) and not core.is_stranger():
+            self._lost_since = ASLEEP
             self._observer.puller.stop()
 
     # --- modes ------------------------------------------------------------------------------------------------

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
@@ -11,7 +12,15 @@ from consensus.beginnings import EPOCH_TERM_BITS, epoch_number, new_epoch, openi
 from consensus.group_effects import Fenced, GroupConfig, Mode, PeerFact, PeerFacts, StateMachine
 from consensus.pull import PieceRequest, PullRequest
 from consensus.raft.config import RaftConfig
-from consensus.raft.messages import Envelope, PreVoteReply, PreVoteRequest, ReplicaMark, VoteReply, VoteRequest
+from consensus.raft.messages import (
+    Envelope,
+    Heartbeat,
+    PreVoteReply,
+    PreVoteRequest,
+    ReplicaMark,
+    VoteReply,
+    VoteRequest,
+)
 from consensus.raft.outputs import ReadReady, Refusal
 from mesh.names import NodeId
 from tests.unit.consensus.cluster import MESH, Cluster, Node, Tape, founded
@@ -785,3 +794,23 @@ def test_a_replica_that_began_anew_behind_its_leader_s_back_gets_the_last_entry_
     follower.perform()
     cluster.run(10)
     assert follower.tape == leader.tape
+
+
+def test_who_hears_its_leader_again_asks_its_peers_no_longer() -> None:
+    """The first heartbeat of a leader that it has not answered yet looks like that of one that does not hear it."""
+    cluster = founded("abc")
+    cluster.propose(b"before")
+    group = next(node.group for node in cluster.nodes.values() if node is not cluster.leader())
+    assert group is not None
+    post = cluster.post
+
+    def knowing_nothing(source: NodeId, to: NodeId, envelope: Envelope) -> None:
+        body = envelope.body
+        post(source, to, replace(envelope, body=replace(body, commit=0)) if isinstance(body, Heartbeat) else envelope)
+
+    cluster.run(1)
+    with patch.object(cluster, "post", knowing_nothing):
+        cluster.run(5)
+    assert group._observer.puller.is_running
+    cluster.run(5)
+    assert not group._observer.puller.is_running

@@ -7,11 +7,11 @@ from tests.sim.mutants.mutant import Kept
 KEPT: dict[str, Kept] = {
     "vote not fsynced": Kept(1, 1.0, "one-leader"),
     "append acknowledged before fsync": Kept(10, 0.25, "committed"),
-    "old-term entry committed by counting": Kept(19, 0.25, "committed"),
+    "old-term entry committed by counting": Kept(36, 0.25, "committed"),
     "no-op skipped": Kept(61, 0.25, "witness"),
     "lease from receive time": Kept(1, 0.25, "witness"),
     "learner counted in quorum": Kept(4, 1.0, "liveness"),
-    "joint change with one majority": Kept(110, 0.5, "committed"),
+    "joint change with one majority": Kept(139, 1.0, "committed"),
     "truncate on short append": Kept(29, 0.5, "liveness"),
     "term of a compacted index is 0": Kept(20, 0.25, "liveness"),
     "snapshot without sessions": Kept(3, 0.25, "replica-state"),

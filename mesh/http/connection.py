@@ -21,7 +21,7 @@ from mesh.http.limits import HttpLimits
 from mesh.http.messages import AnswerFields, Endpoints, HttpRefused, PeerGone, RequestHead, Signal, StoppedReading
 from mesh.http.reactor import ReactorStream
 from mesh.http.responses import BadAnswer, ResponseWriter, refusal, whole_answer
-from mesh.http.slow_lane import COSTLY_TURNS, UNWELCOME, SlowLane
+from mesh.http.slow_lane import COSTLY_TURNS, REFUSED_TURNS, UNWELCOME, SlowLane
 from mesh.http.streams import BROKEN, ByteStream, SocketByteStream
 
 logger = logging.getLogger(__name__)
@@ -127,6 +127,10 @@ class HttpConnection:
         if isinstance(self._stream, ReactorStream) and self._stream.ending:
             self._stream.send_now((b"",))
 
+    async def pause(self) -> None:
+        """See `SlowLane.pause`."""
+        await self._lane.pause(self._address)
+
     def drain(self) -> None:
         """Answer what has begun, take no further request: an idle connection ends at once."""
         self.draining = True
@@ -140,6 +144,7 @@ class HttpConnection:
         try:
             await self._serve()
             await see_off(self._stream, self.limits)
+            await self.pause()  # the kernel has up to megabytes to throw away
         except (PeerGone, *BROKEN) as error:
             self._counts.gone += 1
             if isinstance(error, StoppedReading):
@@ -186,7 +191,7 @@ class HttpConnection:
         """Whether the next request from there has to wait. What an app says is its own affair."""
         own = exchange.refused or self.limits.speaks_for_itself
         if own and exchange.status in UNWELCOME:
-            self._lane.send(self._address, COSTLY_TURNS if exchange.status in (408, 413) else 1)
+            self._lane.send(self._address, COSTLY_TURNS if exchange.status in (408, 413) else REFUSED_TURNS)
         elif exchange.status < 400 or not own:
             self._lane.redeem(self._address)
 
@@ -369,4 +374,4 @@ class HttpConnection:
         writer = ResponseWriter(None, keep_alive=False)
         block = writer.head(status, headers, date=date(), whole=len(body)) + writer.data(body)
         await send_bounded(self._stream, (block,), self.limits)
-        await linger(self._stream, self.limits)
+        await linger(self._stream, self.limits, self.pause)

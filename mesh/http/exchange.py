@@ -61,6 +61,9 @@ class Carrier(Protocol):
     async def take_turn(self) -> None:
         """Wait in the slow lane."""
 
+    async def pause(self) -> None:
+        """Leave a moment to others, if the client is held in the slow lane."""
+
 
 class Exchange:
     """One request and its answer, as a handler sees them.
@@ -102,6 +105,10 @@ class Exchange:
             await self._connection.take_turn()
         except BROKEN as error:
             raise self._reader.fail(PeerGone("the client broke off")) from error
+
+    async def pause(self) -> None:
+        """See `Carrier.pause`."""
+        await self._connection.pause()
 
     def note_reached(self, limit: str) -> None:
         """Count that the limit of this name has made somebody wait, or has ended what was silent."""
@@ -177,6 +184,7 @@ class Exchange:
             if self._continue_due:
                 self._continue_due = False
                 await send_bounded(self._stream, (CONTINUE,), self.limits)
+            await self._connection.pause()
             if piece := await self._fill():
                 self._note_received(piece)
                 return piece
@@ -287,7 +295,7 @@ class Exchange:
     async def _end(self) -> None:
         if self.finished:
             await see_off(self._stream, self.limits)
-            self.sent_on = await linger(self._stream, self.limits)
+            self.sent_on = await linger(self._stream, self.limits, self.pause)
 
     async def _fill(self) -> bytes:
         """One read of the body, within the idle time and not slower than the slowest allowed. What is a piece of it and
@@ -409,14 +417,17 @@ async def see_off(stream: ByteStream, limits: HttpLimits) -> None:
         raise StoppedReading
 
 
-async def linger(stream: ByteStream, limits: HttpLimits) -> bool:
+async def linger(stream: ByteStream, limits: HttpLimits, pause: Callable[[], Awaitable[None]]) -> bool:
     """Say that nothing follows and read on for a moment: closing over unread bytes would reset the connection, and
     the client would lose the answer that tells it why (RFC 9112 9.6). Returns whether it sent more than is read."""
     left = limits.linger_bytes_max
     try:
         with trio.move_on_after(limits.linger_s):
             await finish_sending(stream)
-            while left > 0 and (piece := await stream.receive_some(limits.read_bytes)):
+            while left > 0:
+                await pause()
+                if not (piece := await stream.receive_some(limits.read_bytes)):
+                    break
                 left -= len(piece)
     except BROKEN:
         pass  # it did not want to hear it

@@ -15,10 +15,15 @@ from weakref import WeakValueDictionary
 import trio
 
 TURN_EVERY_S = 0.004
-"""Refusing a request takes the API up to a millisecond, the rest of its body included."""
+
+REFUSED_TURNS = 2
+"""What a refusal counts for: with the connection that ends and the next one it takes more than a millisecond."""
 
 COSTLY_TURNS = 10
 """What it counts for when a body was begun in vain: up to a megabyte was read, or an app was connected to."""
+
+PAUSE_S = 0.002
+"""Before each further read or message of one who is held: a megabyte in one go takes as long as three requests."""
 
 REMEMBERED_S = 10.0
 ADDRESSES_MAX = 10_000
@@ -52,7 +57,7 @@ class SlowLane:
         self.is_open = False
         """Nobody waits any more: the server ends."""
 
-    def send(self, address: str, turns: int = 1) -> None:
+    def send(self, address: str, turns: int = REFUSED_TURNS) -> None:
         """For ten seconds, or until it is out of debt, this address takes its turns here. "" is nobody's."""
         if address:
             self._next_counts = max(self._next_counts, turns)
@@ -80,6 +85,11 @@ class SlowLane:
             return True
         del self.held[address]
         return False
+
+    async def pause(self, address: str) -> None:
+        """Leave a moment to others, if this address is held; it keeps its place."""
+        if self.held and not self.is_open and self.holds(address):
+            await trio.sleep(PAUSE_S)
 
     async def take_turn(self, address: str) -> float:
         """Wait until it is this one's, or until the address is held no longer; returns how many seconds that took."""

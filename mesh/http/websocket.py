@@ -134,6 +134,7 @@ class _Conversation:
         if self._stream is None:
             await self._answer_handshake(kind, message)
         elif kind == "websocket.send":
+            await self._exchange.pause()
             if not self._machine.may_send:
                 raise PeerGone("the WebSocket is closed")
             text = message.get("text")
@@ -186,8 +187,11 @@ class _Conversation:
                     await self._exchange.take_turn()
                     self._machine.go_on()
                 else:
+                    await self._exchange.pause()
                     self._machine.receive(await self._next_piece(self._stream))
                 self._enqueue(self._machine.take_received())
+                if self._machine.has_failed:
+                    await self._exchange.pause()  # ending it costs as much as beginning it did
                 await self._transmit(self._machine.take_outgoing())
             if not self._machine.may_send:  # after both closes; a client that only stopped sending may still read
                 async with self._sending:

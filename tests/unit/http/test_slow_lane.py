@@ -12,7 +12,7 @@ from mesh.http.exchange import CRUMBS_A_TURN, Exchange
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Endpoints
 from mesh.http.server import HttpServer
-from mesh.http.slow_lane import ADDRESSES_MAX, COSTLY_TURNS, DEBT, REMEMBERED_S, TURN_EVERY_S, SlowLane
+from mesh.http.slow_lane import ADDRESSES_MAX, COSTLY_TURNS, DEBT, PAUSE_S, REMEMBERED_S, TURN_EVERY_S, SlowLane
 from tests.unit.http.served import wire_to
 from tests.unit.http.test_admission import answer as read_all
 from tests.unit.http.test_server import connected
@@ -216,8 +216,19 @@ async def test_a_large_body_that_was_read_in_vain_costs_more_than_one_turn() -> 
 
     server, began = HttpServer(read_and_refuse, OWN), trio.current_time()
     for _ in range(3):
-        await ask(server, "192.0.2.1", ENDLESS + b"0\r\n\r\n")
-    assert trio.current_time() - began == pytest.approx(COSTLY_TURNS * TURN_EVERY_S)
+        await ask(server, "192.0.2.1", ENDLESS.partition(b"4000")[0] + b"0\r\n\r\n")
+    assert COSTLY_TURNS * TURN_EVERY_S <= trio.current_time() - began < (COSTLY_TURNS + 2) * TURN_EVERY_S
+
+
+@pytest.mark.autojump
+async def test_the_body_of_one_who_is_held_is_read_with_pauses_and_no_others() -> None:
+    server, whole = HttpServer(read_all), ENDLESS + b"0\r\n\r\n"
+    await ask(server, "192.0.2.1", NONSENSE)
+    began = trio.current_time()
+    assert b" 200 " in await ask(server, "192.0.2.2", whole)
+    assert trio.current_time() == began
+    assert b" 200 " in await ask(server, "192.0.2.1", whole)
+    assert trio.current_time() - began >= len(whole) // DEFAULT_LIMITS.body_read_bytes * PAUSE_S
 
 
 @pytest.mark.autojump

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing
+from math import inf
 from pathlib import Path
 
 import trio
@@ -21,6 +22,9 @@ BUNDLES = Codec(Limits(total_bytes_max=128 * 1024, text_bytes_max=128, bytes_max
 
 FETCHES_MAX = 4
 """At once for other nodes: a bundle may have 256 MiB, and the lane is shared with logs and tunnels."""
+
+SILENCE_S = 15.0
+"""A holder that sends nothing for so long is left for the next. The last is waited for: it may be serving others."""
 
 
 @BUNDLES.message("bundle.fetch")
@@ -62,6 +66,7 @@ class BundleExchange:
         server: Where the methods are registered.
         holders: Who says that it has a bundle, best first; asked when one is needed.
         check_copy: Raises an error while nothing is kept for other nodes.
+        silence_s: See `SILENCE_S`.
     """
 
     def __init__(
@@ -71,11 +76,14 @@ class BundleExchange:
         server: RpcServer,
         holders: Callable[[str], Sequence[NodeId]],
         check_copy: Callable[[], None] = lambda: None,
+        *,
+        silence_s: float = SILENCE_S,
     ) -> None:
         self._store = store
         self._peers = peers
         self._holders = holders
         self._check_copy = check_copy
+        self._silence_s = silence_s
         self._fetching: dict[str, trio.Lock] = {}
         self._serving = trio.CapacityLimiter(FETCHES_MAX)
         server.register(FETCH, self._serve_fetch)
@@ -95,7 +103,7 @@ class BundleExchange:
             await self.ensure(bundle, self._holders(bundle), deadline=deadline)
             await self._store.unpack(bundle, folder)
 
-    async def ensure(self, bundle: str, holders: Iterable[NodeId], *, deadline: float) -> None:
+    async def ensure(self, bundle: str, holders: Sequence[NodeId], *, deadline: float) -> None:
         """Have the bundle here, durably; the holders are tried in turn."""
         lock = self._fetching.setdefault(bundle, trio.Lock())
         try:
@@ -105,7 +113,7 @@ class BundleExchange:
                 reasons = []
                 for holder in holders:
                     try:
-                        await self._fetch(bundle, holder, deadline)
+                        await self._fetch(bundle, holder, deadline, inf if holder == holders[-1] else self._silence_s)
                         return
                     except FreecloudError as error:
                         reasons.append(str(error))
@@ -136,10 +144,17 @@ class BundleExchange:
         """Drop the bundles that nobody needs any more, but for those that came in a moment ago; returns how many."""
         return await self._store.keep_only(needed)
 
-    async def _fetch(self, bundle: str, holder: NodeId, deadline: float) -> None:
-        with trio.move_on_at(deadline) as scope:
+    async def _fetch(self, bundle: str, holder: NodeId, deadline: float, silence_s: float) -> None:
+        async def contents(pieces: AsyncIterator[BundlePiece]) -> AsyncIterator[bytes]:
+            async for piece in pieces:
+                scope.deadline = deadline  # the disk's time is not the holder's
+                yield piece.content
+                scope.deadline = min(deadline, trio.current_time() + silence_s)
+            scope.deadline = deadline
+
+        with trio.move_on_at(min(deadline, trio.current_time() + silence_s)) as scope:
             async with self._peers.stream(holder, FETCH, FetchBundle(bundle), deadline=deadline) as pieces:
-                await self._store.put(_contents(pieces), expected=bundle)
+                await self._store.put(contents(pieces), expected=bundle)
         if scope.cancelled_caught:
             raise DeadlineError(f"the source {bundle[:SHORT_HEX]} did not come in time")
 
@@ -153,8 +168,3 @@ class BundleExchange:
             self._check_copy()
         await self.ensure(request.bundle, [caller.node_id], deadline=caller.deadline)
         return BundleKept(request.bundle)
-
-
-async def _contents(pieces: AsyncIterator[BundlePiece]) -> AsyncIterator[bytes]:
-    async for piece in pieces:
-        yield piece.content

@@ -315,7 +315,7 @@ def holders_first(
     me: NodeId, bundle: str, releases: Mapping[tuple[str, int], Release], views: Mapping[NodeId, MemberView]
 ) -> list[NodeId]:
     """Who may give this bundle: those who say so now, then those who had it when it was deployed, then whoever lives:
-    a record tells of so many bundles only."""
+    a record tells of so many bundles only. Those who are not known to live come last: each may cost a wait."""
     saying = [
         node_id
         for node_id, view in sorted(views.items())
@@ -323,7 +323,8 @@ def holders_first(
     ]
     had = [node_id for release in releases.values() if release.bundle == bundle for node_id in release.holders]
     living = [node_id for node_id, view in sorted(views.items()) if view.state is MemberState.ALIVE]
-    return [node_id for node_id in dict.fromkeys((*saying, *had, *living)) if node_id != me]
+    others = [node_id for node_id in dict.fromkeys((*saying, *had, *living)) if node_id != me]
+    return sorted(others, key=lambda node_id: node_id not in living)
 
 
 def _no_app(name: str) -> MissingError:

@@ -7,11 +7,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+import trio
 
 from mesh.errors import UnavailableError
 from mesh.names import NodeId
+from mesh.rpc import Caller
 from scheduler.bundles import BundleStore
-from scheduler.exchange import BundleExchange
+from scheduler.exchange import FETCH, BundleExchange, BundlePiece, FetchBundle
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon
 from tests.unit.scheduler.test_bundles import archive
 
@@ -51,6 +53,23 @@ async def test_a_source_is_fetched_from_the_first_holder_that_has_it(tmp_path: P
             await first.exchange.ensure("0" * 64, [second.node.id], deadline=soon())
         with pytest.raises(UnavailableError, match="no node says that it has it"):
             await first.exchange.ensure("0" * 64, [], deadline=soon())
+
+
+async def test_a_holder_that_falls_silent_is_left_for_the_next(tmp_path: Path) -> None:
+    async def one_piece(caller: Caller, request: FetchBundle) -> AsyncIterator[BundlePiece]:
+        yield BundlePiece(CONTENT[:1000])
+        await trio.sleep_forever()
+
+    asker, silent, willing = nodes = make_nodes(tmp_path, 3)
+    silent.server.register(FETCH, one_piece)
+    (holder,) = await holders(tmp_path, [willing], {})
+    bundle = (await holder.store.put(content())).bundle
+    store = BundleStore(tmp_path / "asked", bytes(32))
+    await store.open_store()
+    exchange = BundleExchange(store, asker.peers, asker.server, lambda _: [], silence_s=0.2)
+    async with running(nodes):
+        await exchange.ensure(bundle, [silent.id, willing.id], deadline=soon())
+    assert b"".join([piece async for piece in store.read(bundle)]) == CONTENT
 
 
 async def test_a_second_copy_is_durable_there_when_push_returns(tmp_path: Path) -> None:

@@ -226,6 +226,8 @@ async def test_whoever_lives_is_asked_for_a_source_at_last(tmp_path: Path) -> No
     setting.hear_of_copies(told)
     me, releases = setting.me.node_id, setting.ledger.state.releases
     assert holders_first(me, bundle, releases, setting.sights()) == [told, second, *untold]
+    sights = {**setting.sights(), told: replace(setting.sights()[told], state=MemberState.DOWN)}
+    assert holders_first(me, bundle, releases, sights) == [second, *untold, told]
 
 
 async def test_wrong_wishes_are_refused_before_anything_is_proposed(tmp_path: Path) -> None:

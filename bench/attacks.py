@@ -3,7 +3,8 @@
 Two hundred addresses attack one port of a node with default limits (`tests.e2e.attackers`). They and the app that they
 ask for have one processor; the daemon, an honest caller and another app share the other one. The caller has an ordinary
 address and uses the attacked door: its app through the ingress, else the API with a token. Beside it the same attack
-goes to a node of another mesh, on the attackers' processor. Each sample is of one second of an attack that has set in.
+goes to a node of another mesh, on the attackers' processor. A sample is of a thousand requests, from when the attack
+has set in.
 """
 
 from __future__ import annotations
@@ -22,8 +23,9 @@ from bench.samples import NotMeasuredError, median, percentile
 from tests.e2e.attacked_node import MEMORY_MIB_MAX, OTHER_APP, AttackedNode, attacked_node
 from tests.e2e.attackers import ATTACKS, Attack, attacked
 
-ASKED_MIN = 100
-ASKING_S = 1.0
+ASKED = 1000
+"""Of a hundred requests the p99 would be the second slowest, whatever all others took."""
+
 TIMES_MAX = 2.0
 
 REST_S = 0.1
@@ -75,8 +77,8 @@ def compare(run: Run, attack: Attack, *, node: AttackedNode, other: AttackedNode
 
 def latencies_s(node: AttackedNode, door: str) -> list[float]:
     taken: list[float] = []
-    until = time.monotonic() + ASKING_S
-    while (began := time.monotonic()) < until or len(taken) < ASKED_MIN:
+    for _ in range(ASKED):
+        began = time.monotonic()
         node.ask(door, OTHER_APP)
         taken.append(time.monotonic() - began)
     return taken

@@ -146,7 +146,8 @@ def look(run: Run, account: Account, mesh: NetworkCluster, clerks: Sequence[Cler
             try:
                 wait_until("all to agree after all", partial(agreed, mesh), 5 * HEALED_S_MAX)
             except AssertionError as never:
-                raise NotMeasuredError(f"after {after}, {sum(account.faults.values())} faults in: {never}") from never
+                where = f"after {after}, {sum(account.faults.values())} faults in"
+                raise NotMeasuredError(f"{where}: {never}; {after_a_write(mesh)}") from never
         took_s = time.monotonic() - since
         lost = [what for clerk in clerks for what in clerk.missing(mesh.nodes)]
     account.lost += [f"after {after}: {what}" for what in lost]
@@ -167,6 +168,16 @@ def agreed(mesh: NetworkCluster) -> bool:
     found = disagreements({node.name: node.status() for node in mesh.nodes})
     assert not found, "; ".join(found)
     return True
+
+
+def after_a_write(mesh: NetworkCluster) -> str:
+    """Whether one more change ends a disagreement: then it was the ledger's, and not gossip's or an app's."""
+    try:
+        mesh.nodes[0].client.call("PUT", "/v1/secrets/once_more", body={"value": "x"})
+        wait_until("all to agree", partial(agreed, mesh), HEALED_S_MAX)
+    except (AssertionError, FreecloudError) as error:
+        return f"after one more write: {error}"
+    return "one more write ended it"
 
 
 @contextmanager

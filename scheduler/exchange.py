@@ -10,7 +10,7 @@ from pathlib import Path
 import trio
 
 from mesh.dataclass import dataclass
-from mesh.errors import DamagedError, DeadlineError, FreecloudError, UnavailableError
+from mesh.errors import DamagedError, FreecloudError, UnavailableError
 from mesh.lanes import Lane
 from mesh.names import NodeId, Role
 from mesh.peers import Peers
@@ -24,7 +24,8 @@ FETCHES_MAX = 4
 """At once for other nodes: a bundle may have 256 MiB, and the lane is shared with logs and tunnels."""
 
 SILENCE_S = 15.0
-"""A holder that sends nothing for so long is left for the next. The last is waited for: it may be serving others."""
+"""A holder that sends nothing for so long is left for the next. It may be serving others, so it is asked again after
+the rest, with twice the patience."""
 
 
 @BUNDLES.message("bundle.fetch")
@@ -108,19 +109,8 @@ class BundleExchange:
         lock = self._fetching.setdefault(bundle, trio.Lock())
         try:
             async with lock:
-                if self._store.has(bundle):
-                    return
-                reasons = []
-                for holder in holders:
-                    try:
-                        await self._fetch(bundle, holder, deadline, inf if holder == holders[-1] else self._silence_s)
-                        return
-                    except FreecloudError as error:
-                        reasons.append(str(error))
-                raise UnavailableError(
-                    f"no node could give the source {bundle[:SHORT_HEX]}",
-                    why="; ".join(reasons) or "no node says that it has it",
-                )
+                if not self._store.has(bundle):
+                    await self._fetch_from_any(bundle, holders, deadline)
         finally:
             if not lock.statistics().tasks_waiting:
                 self._fetching.pop(bundle, None)
@@ -144,7 +134,27 @@ class BundleExchange:
         """Drop the bundles that nobody needs any more, but for those that came in a moment ago; returns how many."""
         return await self._store.keep_only(needed)
 
-    async def _fetch(self, bundle: str, holder: NodeId, deadline: float, silence_s: float) -> None:
+    async def _fetch_from_any(self, bundle: str, holders: Sequence[NodeId], deadline: float) -> None:
+        reasons: dict[NodeId, str] = {}
+        silence_s = self._silence_s
+        while holders and trio.current_time() < deadline:
+            silent = []
+            for holder in holders:
+                try:
+                    if await self._fetch(bundle, holder, deadline, silence_s if len(holders) > 1 else inf):
+                        return
+                    silent.append(holder)
+                    reasons[holder] = f"the source {bundle[:SHORT_HEX]} did not come in time"
+                except FreecloudError as error:
+                    reasons[holder] = str(error)
+            holders, silence_s = silent, 2 * silence_s
+        nobody = "there was no time to ask" if holders else "no node says that it has it"
+        why = "; ".join(reasons.values()) or nobody
+        raise UnavailableError(f"no node could give the source {bundle[:SHORT_HEX]}", why=why)
+
+    async def _fetch(self, bundle: str, holder: NodeId, deadline: float, silence_s: float) -> bool:
+        """False when it was silent for so long, or the time is up."""
+
         async def contents(pieces: AsyncIterator[BundlePiece]) -> AsyncIterator[bytes]:
             async for piece in pieces:
                 scope.deadline = deadline  # the disk's time is not the holder's
@@ -155,8 +165,7 @@ class BundleExchange:
         with trio.move_on_at(min(deadline, trio.current_time() + silence_s)) as scope:
             async with self._peers.stream(holder, FETCH, FetchBundle(bundle), deadline=deadline) as pieces:
                 await self._store.put(contents(pieces), expected=bundle)
-        if scope.cancelled_caught:
-            raise DeadlineError(f"the source {bundle[:SHORT_HEX]} did not come in time")
+        return not scope.cancelled_caught
 
     async def _serve_fetch(self, caller: Caller, request: FetchBundle) -> AsyncIterator[BundlePiece]:
         async with self._serving, aclosing(self._store.read(request.bundle)) as pieces:

@@ -72,6 +72,29 @@ async def test_a_holder_that_falls_silent_is_left_for_the_next(tmp_path: Path) -
     assert b"".join([piece async for piece in store.read(bundle)]) == CONTENT
 
 
+async def test_a_holder_that_was_busy_is_asked_again_when_nobody_else_has_it(tmp_path: Path) -> None:
+    asked: list[FetchBundle] = []
+
+    async def busy_at_first(caller: Caller, request: FetchBundle) -> AsyncIterator[BundlePiece]:
+        asked.append(request)
+        if len(asked) == 1:
+            await trio.sleep_forever()
+        for at in range(0, len(CONTENT), 64_000):
+            yield BundlePiece(CONTENT[at : at + 64_000])
+
+    asker, busy, without = nodes = make_nodes(tmp_path, 3)
+    busy.server.register(FETCH, busy_at_first)
+    await holders(tmp_path, [without], {})
+    store, elsewhere = BundleStore(tmp_path / "asked", bytes(32)), BundleStore(tmp_path / "elsewhere", bytes(32))
+    await store.open_store()
+    await elsewhere.open_store()
+    bundle = (await elsewhere.put(content())).bundle
+    exchange = BundleExchange(store, asker.peers, asker.server, lambda _: [], silence_s=0.5)
+    async with running(nodes):
+        await exchange.ensure(bundle, [busy.id, without.id], deadline=soon())
+    assert store.has(bundle)
+
+
 async def test_a_second_copy_is_durable_there_when_push_returns(tmp_path: Path) -> None:
     nodes = make_nodes(tmp_path, 3)
     first, second, third = await holders(tmp_path, nodes, {})

@@ -129,7 +129,8 @@ class HttpConnection:
 
     async def pause(self) -> None:
         """See `SlowLane.pause`."""
-        await self._lane.pause(self._address)
+        if self._lane.held and not self.draining and await self._lane.pause(self._address):
+            self.reached["slow_lane_pause"] += 1
 
     def drain(self) -> None:
         """Answer what has begun, take no further request: an idle connection ends at once."""

@@ -26,6 +26,7 @@ from mesh.http.messages import (
 )
 from mesh.http.reactor import ReactorStream
 from mesh.http.responses import ResponseWriter, encode_fields, problem, refusal
+from mesh.http.slow_lane import PAUSE_EVERY_BYTES
 from mesh.http.streams import BROKEN, ByteStream, finish_sending, receive_much, receive_until, send_within
 
 CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -74,6 +75,7 @@ class Exchange:
 
     _asked_at: float | None = None  # since when a piece of the body is waited for
     _crumbs = 0  # since the last turn
+    _pause_at = PAUSE_EVERY_BYTES
     _credit_s = 0.0  # by so much it was ahead of the slowest pace then
 
     def __init__(self, connection: Carrier, stream: ByteStream, reader: RequestReader, request: RequestHead) -> None:
@@ -184,7 +186,9 @@ class Exchange:
             if self._continue_due:
                 self._continue_due = False
                 await send_bounded(self._stream, (CONTINUE,), self.limits)
-            await self._connection.pause()
+            if self._received >= self._pause_at:
+                self._pause_at = self._received + PAUSE_EVERY_BYTES
+                await self._connection.pause()
             if piece := await self._fill():
                 self._note_received(piece)
                 return piece

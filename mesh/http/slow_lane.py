@@ -23,7 +23,9 @@ COSTLY_TURNS = 10
 """What it counts for when a body was begun in vain: up to a megabyte was read, or an app was connected to."""
 
 PAUSE_S = 0.002
-"""Before each further read or message of one who is held: a megabyte in one go takes as long as three requests."""
+PAUSE_EVERY_BYTES = 48 * 1024
+"""Between the messages of one who is held, and within its bodies: a megabyte in one go takes as long as three requests.
+Not for each read of a body, for a sender that drips would have something ready after every pause, and never lag."""
 
 REMEMBERED_S = 10.0
 ADDRESSES_MAX = 10_000
@@ -86,10 +88,12 @@ class SlowLane:
         del self.held[address]
         return False
 
-    async def pause(self, address: str) -> None:
-        """Leave a moment to others, if this address is held; it keeps its place."""
-        if self.held and not self.is_open and self.holds(address):
-            await trio.sleep(PAUSE_S)
+    async def pause(self, address: str) -> bool:
+        """Leave a moment to others, if this address is held; returns whether it is."""
+        if self.is_open or not self.holds(address):
+            return False
+        await trio.sleep(PAUSE_S)
+        return True
 
     async def take_turn(self, address: str) -> float:
         """Wait until it is this one's, or until the address is held no longer; returns how many seconds that took."""

@@ -12,7 +12,16 @@ from mesh.http.exchange import CRUMBS_A_TURN, Exchange
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Endpoints
 from mesh.http.server import HttpServer
-from mesh.http.slow_lane import ADDRESSES_MAX, COSTLY_TURNS, DEBT, PAUSE_S, REMEMBERED_S, TURN_EVERY_S, SlowLane
+from mesh.http.slow_lane import (
+    ADDRESSES_MAX,
+    COSTLY_TURNS,
+    DEBT,
+    PAUSE_EVERY_BYTES,
+    PAUSE_S,
+    REMEMBERED_S,
+    TURN_EVERY_S,
+    SlowLane,
+)
 from tests.unit.http.served import wire_to
 from tests.unit.http.test_admission import answer as read_all
 from tests.unit.http.test_server import connected
@@ -229,6 +238,7 @@ async def test_the_body_of_one_who_is_held_is_read_with_pauses_and_no_others() -
     assert trio.current_time() == began
     assert b" 200 " in await ask(server, "192.0.2.1", whole)
     assert trio.current_time() - began >= len(whole) // DEFAULT_LIMITS.body_read_bytes * PAUSE_S
+    assert dict(server.statistics().reached)["slow_lane_pause"] <= len(whole) // PAUSE_EVERY_BYTES + 2
 
 
 @pytest.mark.autojump

@@ -85,6 +85,7 @@ class GossipStatistics:
     exchanges: int
     exchanges_failed: int
     exchanges_put_off: int  # too many were under way
+    objections: int  # to accusations of this node
 
 
 class _ByTheWall:
@@ -165,7 +166,7 @@ class Gossip:
         self._undecodable = 0
         self._exchanges_done = 0
         self._exchanges_failed = 0
-        self._exchanges_put_off = 0
+        self._exchanges_put_off = self._objections = 0
 
     def register(self, server: RpcServer) -> None:
         """Put the calls that others make to this node on its server."""
@@ -225,6 +226,7 @@ class Gossip:
             self._exchanges_done,
             self._exchanges_failed,
             self._exchanges_put_off,
+            self._objections,
         )
 
     # What this node's other parts tell.
@@ -352,6 +354,7 @@ class Gossip:
                 self._swim.exchange_finished(now, exchange.peer, complete=False)
         for note in output.notes:
             self._history.add(note, self._clock())
+            self._objections += note.kind == "accused"
         for event in output.events:
             if isinstance(event, MemberAlive):
                 self._peers.peer_seen(event.node_id)

@@ -21,6 +21,7 @@ RefusalKind = Literal[
     "replay",
     "datagram",
     "statement",
+    "accusation",
     "frame",
     "share",
     "streams",

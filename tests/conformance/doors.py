@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import dataclasses
 import hashlib
 import os
 import re
 import ssl
 import tempfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cache, partial
@@ -51,6 +52,7 @@ class Door:
     name: str
     port: int = 0  # of the daemon
     token: str = ""  # for its `BUCKET`
+    forwarded: list[bytearray] = dataclasses.field(default_factory=list)  # by the relay, on each of its connections
 
     def addressed(self, request: bytes) -> bytes:
         """The request, so that it gets as far as it can.
@@ -79,6 +81,7 @@ class Door:
         elif self.name == "relay":
             async with field_of(INGRESS) as field:
                 await field.replica(APPS[0], asgi_handler(echo))
+                await field.raw_replica(APPS[0], partial(tap, field.upstreams.ports[APPS[0]], self.forwarded))
                 field.upstreams.ports |= dict.fromkeys(APPS, field.upstreams.ports[APPS[0]])
                 field.ingress.set_routes(table_of(*APPS))
                 yield field.port
@@ -105,18 +108,34 @@ async def carry_by_tls(port: int, plain: trio.SocketStream) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
 
-    async def carry(source: trio.abc.Stream, sink: trio.abc.Stream, below: trio.SocketStream) -> None:
-        with suppress(trio.BrokenResourceError):
-            async for piece in source:
-                await sink.send_all(piece)
-        with suppress(trio.BrokenResourceError):
-            await below.send_eof()
-
     async with await trio.open_tcp_stream("127.0.0.1", port) as below, trio.open_nursery() as nursery:
         secured = trio.SSLStream(below, context, https_compatible=True)
         await secured.do_handshake()
         nursery.start_soon(carry, plain, secured, below)
         nursery.start_soon(carry, secured, plain, plain)
+
+
+async def tap(port: int, forwarded: list[bytearray], relay: trio.SocketStream) -> None:
+    """Between a relay and its upstream, which is as strict and would hide what it should never have been sent."""
+    forwarded.append(said := bytearray())
+    async with await trio.open_tcp_stream("127.0.0.1", port) as upstream, trio.open_nursery() as nursery:
+        nursery.start_soon(carry, relay, upstream, upstream, said.extend)
+        nursery.start_soon(carry, upstream, relay, relay)
+
+
+async def carry(
+    source: trio.abc.Stream,
+    sink: trio.abc.Stream,
+    below: trio.SocketStream,
+    note: Callable[[bytes | bytearray], None] = lambda piece: None,
+) -> None:
+    """All that comes, and then its end, which is told on the connection below the sink."""
+    with suppress(trio.BrokenResourceError):
+        async for piece in source:
+            note(piece)
+            await sink.send_all(piece)
+    with suppress(trio.BrokenResourceError):
+        await below.send_eof()
 
 
 async def warm_up(stream: trio.SocketStream, host: str) -> int:

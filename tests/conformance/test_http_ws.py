@@ -27,6 +27,7 @@ from mesh.http.limits import HttpLimits
 from mesh.http.messages import PeerGone, ResponseHead, Signal
 from tests.acceptance.test_who_may import ask
 from tests.conformance.doors import BUCKET, Door, transmit
+from tests.conformance.forwarded import whole_requests
 from tests.e2e.cluster import cluster
 
 DATA = Path(__file__).resolve().parents[3] / "shared" / "data" / "http-ws"
@@ -177,6 +178,9 @@ async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way:
         assert all(status in case.get("statuses", [400]) for status in refused), refused
         if "canary" in case:
             assert len(served) <= 1 and told.closed
+        if door.name == "relay":
+            reached = [target for said in door.forwarded for target in whole_requests(bytes(said))]
+            assert len([target for target in reached if target not in (b"/warm", b"/again")]) == len(served), reached
         nursery.cancel_scope.cancel()  # last: a wait behind it would end the test, and pass it
 
 

@@ -43,9 +43,10 @@ class Found:
 
     target: str
     inputs: int
-    slowest_s: float
+    slowest_s: float  # of the processor, at an input's first time
     growth_mib: float
     findings: list[str]
+    repeated: int = 0  # took too long at their first time
 
 
 def resident_mib() -> float:
@@ -66,15 +67,16 @@ def hammer(target: Target, count: int, seed: int) -> Found:
         if number % SWOLLEN_EVERY == 1:
             raw = swollen(rng.choice(inputs), target.swollen_bytes, rng)
         found.inputs += 1
-        began = time.perf_counter()
+        began = time.thread_time()
         try:
             target.parse(raw)
         except Exception as error:
             found.findings.append(f"{type(error).__name__}: {error}: {raw!r}")
-        taken = time.perf_counter() - began
+        taken = time.thread_time() - began
+        found.slowest_s = max(found.slowest_s, taken)
+        found.repeated += taken > SLOW_S
         if taken > SLOW_S and (taken := cpu_s(target, raw)) > SLOW_S:
             found.findings.append(f"{taken:.3f} s: {raw!r}")
-        found.slowest_s = max(found.slowest_s, taken)
         if len(found.findings) >= FINDINGS_MAX:
             break
     gc.collect()
@@ -83,7 +85,7 @@ def hammer(target: Target, count: int, seed: int) -> Found:
 
 
 def cpu_s(target: Target, raw: bytes) -> float:
-    """What this input costs by itself: the first time others may have had the processor."""
+    """What this input costs by itself: its first time may have met an import, or a collection of garbage."""
     costs = []
     for _ in range(3):
         began = time.thread_time()
@@ -115,13 +117,13 @@ def main() -> int:
     with context.Pool(maxtasksperchild=1) as pool:
         results = pool.starmap(hammer, shared_out(arguments.inputs, arguments.seed), chunksize=1)
     failed = sum(found.growth_mib for found in results) > GROWTH_MIB_MAX
-    print(f"{'parser':<12}{'inputs':>10}{'slowest':>10}{'growth':>10}  branches by what is kept")
+    print(f"{'parser':<12}{'inputs':>10}{'slowest':>10}{'repeated':>10}{'growth':>10}  branches by what is kept")
     for target, found in zip(TARGETS, results, strict=True):
         files = branches(target)
         short = [each for each in files if each.taken < FLOOR * each.total]
         failed |= bool(found.findings or short)
         counts = ", ".join(f"{Path(each.file).stem} {each.taken}/{each.total}" for each in files)
-        cost = f"{found.slowest_s * 1000:>7.1f} ms{found.growth_mib:>6.1f} MiB"
+        cost = f"{found.slowest_s * 1000:>7.1f} ms{found.repeated:>10}{found.growth_mib:>6.1f} MiB"
         print(f"{target.name:<12}{found.inputs:>10}{cost}  {counts}")
         for finding in found.findings:
             print(f"FOUND {finding}")

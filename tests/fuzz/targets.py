@@ -49,7 +49,7 @@ from scheduler.manifest import parse
 from storage import packed_records
 from storage.chunk_index import NewChunk
 from storage.packed_segments import PackedSegments
-from tests.fuzz import archives, links, messages, web, wire
+from tests.fuzz import archives, liar, links, messages, web, wire
 from tests.fuzz.changes import SWOLLEN_BYTES, changed
 from tests.unit.consensus.memory_disk import MemoryDisk
 
@@ -330,6 +330,20 @@ TARGETS = (
         {"gossip/seal.py": "Seal.set_ring Seal.seal", "gossip/messages.py": "Evidence.__str__"},
         0.3,
         with_other_updates,
+    ),
+    Target(
+        "lies",
+        liar.lies,
+        liar.EXAMPLES,
+        (liar.BETWEEN, *messages.WORDS),
+        {
+            "gossip/anti_entropy.py": "",
+            "gossip/record.py": "fitted publish issue",
+            "gossip/judgement.py": "hear may_judge postpone forget",
+        },
+        0.05,
+        liar.with_other_values,
+        swollen_bytes=8 * 1024,
     ),
     Target(
         "tokens",

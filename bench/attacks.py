@@ -2,9 +2,9 @@
 
 Two hundred addresses attack one port of a node with default limits (`tests.e2e.attackers`). They and the app that they
 ask for have one processor; the daemon, an honest caller and another app share the other one. The caller has an ordinary
-address and uses the attacked door: its app through the ingress, else the API with a token. Beside it the same attack
-goes to a node of another mesh, on the attackers' processor. A sample is of a thousand requests, from when the attack
-has set in.
+address and uses the attacked door: its app through the ingress, the API with a token, a member's link. Beside it the
+same attack goes to a node of another mesh, on the attackers' processor. A sample is of a thousand requests, from when
+the attack has set in; `expiries` goes on from there.
 """
 
 from __future__ import annotations
@@ -12,7 +12,10 @@ from __future__ import annotations
 import os
 import sys
 import time
-from contextlib import ExitStack
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -20,6 +23,7 @@ from bench.harness import Claim, Figure, Run, alternate, main
 from bench.meshes import moment, scratch, unmeasured
 from bench.processes import cpu_s, pss_mib
 from bench.samples import NotMeasuredError, median, percentile
+from mesh.errors import FreecloudError
 from tests.e2e.attacked_node import MEMORY_MIB_MAX, OTHER_APP, AttackedNode, attacked_node
 from tests.e2e.attackers import ATTACKS, Attack, attacked
 
@@ -32,7 +36,43 @@ REST_S = 0.1
 """A daemon that has used a fifth of this or less has cleared up after the last attack."""
 
 
+@dataclass(frozen=True, slots=True)
+class Stage:
+    """Who is where while one attack is measured."""
+
+    attack: Attack
+    node: AttackedNode
+    other: AttackedNode
+    attackers_core: int
+    ask: Callable[[], object]  # once, as the honest caller
+
+    @contextmanager
+    def attack_on(self, victim: AttackedNode) -> Iterator[Callable[[], Counter[str]]]:
+        """Within this block it has set in; gives a way to ask for its tally."""
+        moment("both nodes to be at rest", lambda: at_rest(self.node, self.other))
+        attack, pinned = self.attack, ("taskset", "-c", str(self.attackers_core))
+        with attacked(attack, victim.daemon.addresses[attack.door], victim.stolen_token, prefix=pinned) as tally:
+            moment("the attack to set in", lambda: attack.is_under_way(tally()))
+            yield tally
+            if unexpected := attack.unexpected(tally()):
+                raise NotMeasuredError(f"the attack missed its aim: it met {sorted(unexpected)}")
+
+    def latencies_s(self) -> list[float]:
+        """Of `ASKED` requests, one after the other."""
+        taken: list[float] = []
+        for _ in range(ASKED):
+            began = time.monotonic()
+            self.ask()
+            taken.append(time.monotonic() - began)
+        return taken
+
+
 def measure(run: Run) -> None:
+    stage_each(run, ATTACKS, compare)
+
+
+def stage_each(run: Run, attacks: Iterable[Attack], play: Callable[[Run, Stage], None]) -> None:
+    """Those of these attacks that are asked for, one after the other, on the same two nodes."""
     cores = sorted(os.sched_getaffinity(0))
     if len(cores) < 2:
         raise NotMeasuredError("one core is for the attackers, another for those who are attacked")
@@ -44,44 +84,32 @@ def measure(run: Run) -> None:
         for thread in (0, *(int(task.name) for task in Path(f"/proc/{pid_of(node)}/task").iterdir())):
             os.sched_setaffinity(thread, {ours})
         node.deploy(OTHER_APP)
-        for attack in (each for each in ATTACKS if each.kind in run.parts):
+        for attack in (each for each in attacks if each.kind in run.parts):
             run.note(str(attack))
             try:
-                compare(run, attack, node=node, other=other, core=theirs)
-            except (AssertionError, OSError, NotMeasuredError) as error:
+                with node.honest_caller(attack.door, OTHER_APP) as ask:
+                    play(run, Stage(attack, node, other, theirs, ask))
+            except (AssertionError, OSError, FreecloudError, NotMeasuredError) as error:
                 run.figure(Figure(f"failures, {attack}", 1, "failure", str(error), target=1, counted=True))
 
 
-def compare(run: Run, attack: Attack, *, node: AttackedNode, other: AttackedNode, core: int) -> None:
+def compare(run: Run, stage: Stage) -> None:
+    attack, node = stage.attack, stage.node
     memory_mib: list[float] = []
     slowest_s: dict[bool, list[float]] = {True: [], False: []}  # by whether the node itself was attacked
 
     def sample(victim: AttackedNode) -> float:
-        moment("both nodes to be at rest", lambda: at_rest(node, other))
-        address = victim.daemon.addresses[attack.door]
-        with attacked(attack, address, victim.stolen_token, prefix=("taskset", "-c", str(core))) as tally:
-            moment("the attack to set in", lambda: attack.is_under_way(tally()))
-            taken_s = latencies_s(node, attack.door)
+        with stage.attack_on(victim):
+            taken_s = stage.latencies_s()
             memory_mib.append(pss_mib(pid_of(node)))
-            if unexpected := attack.unexpected(tally()):
-                raise NotMeasuredError(f"the attack missed its aim: it met {sorted(unexpected)}")
         slowest_s[victim is node].append(max(taken_s))
         return percentile(taken_s, 0.99)
 
-    attacked_s, spared_s = alternate(run.count, [partial(sample, node), partial(sample, other)])
+    attacked_s, spared_s = alternate(run.count, [partial(sample, node), partial(sample, stage.other)])
     target_s = TIMES_MAX * median(spared_s)
     run.medians(f"p99 of others' requests, {attack}", attacked_s, target=target_s, peer=("another port", spared_s))
     run.medians(f"the slowest of them, {attack}", slowest_s[True], peer=("another port", slowest_s[False]))
     run.figure(Figure(f"the daemon's memory, {attack}", max(memory_mib), "MiB", "the most seen", MEMORY_MIB_MAX))
-
-
-def latencies_s(node: AttackedNode, door: str) -> list[float]:
-    taken: list[float] = []
-    for _ in range(ASKED):
-        began = time.monotonic()
-        node.ask(door, OTHER_APP)
-        taken.append(time.monotonic() - began)
-    return taken
 
 
 def at_rest(*nodes: AttackedNode) -> bool:

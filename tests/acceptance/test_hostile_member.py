@@ -40,7 +40,7 @@ from scheduler.ingress.upstreams import ROUND_KIND, TUNNEL_KIND
 from scheduler.runtimes.messages import RUNTIME, TunnelRound, TunnelTo
 from tests.acceptance.test_who_may import talk
 from tests.e2e.cluster import Cluster, Daemon, wait_until
-from tests.e2e.insider import Insider, honest, insider, refused, send_datagram, wait_refused
+from tests.e2e.insider import Insider, honest, insider, refused, remove, send_datagram, wait_refused
 from tests.sim.lies import SEEN
 from tests.unit.mesh.nodes import next_event, soon
 
@@ -109,9 +109,11 @@ async def test_what_a_liar_says_in_others_names_is_refused_and_its_own_word_is_o
         await waits(node, "statement", before + 4, lambda: send_datagram(node, gossip(member, forged)))
         assert row_of(node, other) == truth
 
+        objections = refused(other, "accusation")
         send_datagram(node, gossip(member, Dead(facts.statement, member.node.id)))
         told = await trio.to_thread.run_sync(wait_until, "it objected", lambda: objection(node, other))
         assert "joiner" in told, "the accuser is named"
+        await waits(other, "accusation", objections + 1)
 
 
 def row_of(node: Daemon, other: Daemon) -> dict[str, Any]:
@@ -177,11 +179,6 @@ async def test_a_removed_key_has_no_link_at_once_and_comes_back_under_no_certifi
         with pytest.raises(RefusedError) as refusal:
             await join(decode_token(invite.out.strip()), again, honest(again), deadline=soon())
         assert refusal.value.stable_code == "invite.removed"
-
-
-def remove(node: Daemon, member: Insider) -> None:
-    name = next(row["name"] for row in node.client.get("/v1/nodes")["nodes"] if row["id"] == member.node.id)
-    assert node.run("nodes", "remove", name).status == 0
 
 
 def renewed(identity: Identity, path: Path) -> Identity:

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import http.client
 import shutil
+import tempfile
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from itertools import cycle
 from pathlib import Path
 
 from tests.e2e.attackers import APP
 from tests.e2e.cluster import Daemon, cluster, wait_until
+from tests.e2e.insider import calling_member
 
 OTHER_APP = "page"
 HONEST = cycle(f"127.9.{number}.1" for number in range(1, 101))
@@ -57,6 +60,15 @@ class AttackedNode:
             response = connection.getresponse()
             body = response.read()
         assert response.status == 200, f"an honest caller was told {body!r}"
+
+    @contextmanager
+    def honest_caller(self, door: str, app: str = APP) -> Iterator[Callable[[], object]]:
+        """Gives a way to ask through this very door: as `ask` does, or as a member that has joined for so long."""
+        if door != "mesh":
+            yield partial(self.ask, door, app)
+            return
+        with tempfile.TemporaryDirectory() as folder, calling_member(self.daemon, Path(folder)) as call:
+            yield call
 
 
 @contextmanager

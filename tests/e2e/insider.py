@@ -5,9 +5,12 @@ And what a daemon tells of those whom it refused.
 
 from __future__ import annotations
 
+import queue
 import socket
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -84,6 +87,37 @@ async def insider(of: Daemon, folder: Path, *flags: str) -> AsyncIterator[Inside
         others = {member.name: member.node_id for member in welcome.members if member.node_id != node.id}
         yield Insider(node, seal, others)
         nursery.cancel_scope.cancel()
+
+
+@contextmanager
+def calling_member(of: Daemon, folder: Path) -> Iterator[Callable[[], object]]:
+    """An `insider` in a thread of its own, which is removed afterwards; gives a way to have it call this node once."""
+    joined: queue.SimpleQueue[tuple[Insider, trio.lowlevel.TrioToken] | None] = queue.SimpleQueue()
+    done = threading.Event()
+
+    async def stay() -> None:
+        async with insider(of, folder) as member:
+            joined.put((member, trio.lowlevel.current_trio_token()))
+            await trio.to_thread.run_sync(done.wait)
+
+    with ThreadPoolExecutor(1) as thread:
+        staying = thread.submit(trio.run, stay)
+        staying.add_done_callback(lambda _: joined.put(None))
+        try:
+            if (found := joined.get()) is None:
+                raise AssertionError("nobody could join") from staying.exception()
+            member, token = found
+            asked = member.members[of.name]
+            yield lambda: trio.from_thread.run(member.facts, asked, [asked], trio_token=token)
+        finally:
+            done.set()
+    staying.result()
+    remove(of, member)
+
+
+def remove(node: Daemon, member: Insider) -> None:
+    name = next(row["name"] for row in node.client.get("/v1/nodes")["nodes"] if row["id"] == member.node.id)
+    assert node.run("nodes", "remove", name).status == 0
 
 
 def send_datagram(node: Daemon, payload: bytes) -> None:

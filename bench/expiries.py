@@ -1,0 +1,62 @@
+"""Claim: attacks that only a limit of time ends cost others no more when that time is up, and all come back at once.
+
+As in `attacks`, but a sample lasts until the default limit is past, and those who were thrown out have returned.
+`--count` is the number of times that the limit is passed.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+
+from bench.attacks import TIMES_MAX, Stage, pid_of, stage_each
+from bench.harness import Claim, Figure, Peer, Run, main
+from bench.processes import pss_mib
+from bench.samples import NotMeasuredError, percentile
+from daemon.limits import NodeLimits
+from tests.e2e.attacked_node import MEMORY_MIB_MAX, AttackedNode
+from tests.e2e.attackers import ATTACKS
+
+DEFAULTS = NodeLimits()
+LIMIT_S = {
+    "idle": DEFAULTS.http_head_s,
+    "half-open": DEFAULTS.handshake_s,
+    "slow-loris": DEFAULTS.http_head_s,
+    "absent-bodies": DEFAULTS.http_body_idle_s,
+    "trickles": DEFAULTS.http_body_idle_s,
+    "mute-websockets": 2 * DEFAULTS.websocket_ping_s,
+}
+RETURN_S = 5.0
+
+
+def measure(run: Run) -> None:
+    stage_each(run, (attack for attack in ATTACKS if attack.kind in LIMIT_S), compare)
+
+
+def compare(run: Run, stage: Stage) -> None:
+    attack = stage.attack
+    memory_mib: list[float] = []
+
+    def sample(victim: AttackedNode) -> list[float]:
+        taken_s: list[float] = []
+        with stage.attack_on(victim) as tally:
+            until = time.monotonic() + run.count * LIMIT_S[attack.kind] + RETURN_S
+            while time.monotonic() < until:
+                taken_s += stage.latencies_s()
+                memory_mib.append(pss_mib(pid_of(stage.node)))
+            if not tally()[attack.at_last]:
+                raise NotMeasuredError(f"nobody has met {attack.at_last}")
+        return taken_s
+
+    ours, spared = sample(stage.node), sample(stage.other)
+    p99_s, spared_s, basis = percentile(ours, 0.99), percentile(spared, 0.99), f"of {len(ours)}"
+    beside = Peer("another port", spared_s)
+    run.figure(Figure(f"p99 of others' requests, {attack}", p99_s, "s", basis, TIMES_MAX * spared_s, beside))
+    run.figure(Figure(f"the slowest of them, {attack}", max(ours), "s", basis, peer=Peer("another port", max(spared))))
+    run.figure(Figure(f"the daemon's memory, {attack}", max(memory_mib), "MiB", "the most seen", MEMORY_MIB_MAX))
+
+
+CLAIM = Claim("expiries", __doc__ or "", measure, smoke=1, full=1, realtime=False, parts=tuple(LIMIT_S))
+
+if __name__ == "__main__":
+    sys.exit(main(CLAIM))

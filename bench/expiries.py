@@ -18,34 +18,37 @@ from tests.e2e.attacked_node import MEMORY_MIB_MAX, AttackedNode
 from tests.e2e.attackers import ATTACKS
 
 DEFAULTS = NodeLimits()
-LIMIT_S = {
-    "idle": DEFAULTS.http_head_s,
-    "half-open": DEFAULTS.handshake_s,
-    "slow-loris": DEFAULTS.http_head_s,
-    "absent-bodies": DEFAULTS.http_body_idle_s,
-    "trickles": DEFAULTS.http_body_idle_s,
-    "mute-websockets": 2 * DEFAULTS.websocket_ping_s,
+LIMITS = {
+    "idle": (DEFAULTS.http_head_s, ("http_head_s",)),
+    "slow-loris": (DEFAULTS.http_head_s, ("limit.head-time",)),
+    "absent-bodies": (DEFAULTS.http_body_idle_s, ("limit.body-time", "limit.uploads")),
+    "trickles": (DEFAULTS.http_body_idle_s, ("limit.body-time",)),
+    "mute-websockets": (2 * DEFAULTS.websocket_ping_s, ("websocket_ping_s", "limit.send-time")),
 }
+"""Seconds, and what the node counts then. Bodies at the ingress give way to each other before, as handshakes do."""
+
 RETURN_S = 5.0
 
 
 def measure(run: Run) -> None:
-    stage_each(run, (attack for attack in ATTACKS if attack.kind in LIMIT_S), compare)
+    stage_each(run, (attack for attack in ATTACKS if attack.kind in LIMITS), compare)
 
 
 def compare(run: Run, stage: Stage) -> None:
     attack = stage.attack
+    limit_s, counters = LIMITS[attack.kind]
     memory_mib: list[float] = []
 
     def sample(victim: AttackedNode) -> list[float]:
         taken_s: list[float] = []
-        with stage.attack_on(victim) as tally:
-            until = time.monotonic() + run.count * LIMIT_S[attack.kind] + RETURN_S
+        before = victim.counted()
+        with stage.attack_on(victim):
+            until = time.monotonic() + run.count * limit_s + RETURN_S
             while time.monotonic() < until:
                 taken_s += stage.latencies_s()
                 memory_mib.append(pss_mib(pid_of(stage.node)))
-            if not tally()[attack.at_last]:
-                raise NotMeasuredError(f"nobody has met {attack.at_last}")
+            if not (victim.counted() - before).keys() & set(counters):
+                raise NotMeasuredError(f"nobody has met {' or '.join(counters)}")
         return taken_s
 
     ours, spared = sample(stage.node), sample(stage.other)
@@ -56,7 +59,7 @@ def compare(run: Run, stage: Stage) -> None:
     run.figure(Figure(f"the daemon's memory, {attack}", max(memory_mib), "MiB", "the most seen", MEMORY_MIB_MAX))
 
 
-CLAIM = Claim("expiries", __doc__ or "", measure, smoke=1, full=1, realtime=False, parts=tuple(LIMIT_S))
+CLAIM = Claim("expiries", __doc__ or "", measure, smoke=1, full=1, realtime=False, parts=tuple(LIMITS))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

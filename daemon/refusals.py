@@ -49,7 +49,7 @@ WHAT: Mapping[RefusalKind, str] = {
     "replay": "a datagram that was heard before",
     "datagram": "a datagram that was damaged, or means nothing",
     "statement": "a statement or a record that its subject never signed, or that is of no member",
-    "accusation": "a member's word that this node is dead or silent; `freecloud nodes why` names the member",
+    "accusation": "a member's word that this node is dead or silent, as after any cut (`nodes why` of this node)",
     "frame": "what a member sent over a link or a line: too long, altered, or against the protocol",
     "share": "a link to a file that was altered or made up",
     "streams": "to let one API token follow more at once",

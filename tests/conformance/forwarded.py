@@ -26,6 +26,7 @@ def whole_requests(said: bytes) -> list[bytes]:
         if at > len(said):
             break
         targets.append(head["target"])
+    assert not re.search(rb"(?<!\r)\n", said[at:]), said[at : at + 500]
     return targets
 
 

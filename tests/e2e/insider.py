@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -108,11 +109,15 @@ def calling_member(of: Daemon, folder: Path) -> Iterator[Callable[[], object]]:
                 raise AssertionError("nobody could join") from staying.exception()
             member, token = found
             asked = member.members[of.name]
-            yield lambda: trio.from_thread.run(member.facts, asked, [asked], trio_token=token)
+            call = partial(trio.from_thread.run, member.facts, asked, [asked], trio_token=token)
+            try:
+                call()  # its link stands from here on
+                yield call
+            finally:
+                remove(of, member)
         finally:
             done.set()
     staying.result()
-    remove(of, member)
 
 
 def remove(node: Daemon, member: Insider) -> None:

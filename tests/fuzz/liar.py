@@ -11,7 +11,6 @@ from contextlib import suppress
 from dataclasses import replace
 
 from gossip.anti_entropy import Conversation
-from gossip.members import MemberState
 from gossip.messages import (
     GOSSIP,
     Ack,
@@ -86,32 +85,39 @@ def machine(name: str, boot_counter: int = 1) -> Swim:
 
 
 def lies(raw: bytes) -> None:
-    """Messages one after the other. The node goes on, takes itself for alive, and says only what others can read."""
+    """Messages one after the other. The node goes on, objects when accused, and says only what others can read."""
     swim, now = machine("a"), 0.0
     conversation = swim.begin_exchange(now, Exchange(LIAR, (OTHER, LIAR) if raw[:2] == BETWEEN else ()))
     for step in raw.split(BETWEEN)[:STEPS_MAX]:
-        with suppress(ProtocolError, UpgradeNeeded):
-            _tell(swim, now, conversation, step)
+        incarnation = swim.incarnation
+        _tell(swim, now, conversation, step)
         for _ in range(TICKS):
             now = max(now, swim.next_deadline())
             swim.tick(now)
-        for send in swim.take_output().sends:
+        output = swim.take_output()
+        assert swim.incarnation > incarnation or not any(note.kind == "accused" for note in output.notes)
+        for send in output.sends:
             assert len(send.payload) + SEAL_OVERHEAD_BYTES <= DATAGRAM_BYTES_MAX
             decode_packet(send.payload)
-    assert swim.view()[ME].state is MemberState.ALIVE
     GOSSIP.decode(GOSSIP.encode(swim.answer(now, PushPull(FetchFacts(tuple(KEYS))))))
 
 
 def _tell(swim: Swim, now: float, conversation: Conversation, step: bytes) -> None:
-    message: object = GOSSIP.decode(step)
-    if isinstance(message, WirePacket):
-        swim.receive(now, LIAR, decode_packet(step), source="l:1")
+    """Only what the node's shell expects to be raised is let pass."""
+    try:
+        message: object = GOSSIP.decode(step)
+        message = decode_packet(step) if isinstance(message, WirePacket) else message
+    except (ProtocolError, UpgradeNeeded):
+        return
+    if isinstance(message, Packet):
+        swim.receive(now, LIAR, message, source="l:1")
     elif isinstance(message, Update):
         swim.receive(now, LIAR, Packet(1, 0, 0, Rumour(), (message,)))
     elif isinstance(message, PushPull):
         GOSSIP.encode(swim.answer(now, message))
     elif isinstance(message, PushPullReply):
-        swim.receive_reply(now, conversation, message)
+        with suppress(ProtocolError):
+            swim.receive_reply(now, conversation, message)
 
 
 def with_other_values(raw: bytes, rng: random.Random) -> bytes:

@@ -16,7 +16,6 @@ from mesh.http.slow_lane import (
     ADDRESSES_MAX,
     COSTLY_TURNS,
     DEBT,
-    PAUSE_EVERY_BYTES,
     PAUSE_S,
     REMEMBERED_S,
     TURN_EVERY_S,
@@ -238,7 +237,23 @@ async def test_the_body_of_one_who_is_held_is_read_with_pauses_and_no_others() -
     assert trio.current_time() == began
     assert b" 200 " in await ask(server, "192.0.2.1", whole)
     assert trio.current_time() - began >= len(whole) // DEFAULT_LIMITS.body_read_bytes * PAUSE_S
-    assert dict(server.statistics().reached)["slow_lane_pause"] <= len(whole) // PAUSE_EVERY_BYTES + 2
+
+
+@pytest.mark.autojump
+async def test_a_body_that_drips_gets_no_pauses_in_which_to_catch_up() -> None:
+    server, drops = HttpServer(read_all), 100
+    await ask(server, "192.0.2.1", NONSENSE)
+    before = dict(server.statistics().reached)["slow_lane_pause"]
+    client, server_side = trio.testing.memory_stream_pair()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(server.serve_stream, server_side, Endpoints(client=("192.0.2.1", 5)))
+        await client.send_all(b"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % drops)
+        for _ in range(drops):
+            await trio.sleep(PAUSE_S)
+            await client.send_all(b"x")
+        assert b" 200 " in await client.receive_some()
+        assert dict(server.statistics().reached)["slow_lane_pause"] == before
+        await client.aclose()
 
 
 @pytest.mark.autojump

@@ -72,7 +72,8 @@ async def test_a_holder_that_falls_silent_is_left_for_the_next(tmp_path: Path) -
     assert b"".join([piece async for piece in store.read(bundle)]) == CONTENT
 
 
-async def test_a_holder_that_was_busy_is_asked_again_when_nobody_else_has_it(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_silent", [False, True], ids=["another lacks it", "another is silent"])
+async def test_a_holder_that_was_busy_is_asked_again(tmp_path: Path, is_silent: bool) -> None:
     asked: list[FetchBundle] = []
 
     async def busy_at_first(caller: Caller, request: FetchBundle) -> AsyncIterator[BundlePiece]:
@@ -82,9 +83,16 @@ async def test_a_holder_that_was_busy_is_asked_again_when_nobody_else_has_it(tmp
         for at in range(0, len(CONTENT), 64_000):
             yield BundlePiece(CONTENT[at : at + 64_000])
 
+    async def silent(caller: Caller, request: FetchBundle) -> AsyncIterator[BundlePiece]:
+        await trio.sleep_forever()
+        yield BundlePiece(b"")
+
     asker, busy, without = nodes = make_nodes(tmp_path, 3)
     busy.server.register(FETCH, busy_at_first)
-    await holders(tmp_path, [without], {})
+    if is_silent:
+        without.server.register(FETCH, silent)
+    else:
+        await holders(tmp_path, [without], {})
     store, elsewhere = BundleStore(tmp_path / "asked", bytes(32)), BundleStore(tmp_path / "elsewhere", bytes(32))
     await store.open_store()
     await elsewhere.open_store()

@@ -251,12 +251,23 @@ class HttpConnection:
             if not in_head and reader.unread:
                 in_head, deadline = True, trio.current_time() + limits.head_time_s
             if not await self._fill_idle(deadline):
+                if is_new and await self._speaks_at_last():
+                    continue
                 if self.draining or not reader.unread:
                     self._note_silence(first)
                     return None
+                await self.take_turn()  # these, too, come in crowds
                 self._counts.timed_out += 1
                 why = f"the limit is {limits.head_time_s:g} s"
                 raise HttpRefused("the request's head took too long", status=408, why=why, code="limit.head-time")
+
+    async def _speaks_at_last(self) -> bool:
+        """One that has said nothing at all is closed in its turn: ten thousand that came together would leave together,
+        and be back at once. Until then it costs no time, and gives way. Returns whether something came meanwhile."""
+        if self.draining or not isinstance(self._stream, ReactorStream):
+            return False
+        await self.take_turn()
+        return self._stream.readable
 
     def _note_silence(self, first: bool) -> None:
         if not self.draining:

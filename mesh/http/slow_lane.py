@@ -1,4 +1,4 @@
-"""Whose turn it is, among those who were refused last, ask on and on without waiting for answers, or send crumbs.
+"""Whose turn it is, among those who were refused last, ask on and on without waiting, send crumbs, or never speak.
 
 An honest request needs a few turns of the loop. If each of two hundred attackers is served between any two of these, it
 takes two hundred times as long. So whoever cost others their time waits in one queue for all, which moves slowly enough

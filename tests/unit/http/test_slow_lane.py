@@ -215,6 +215,16 @@ async def test_what_a_client_has_asked_ahead_takes_no_more_turns_once_it_is_gone
         assert server.statistics().slowed < 100
 
 
+async def test_connections_that_never_spoke_are_closed_one_at_a_time() -> None:
+    crowd = 20
+    async with connected(answer, replace(DEFAULT_LIMITS, head_time_s=0.05)) as (server, first):
+        others = [await trio.open_tcp_stream(*first.socket.getpeername()) for _ in range(crowd - 1)]
+        for client in (first, *others):
+            async with client:
+                assert await client.receive_some() == b""
+        assert server.statistics().slowed == dict(server.statistics().reached)["http_head_s"] == crowd
+
+
 @pytest.mark.autojump
 async def test_a_large_body_that_was_read_in_vain_costs_more_than_one_turn() -> None:
     async def read_and_refuse(exchange: Exchange) -> None:

@@ -16,10 +16,12 @@ from typing import Any, TypeVar
 
 from bench.machine import (
     BUSY,
+    STOLEN_MAX,
     Machine,
     Pressure,
     become_realtime,
     compile_program,
+    cpu_ticks,
     others_pressure,
     this_machine,
 )
@@ -99,12 +101,13 @@ class Report:
     pressure_before: float | None = None
     pressure_during: float | None = None
     pressure_after: float | None = None
+    stolen: float = 0.0  # by the host, during
 
     @property
     def busy(self) -> bool:
         """Others used the machine before or after (during, our own processes wait for each other as well)."""
         known = [share for share in (self.pressure_before, self.pressure_after) if share is not None]
-        return not known or max(known) > BUSY
+        return not known or max(known) > BUSY or self.stolen > STOLEN_MAX
 
     @property
     def missed(self) -> bool:
@@ -142,7 +145,7 @@ class Report:
         if not parts:
             return f"{priority}; CPU pressure unknown: take the figures as upper bounds"
         busy = ": others kept the machine busy, the figures are upper bounds" if self.busy else ""
-        return f"{priority}; CPU pressure {', '.join(parts)}{busy}"
+        return f"{priority}; CPU pressure {', '.join(parts)}; {self.stolen:.1%} stolen by the host{busy}"
 
     def document(self) -> dict[str, Any]:
         """For programs: the fields, and each figure's comparison and verdict in words."""
@@ -243,12 +246,14 @@ def run(claim: Claim, count: int, *, realtime: bool = True, only: Sequence[str] 
     before = others_pressure()
     report = Report(claim.name, this_machine(), realtime and claim.realtime and become_realtime())
     report.pressure_before = before
-    pressure = Pressure()
+    pressure, (stolen_before, all_before) = Pressure(), cpu_ticks()
     try:
         claim.measure(Run(count, report, tuple(only) or claim.parts))
     except NotMeasuredError as error:
         report.aborted = str(error)
     report.pressure_during = pressure.share()
+    stolen, ticks = cpu_ticks()
+    report.stolen = (stolen - stolen_before) / max(1, ticks - all_before)
     report.pressure_after = others_pressure()
     return report
 

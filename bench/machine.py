@@ -21,6 +21,9 @@ BUSY = 0.10
 """The share of time in which something was ready to run and had no processor, with nothing of ours running yet.
 Above it, a figure is an upper bound and no more."""
 
+STOLEN_MAX = 0.03
+"""The share of a virtual machine's time that its host may give to others before that counts as busy, too."""
+
 
 @dataclass(frozen=True, slots=True)
 class Machine:
@@ -90,6 +93,15 @@ def stalled_us(text: str) -> int:
                 if word.startswith("total="):
                     return int(word.removeprefix("total="))
     raise ValueError("no total in the pressure file")
+
+
+def cpu_ticks(file: Path = Path("/proc/stat")) -> tuple[int, int]:
+    """Since the boot: those in which the host ran somebody else, and all; zeros where the kernel won't say."""
+    try:
+        ticks = [int(word) for word in file.read_text().split()[1:9]]
+    except (OSError, ValueError):
+        return 0, 0
+    return ticks[-1], sum(ticks)
 
 
 class Pressure:

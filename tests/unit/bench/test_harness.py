@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from bench import machine
@@ -45,6 +47,14 @@ def test_a_full_run_has_to_decide_everything(
 ) -> None:
     report = Report("claim", machine.this_machine(), False, figures, left_out, pressure_before=pressure)
     assert (report.status(is_full=False), report.status(is_full=True)) == (small, full)
+
+
+def test_a_host_that_takes_the_processors_away_makes_a_machine_busy(tmp_path: Path) -> None:
+    (stat := tmp_path / "stat").write_text("cpu  50 0 10 15 1 0 4 20 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n")
+    assert machine.cpu_ticks(stat) == (20, 100)
+    assert machine.cpu_ticks(tmp_path / "none") == (0, 0)
+    report = Report("claim", machine.this_machine(), False, [OVER], [], pressure_before=0.0, stolen=0.2)
+    assert report.status(is_full=True) == UNDECIDED
 
 
 def test_the_build_of_the_interpreter_is_told_as_far_as_it_is_recorded() -> None:

@@ -2,8 +2,9 @@
 
 Once that queue is longer than clients' patience, each is served just as it leaves, comes again, and keeps the queue as
 long: nobody gets an answer, and it stays so after the cause has gone. A long wait alone does not show that: a burst, or
-a daemon's start, is waited out by all. That clients have left does. From then on whoever is no longer fresh is closed
-unread, at a fiftieth of what serving costs, for two seconds after the last that left, or until the queue is empty.
+a daemon's start, is waited out by all. That clients have left does, and those are closed unread, at a fiftieth of what
+serving costs. If more of them turn up for as long as one may wait, it was no crowd that left at one stroke: then so is
+whoever is no longer fresh, for two seconds after the last that left, or until the queue is empty.
 
 Source: Maurer, "Fail at Scale", ACM Queue 13(8), 2015, "Controlled Delay"; Bronson et al., HotOS 2021, §2.1.
 """
@@ -44,6 +45,7 @@ class Backlog:
         self._count = count
         self._given_up = 0
         self._until = -inf
+        self._first_at = self._last_at = 0.0  # when one that had left was shed
 
     def sheds(self, sock: socket.socket) -> bool:
         """Whether this one is to be closed unread."""
@@ -62,10 +64,12 @@ class Backlog:
             return False
         if now >= self._until:
             self._given_up = 0
-        self._given_up += has_left
         if has_left:
-            self._until = now + REMEMBERED_S
-        return self._given_up >= GIVEN_UP_MIN
+            self._given_up += 1
+            self._until, self._last_at = now + REMEMBERED_S, now
+            if self._given_up == GIVEN_UP_MIN:
+                self._first_at = now
+        return self._given_up >= GIVEN_UP_MIN and (has_left or self._last_at - self._first_at >= self._wait_s_max)
 
 
 def wait_of(sock: socket.socket) -> tuple[float, bool]:

@@ -32,15 +32,16 @@ def test_who_leaves_at_once_proves_nothing() -> None:
 def test_shedding_lasts_while_clients_leave_and_ends_by_itself() -> None:
     backlog = Backlog(0.25)
     assert [backlog.is_stale(0.0, 1.0, has_left=True) for _ in range(GIVEN_UP_MIN)][-1]
-    for now in range(60):
+    assert not backlog.is_stale(0.5, 1.0, has_left=False), "they may have left at one stroke"
+    for now in range(1, 60):
         assert backlog.is_stale(now, 0.3, has_left=True)
         assert backlog.is_stale(now + 0.5, 0.3, has_left=False)
         assert not backlog.is_stale(now, 0.2, has_left=False)
     assert not backlog.is_stale(59 + REMEMBERED_S, 5.0, has_left=False)
 
 
-@pytest.mark.parametrize(("leaving", "told"), [(0, b"hello"), (2 * GIVEN_UP_MIN, b"")])
-async def test_behind_clients_that_have_left_only_the_fresh_are_served(leaving: int, told: bytes) -> None:
+@pytest.mark.parametrize("leaving", [0, 2 * GIVEN_UP_MIN])
+async def test_a_crowd_that_has_left_is_shed_and_who_waits_behind_it_is_served(leaving: int) -> None:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = listeners[0].socket.getsockname()
     server = HttpServer(answer, HttpLimits(backlog_s=1.0))
@@ -58,10 +59,10 @@ async def test_behind_clients_that_have_left_only_the_fresh_are_served(leaving: 
         patient.sendall(b"\r\n")  # which makes it no younger
         async with trio.open_nursery() as nursery:
             await nursery.start(server.run, listeners)
-            assert (await heard(trio.SocketStream(trio.socket.from_stdlib_socket(patient))))[-5:] == told
+            assert (await heard(trio.SocketStream(trio.socket.from_stdlib_socket(patient)))).endswith(b"hello")
             assert (await heard(trio.SocketStream(trio.socket.from_stdlib_socket(ask())))).endswith(b"hello")
             nursery.cancel_scope.cancel()
-    assert dict(server.statistics().refused).get("limit.backlog", 0) == (leaving and leaving - GIVEN_UP_MIN + 2)
+    assert dict(server.statistics().refused).get("limit.backlog", 0) == (leaving and leaving - GIVEN_UP_MIN + 1)
 
 
 async def test_once_the_queue_was_empty_the_next_burst_is_waited_out_again() -> None:

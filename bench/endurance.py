@@ -270,17 +270,19 @@ def tell(run: Run, account: Account, changes: int) -> None:
             run.note(f"{name}: {each}")
         run.figure(Figure(name, len(found), "", basis, target=1, counted=True))
     run.figure(Figure("changes answered", changes, "", basis))
-    for what, unit, target, value in (
-        ("memory", "MiB/h", MEMORY_MIB_PER_HOUR, lambda each: each.memory_mib),
-        ("descriptors", "/h", DESCRIPTORS_PER_HOUR, lambda each: each.descriptors),
+    # Descriptors need no warming up, and a look meets ten more or fewer: one hour of them makes a slope by chance.
+    for what, unit, target, since_s, value in (
+        ("memory", "MiB/h", MEMORY_MIB_PER_HOUR, WARM_S, lambda each: each.memory_mib),
+        ("descriptors", "/h", DESCRIPTORS_PER_HOUR, 0.0, lambda each: each.descriptors),
     ):
-        slopes = [slope_per_hour(samples, value) for samples in account.samples.values()]
+        slopes = [slope_per_hour(samples, value, since_s) for samples in account.samples.values()]
         worst = max((slope for slope in slopes if slope is not None), default=None)
         if worst is None:
-            run.skip(f"{what}: less than {(WARM_S + TELLS_S) / 60:.0f} min say nothing of a slope")
+            run.skip(f"{what}: less than {(since_s + TELLS_S) / 60:.0f} min say nothing of a slope")
         else:
-            basis = f"steepest of {ELDERS} nodes, from the {WARM_S / 60:.0f}th minute on"
+            basis = f"steepest of {ELDERS} nodes, from minute {since_s / 60:.0f} on"
             run.figure(Figure(f"{what}, slope", worst, unit, basis, target, counted=True))
+        if worst is not None and since_s:
             whole = max(slope_per_hour(samples, value, 0.0) or 0.0 for samples in account.samples.values())
             run.figure(Figure(f"{what}, slope with the warming up", whole, unit, f"steepest of {ELDERS} nodes"))
 

@@ -215,6 +215,23 @@ async def test_what_a_client_has_asked_ahead_takes_no_more_turns_once_it_is_gone
         assert server.statistics().slowed < 100
 
 
+@pytest.mark.autojump
+async def test_heads_that_are_overdue_together_are_refused_one_at_a_time() -> None:
+    server, crowd, began = HttpServer(answer), 20, trio.current_time()
+
+    async def stall(source: str) -> None:
+        client, server_side = trio.testing.memory_stream_pair()
+        nursery.start_soon(server.serve_stream, server_side, Endpoints(client=(source, 5)))
+        async with client:
+            await client.send_all(GET[:-2])
+            assert b" 408 " in await client.receive_some()
+
+    async with trio.open_nursery() as nursery:
+        for number in range(crowd):
+            nursery.start_soon(stall, f"192.0.2.{number}")
+    assert trio.current_time() - began >= DEFAULT_LIMITS.head_time_s + (crowd - 1) * TURN_EVERY_S
+
+
 async def test_connections_that_never_spoke_are_closed_one_at_a_time() -> None:
     crowd = 20
     async with connected(answer, replace(DEFAULT_LIMITS, head_time_s=0.05)) as (server, first):

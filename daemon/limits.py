@@ -69,6 +69,8 @@ class NodeLimits:
         websocket_ping_s: Of silence before the API sends a ping, and as long for the answer.
         websocket_idle_s: Of silence both ways before a WebSocket to an app is closed.
         api_body_kib: Of JSON in a request to the API.
+        api_bodies_a_token: Such bodies over 64 KiB that are read at a time for one API token.
+        api_bodies_mib_a_second: Their pace while more wait.
         ingress_in_flight: Requests that this node has at one replica at a time.
         ingress_uploads_percent: Of these, uploads whose body is still on its way.
         ingress_uploads_mib_a_second: The pace of more than 8 uploads together, while others ask.
@@ -132,6 +134,8 @@ class NodeLimits:
     websocket_ping_s: int = 30
     websocket_idle_s: int = 3600
     api_body_kib: int = 1024
+    api_bodies_a_token: int = 8
+    api_bodies_mib_a_second: int = 16
     ingress_in_flight: int = 100
     ingress_uploads_percent: int = 64
     ingress_uploads_mib_a_second: int = 64

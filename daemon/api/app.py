@@ -42,6 +42,7 @@ from daemon.api.auth import (
     principal_of_token,
 )
 from daemon.api.body import check_query
+from daemon.api.large_bodies import LargeBodies
 from daemon.api.operations import Call, Operation, openapi
 from daemon.api.origins import Origins
 from daemon.api.problems import MEDIA_TYPE, problem
@@ -97,6 +98,8 @@ class Api:
                 self._routes[_noun_of(operation.path), method].append((route, operation))
         self._throttle = Throttle(services.config.limits.auth_failures)
         self._streams = Streams(services.config.limits.streams_a_token)
+        self._bodies = LargeBodies(services.config.limits)
+        services.refusals.ask_reached(self._bodies.reached)
         advertised = [services.config.advertise] if services.config.advertise else []
         self._origins = Origins(services.addresses["http"], advertised)
 
@@ -134,7 +137,7 @@ class Api:
             held.enter_context(self._streams.place(principal))
         if operation.adds:
             self._services.headroom.check_addition()
-        answer = await operation.handler(Call(self._services, principal, request))
+        answer = await operation.handler(Call(self._services, principal, request, self._bodies))
         if not isinstance(answer, Lines | Content):
             return document(answer)
         answer.allow = partial(self._check_still, principal)

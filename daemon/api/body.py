@@ -8,7 +8,8 @@ from types import NoneType
 from typing import Any
 
 from daemon.api.asgi import Request
-from daemon.api.operations import JSON_BODY_BYTES_MAX, NO, YES, Call
+from daemon.api.large_bodies import Arrival
+from daemon.api.operations import NO, YES, Call
 from mesh.errors import ExhaustedError, UsageError
 
 TYPES: dict[str, type | tuple[type, ...]] = {
@@ -35,28 +36,28 @@ _TO_A_BRACKET = re.compile(rb'(?:[^"\[{]++|"(?:[^"\\]++|\\.)*+"?)*+[\[{]', re.DO
 
 
 async def json_of(call: Call, schema: dict[str, Any]) -> dict[str, Any]:
-    """`read_json`, within the limit of the node that is called."""
-    return await read_json(call.request, schema, call.services.config.limits.api_body_kib << 10)
-
-
-async def read_json(request: Request, schema: dict[str, Any], bytes_max: int = JSON_BODY_BYTES_MAX) -> dict[str, Any]:
     """The body as an object that fits the schema.
 
     Raises:
-        ExhaustedError: Larger than `bytes_max`.
+        ExhaustedError: Larger than the node takes, or one of too many large ones.
         UsageError: No JSON, or not what the operation takes; it names the field.
     """
-    content = bytearray()
-    async for piece in request.stream():
-        content += piece
-        if len(content) > bytes_max:
-            why = f"limits.api_body_kib is {bytes_max >> 10}"
-            raise ExhaustedError("the request's body is too large", why=why, code="limit.body")
+    kib_max, content = call.services.config.limits.api_body_kib, bytearray()
+    announced = call.request.headers.get("content-length", "").lstrip("0")  # of which there may be thousands
+    with Arrival(call.bodies, call.principal) as arrival:
+        await arrival.make_room(int(announced or "0"))
+        async for piece in call.request.stream():
+            content += piece
+            if len(content) > kib_max << 10:
+                why = f"limits.api_body_kib is {kib_max}"
+                raise ExhaustedError("the request's body is too large", why=why, code="limit.body")
+            await arrival.make_room(len(content))
+            await arrival.pace(len(piece))
     return parse(bytes(content), schema)
 
 
 def parse(content: bytes, schema: dict[str, Any]) -> dict[str, Any]:
-    """The object in a whole body, which is UTF-8 (RFC 8259 §8.1); raises as `read_json` does."""
+    """The object in a whole body, which is UTF-8 (RFC 8259 §8.1); raises as `json_of` does."""
     if _has_too_many_containers(content):
         why = f"the limit is {CONTAINERS_MAX}"
         raise ExhaustedError("the request's body has too many lists and objects", why=why, code="limit.body")

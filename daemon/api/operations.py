@@ -11,12 +11,11 @@ from typing import Any, Generic
 from daemon.api.answers import CONTENT, JSON, LINES, Content, D, Lines
 from daemon.api.asgi import Request
 from daemon.api.auth import LINK, Principal
+from daemon.api.large_bodies import LargeBodies
 from daemon.api.schemas import components, reference
 from daemon.documents.problem import BrokenOff, Problem
 from daemon.services import Services
 from mesh.dataclass import dataclass
-
-JSON_BODY_BYTES_MAX = 1024 * 1024
 
 YES, NO = ("1", "true"), ("0", "false")
 """How a query says yes and no: as people type it, and as clients made from the OpenAPI document write it."""
@@ -32,6 +31,7 @@ class Call:
     services: Services
     principal: Principal
     request: Request
+    bodies: LargeBodies
 
     def path(self, name: str) -> str:
         return str(self.request.path_params[name])

@@ -19,9 +19,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from daemon.api.operations import JSON_BODY_BYTES_MAX
 from daemon.api.shares import LINKS
 from daemon.home import Home
+from daemon.limits import NodeLimits
 from mesh.admission import join
 from mesh.errors import RefusedError
 from mesh.identity import create_identity
@@ -91,7 +91,7 @@ def do_more_than_a_token_allows(node: Daemon) -> None:
 
 
 def send_a_body_without_end(node: Daemon) -> None:
-    body = b'{"manifest": "' + b"x" * JSON_BODY_BYTES_MAX
+    body = b'{"manifest": "' + b"x" * (NodeLimits().api_body_kib << 10)
     assert ask(node, "POST", "/v1/apps/check", token=token_for(node, "deploy"), body=body).status == 413
 
 

@@ -26,8 +26,9 @@ import pytest
 
 from daemon.api.app import OPERATIONS
 from daemon.api.auth import LINK
-from daemon.api.operations import JSON_BODY_BYTES_MAX, Operation
+from daemon.api.operations import Operation
 from daemon.home import Home
+from daemon.limits import NodeLimits
 from mesh.framing import FrameDecoder
 from mesh.identity import create_identity
 from mesh.last_word import Reason, last_word_frame, read_last_word
@@ -343,12 +344,13 @@ def test_what_cannot_be_meant_is_a_problem_document(
 
 
 def test_a_body_without_end_is_refused_at_the_limit(node: Daemon, tokens: dict[str, str]) -> None:
+    too_much = (NodeLimits().api_body_kib << 10) + 1
     with socket.create_connection(("127.0.0.1", int(node.addresses["http"].rpartition(":")[2])), timeout=20) as raw:
         raw.sendall(
             f"POST /v1/invites HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {tokens['admin']}\r\n"
-            f"Transfer-Encoding: chunked\r\n\r\n{JSON_BODY_BYTES_MAX + 1:x}\r\n".encode()
+            f"Transfer-Encoding: chunked\r\n\r\n{too_much:x}\r\n".encode()
         )
-        raw.sendall(b"x" * (JSON_BODY_BYTES_MAX + 1) + b"\r\n")
+        raw.sendall(b"x" * too_much + b"\r\n")
         assert b" 413 " in raw.recv(4096).split(b"\r\n")[0]
 
 

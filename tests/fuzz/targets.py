@@ -420,7 +420,7 @@ TARGETS = (
         web.body,
         (*web.BODIES, *web.BRACKETS),
         web.BODY_WORDS,
-        {"daemon/api/body.py": "json_of read_json check_query"},
+        {"daemon/api/body.py": "json_of check_query"},
         0.2,
     ),
     Target(

@@ -1,0 +1,80 @@
+"""Large JSON bodies of one token are read a few at a time, and at a pace while more of them wait.
+
+JSON is kept until it is whole. Two hundred bodies that were read together would hold two hundred megabytes, and every
+other request would wait for a piece of each in every turn of the loop. Those that wait here stay in the kernel, or with
+their sender. Each token has places of its own, so whoever stalls in them holds up nobody else.
+"""
+
+from __future__ import annotations
+
+from weakref import WeakValueDictionary
+
+import trio
+
+from daemon.api.auth import OWNER, Principal
+from daemon.limits import NodeLimits
+from mesh.errors import ExhaustedError
+
+SMALL_BYTES_MAX = 64 * 1024
+"""So much comes with a head anyway, in one read."""
+
+
+class LargeBodies:
+    """The places of all tokens; this machine's owner needs none."""
+
+    def __init__(self, limits: NodeLimits) -> None:
+        self.limits = limits
+        self.paced = 0
+        """How many pieces have waited for their turn."""
+        self._places: WeakValueDictionary[str, trio.Semaphore] = WeakValueDictionary()  # of tokens that use some
+
+    def reached(self) -> dict[str, int]:
+        """For `limits_reached`."""
+        return {"api_bodies_mib_a_second": self.paced}
+
+    def places_of(self, principal: Principal) -> trio.Semaphore:
+        """The same ones as long as somebody keeps them."""
+        return self._places.setdefault(principal.token_id, trio.Semaphore(self.limits.api_bodies_a_token))
+
+
+class Arrival:
+    """One body on its way in. A context manager: at its end the place is free, if it took one."""
+
+    def __init__(self, bodies: LargeBodies, principal: Principal) -> None:
+        self._bodies = bodies
+        self._principal = principal
+        self._places: trio.Semaphore | None = None  # of which it has one
+
+    def __enter__(self) -> Arrival:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._places is not None:
+            self._places.release()
+
+    async def make_room(self, size_bytes: int) -> None:
+        """Wait until a body that has this size at least may be read on.
+
+        Raises:
+            ExhaustedError: No place became free in the time that a body may pause.
+        """
+        if size_bytes <= SMALL_BYTES_MAX or self._places is not None or self._principal is OWNER:
+            return
+        limits, places = self._bodies.limits, self._bodies.places_of(self._principal)
+        with trio.move_on_after(limits.http_body_idle_s):
+            await places.acquire()
+            self._places = places
+            return
+        raise ExhaustedError(
+            f"{self._principal.name} sends too many large bodies at once",
+            why=f"limits.api_bodies_a_token is {limits.api_bodies_a_token}, and none of them has ended in time",
+            hint="send fewer at a time, or use another token",
+            code="limit.bodies",
+        )
+
+    async def pace(self, piece_bytes: int) -> None:
+        """After a piece: take the time that it is worth, if others wait for this place."""
+        if self._places is not None and self._places.statistics().tasks_waiting:
+            limits = self._bodies.limits
+            self._bodies.paced += 1
+            await trio.sleep(piece_bytes * limits.api_bodies_a_token / (limits.api_bodies_mib_a_second << 20))

@@ -95,12 +95,14 @@ class HttpConnection:
         self._underway: Underway | None = None
         self._exchange: Exchange | None = None  # the one that is handled now
         self.draining = False
+        self.now = 0.0
+        """The time, within a shortcut."""
 
     @property
     def is_idle(self) -> bool:
         """Is there nothing to do but to wait for a request of which nothing has come yet?"""
         resting = self._resting
-        rests = resting is not None and self._underway is None and not resting.busy
+        rests = resting is not None and self._underway is None and not resting.unsent
         return (rests or self._idle is not None) and not self.draining
 
     @property
@@ -110,7 +112,7 @@ class HttpConnection:
             return True
         if self._exchange is not None:
             return self._exchange.lag_s > 0
-        is_sending = isinstance(self._stream, ReactorStream) and self._stream.busy
+        is_sending = isinstance(self._stream, ReactorStream) and bool(self._stream.unsent)
         return self._request is None and self._underway is None and not is_sending
 
     async def take_turn(self) -> None:
@@ -310,7 +312,8 @@ class HttpConnection:
             request = self._request = self._reader.read_whole(piece)
             if request is None:
                 self._reader.receive(piece)
-            elif shortcut is not None and request.keep_alive and not request.upgrade and not stream.busy:
+            elif shortcut is not None and request.keep_alive and not request.upgrade and not stream.unsent:
+                self.now = stream.reactor.now
                 self._underway = shortcut(self, request)
         except OSError:
             pass  # the task meets the same, and says so
@@ -320,13 +323,7 @@ class HttpConnection:
             stream.rouse()
         else:
             self._request = None
-            stream.prolong(stream.now + SHORTCUT_S)
-
-    @property
-    def now(self) -> float:
-        """The time, within a shortcut."""
-        assert self._resting is not None
-        return self._resting.now
+            stream.prolong(self.now + SHORTCUT_S)
 
     @property
     def rests(self) -> bool:
@@ -337,7 +334,7 @@ class HttpConnection:
         """Answer the GET that a shortcut has taken, whole. At most `limits.SOON_BYTES_MAX`, fields included."""
         stream = self._resting
         assert stream is not None and self._underway is not None
-        sent = stream.send_soon(whole_answer(status, fields, date(), body))
+        sent = stream.send_soon(whole_answer(status, fields, b"" if fields.dated else date(), body))
         assert sent, "the answer before is gone, and this one is small"
         self._underway = None
         self._counts.requests += 1
@@ -346,7 +343,7 @@ class HttpConnection:
         if stream.readable:
             stream.rouse()
         else:
-            stream.prolong(stream.now + self.limits.keep_alive_s)
+            stream.prolong(stream.reactor.now + self.limits.keep_alive_s)
 
     def hand_over(self) -> None:
         """Leave the request that a shortcut has taken to the handler; it finds it as `Exchange.underway`."""

@@ -21,12 +21,11 @@ _TOLD_BY_RELAYS = (b"x-forwarded", b"x-freecloud-", b"x-original-", b"x-rewrite-
 _NOT_TAKEN_OVER = HOP_BY_HOP | {b"host", b"content-length", b"expect", b"forwarded", b"x-real-ip", b"via"}
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Address:
-    """Where a request goes on its upstream. Plain slots: there is one for each request."""
+    """Where a request goes on its upstream."""
 
-    target: bytes  # path and query there
-    prefix: bytes = b""  # what was cut off the path, told to the upstream; b"" for nothing
+    prefix: bytes = b""  # what is cut off the path, told to the upstream; b"" for nothing
     extra: tuple[tuple[bytes, bytes], ...] = ()  # fields that the relay adds
 
 
@@ -49,7 +48,8 @@ def upstream_head(request: RequestHead, endpoints: Endpoints, address: Address, 
         told += b"content-length: %d\r\n" % length
     if request.upgrade and passes_upgrade(request):
         told += b"connection: Upgrade\r\nupgrade: websocket\r\n"
-    return b"%b %b HTTP/1.1\r\n%b%b\r\n" % (request.method.encode(), address.target, fields.onward, told)
+    target = request.target.removeprefix(address.prefix)
+    return b"".join((request.method.encode(), b" ", target, b" HTTP/1.1\r\n", fields.onward, told, b"\r\n"))
 
 
 def _passed_on(headers: Headers) -> Headers:

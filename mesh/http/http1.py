@@ -96,10 +96,6 @@ class _Reader:
         """Everything received beyond the current message: the first bytes of an upgraded connection."""
         return self._inbox.take(len(self._inbox.bytes_held))
 
-    def _rests(self) -> bool:
-        """Is one message read to its end, and nothing received of the next?"""
-        return self.complete and not self._inbox.bytes_held and not self._inbox.ended
-
     def _cut_head(self) -> bytes | Signal:
         """The next head with its empty line; one empty line before it is passed over (RFC 9112 2.2)."""
         held = self._inbox.bytes_held
@@ -149,7 +145,8 @@ class RequestReader(_Reader):
 
     def read_whole(self, piece: bytes) -> RequestHead | None:
         """The request that is all of this piece, as most are that have no body; None leaves it to be received."""
-        if not self._rests() or piece.find(b"\r\n\r\n") != len(piece) - 4:
+        inbox = self._inbox
+        if not self.complete or inbox.bytes_held or inbox.ended or piece.find(b"\r\n\r\n") != len(piece) - 4:
             return None
         try:
             request = parse_request_head(piece, self._limits)
@@ -187,8 +184,8 @@ class ResponseReader(_Reader):
     def read_whole(self, piece: bytes) -> tuple[ResponseHead, bytes] | None:
         """The answer to a GET that is all of this piece, if it has a Content-Length and another may follow; None leaves
         the piece to be received."""
-        end = piece.find(b"\r\n\r\n") + 4
-        if end < 4 or not self._rests():
+        end, inbox = piece.find(b"\r\n\r\n") + 4, self._inbox
+        if end < 4 or not self.complete or inbox.bytes_held or inbox.ended:
             return None
         try:
             head = parse_response_head(piece[:end], "GET", self._limits)

@@ -46,7 +46,8 @@ class Reactor:
         self._rows = Rows(row_s)
         self._clock = reader()
         self._sweep = trio.CancelScope()
-        self._nearest = inf
+        self.nearest = inf
+        """When it is looked next whose time is up."""
         self.now = 0.0
         """When it was last looked what has arrived."""
 
@@ -108,8 +109,8 @@ class Reactor:
 
     def wait_until(self, deadline: float) -> None:
         """Somebody waits no longer than this."""
-        if deadline < self._nearest:
-            self._nearest = self._sweep.deadline = deadline
+        if deadline < self.nearest:
+            self.nearest = self._sweep.deadline = deadline
 
     def watch_room(self, sock: socket.socket) -> None:
         """Something was left unsent: `signal` tells when there is room for more."""
@@ -143,10 +144,10 @@ class Reactor:
     async def _expire(self) -> None:
         """Wake whoever has waited long enough. One timer for all: they are many, and nearly all end in time."""
         while True:
-            with trio.CancelScope(deadline=self._nearest) as self._sweep:
+            with trio.CancelScope(deadline=self.nearest) as self._sweep:
                 await trio.sleep_forever()
             now = trio.current_time()
-            self._nearest = max(now + SWEEP_S, min((each.expire(now) for each in self._streams.values()), default=inf))
+            self.nearest = max(now + SWEEP_S, min((each.expire(now) for each in self._streams.values()), default=inf))
 
 
 @asynccontextmanager
@@ -171,27 +172,31 @@ async def reacting(row_s: float = ROW_S) -> AsyncIterator[Reactor | None]:
 
 
 class ReactorStream:
-    """A connected socket that knows whether there is anything to read; a `ByteStream`."""
+    """A connected socket that knows whether there is anything to read; a `ByteStream`.
+
+    What callbacks ask for each request are plain attributes: a property costs as much as a call.
+    """
 
     __slots__ = (
         "_ending",
         "_has_come",
         "_interrupted",
-        "_on_ready",
         "_queued",
-        "_reactor",
         "_sock",
         "_turns",
-        "_unsent",
         "_until",
         "_waiter",
+        "on_ready",
+        "reactor",
         "readable",
+        "resting",
+        "unsent",
     )
 
     def __init__(self, sock: socket.socket, reactor: Reactor) -> None:
         sock.setblocking(False)
         self._sock = sock
-        self._reactor = reactor
+        self.reactor = reactor
         self.readable = True
         """May there be something to read, or the end?"""
         self._ending = False  # the other side has finished, or the connection broke: reading tells
@@ -199,10 +204,14 @@ class ReactorStream:
         self._until = inf
         self._has_come = False
         self._interrupted = False
-        self._unsent = b""
+        self.unsent = b""
+        """What is left to send; to be read only."""
         self._queued = False  # the reactor will send it in a moment
         self._turns = 0
-        self._on_ready: Callable[[], None] | None = None
+        self.on_ready: Callable[[], None] | None = None
+        """Is called whenever there is something to read; it may be set as long as nobody waits for that."""
+        self.resting = False
+        """Does somebody `rest` with a callback, and hasn't been woken yet?"""
         try:
             reactor.watch(self, sock)
         except OSError:
@@ -250,23 +259,9 @@ class ReactorStream:
         return self.receive_now(max_bytes)
 
     @property
-    def now(self) -> float:
-        """The time, within a callback."""
-        return self._reactor.now
-
-    @property
     def ending(self) -> bool:
         """Has the other side finished, or the connection broken? What it has sent before may still be there."""
         return self._ending
-
-    @property
-    def busy(self) -> bool:
-        """Is there something left to send?"""
-        return bool(self._unsent)
-
-    def call(self, on_ready: Callable[[], None] | None) -> None:
-        """Have this called, whenever there is something to read, as long as nobody waits for that."""
-        self._on_ready = on_ready
 
     async def rest(self, on_ready: Callable[[], None] | None, deadline: float) -> bool:
         """Wait while this deals with what arrives; None: until something has arrived, or the connection ends.
@@ -275,17 +270,12 @@ class ReactorStream:
             True once `rouse` was called; False at the deadline, which `prolong` moves, or after `interrupt`.
         """
         assert self._waiter is None, "one task reads"
-        self._on_ready = on_ready
+        self.on_ready, self.resting = on_ready, on_ready is not None
         self._waiter = trio.lowlevel.current_task()
         self._until = deadline
-        self._reactor.wait_until(deadline)
+        self.reactor.wait_until(deadline)
         await trio.lowlevel.wait_task_rescheduled(self._abort)
         return self._has_come
-
-    @property
-    def resting(self) -> bool:
-        """Does somebody `rest`, and hasn't been woken yet?"""
-        return self._waiter is not None and self._on_ready is not None
 
     def rouse(self) -> None:
         """End somebody's `rest`."""
@@ -294,7 +284,8 @@ class ReactorStream:
     def prolong(self, deadline: float) -> None:
         """Whoever waits does so until then."""
         self._until = deadline
-        self._reactor.wait_until(deadline)
+        if deadline < self.reactor.nearest:
+            self.reactor.wait_until(deadline)
 
     def interrupt(self) -> None:
         """Whoever waits to read waits no longer."""
@@ -303,12 +294,13 @@ class ReactorStream:
 
     def _abort(self, _: object) -> trio.lowlevel.Abort:
         """Whoever waits is cancelled."""
-        self._waiter = self._on_ready = None
+        self._waiter = self.on_ready = None
+        self.resting = False
         return trio.lowlevel.Abort.SUCCEEDED
 
     def _wake(self, has_come: bool) -> None:
         waiter, self._waiter = self._waiter, None
-        self._on_ready = None  # who is awake sees to it
+        self.on_ready, self.resting = None, False  # who is awake sees to it
         if waiter is not None:
             self._has_come = has_come
             trio.lowlevel.reschedule(waiter)
@@ -321,9 +313,9 @@ class ReactorStream:
     async def send_before(self, data: bytes, deadline: float) -> bool:
         """As `send_all`; False when the time is up, and the connection of no further use."""
         await self._take_turn()
-        self._unsent += data
+        self.unsent += data
         self._send()
-        return not self._unsent or await self._send_rest(deadline)
+        return not self.unsent or await self._send_rest(deadline)
 
     def send_now(self, blocks: Sequence[bytes | memoryview]) -> int:
         """How much of these the kernel took, though nothing may be waiting to leave before them."""
@@ -345,11 +337,11 @@ class ReactorStream:
             False: It is too large, or one is waiting already, as when a client asks without waiting for answers: send
             it, at its reader's pace.
         """
-        if self._queued or self._unsent or len(block) > SOON_BYTES_MAX:
+        if self._queued or self.unsent or len(block) > SOON_BYTES_MAX:
             return False
-        self._unsent = block
+        self.unsent = block
         self._queued = True
-        self._reactor.send_soon(self)
+        self.reactor.send_soon(self)
         return True
 
     def keep_unsent_below(self, size_bytes: int) -> None:
@@ -359,7 +351,7 @@ class ReactorStream:
 
     def take_back(self) -> None:
         """What `send_soon` has kept, and is not gone yet, stays here."""
-        self._unsent = b""
+        self.unsent = b""
 
     async def send_eof(self) -> None:
         await self.send_all(b"")
@@ -375,25 +367,25 @@ class ReactorStream:
             with contextlib.suppress(OSError):
                 self._send()
             trio.lowlevel.notify_closing(self._sock)
-            self._reactor.forget(self._sock)
+            self.reactor.forget(self._sock)
             self._sock.close()
             self.readable = True
             self._wake(True)  # whoever reads is told
 
     def _send(self) -> None:
         """As much as the kernel takes now."""
-        if self._unsent:
+        if self.unsent:
             try:
-                self._unsent = self._unsent[self._sock.send(self._unsent) :]
+                self.unsent = self.unsent[self._sock.send(self.unsent) :]
             except BlockingIOError:
                 return  # there is no room now
 
     async def _send_rest(self, deadline: float) -> bool:
         with trio.CancelScope(deadline=deadline):
-            while self._unsent:
+            while self.unsent:
                 await trio.lowlevel.wait_writable(self._sock)
                 self._send()
-        return not self._unsent
+        return not self.unsent
 
     async def _take_turn(self) -> None:
         self._turns += 1
@@ -405,36 +397,34 @@ class ReactorStream:
 
     def signal(self, events: int) -> None:
         """Something has arrived, the connection ends, or there is room for what was left unsent."""
-        if events == select.EPOLLIN:
-            self._tell()
-            return
-        if events & select.EPOLLOUT and self._unsent:
-            self.flush()
-        if events & ~(select.EPOLLIN | select.EPOLLOUT):
-            self._ending = True
-        if events & ~select.EPOLLOUT:
-            self._tell()
+        if events != select.EPOLLIN:
+            if events & select.EPOLLOUT and self.unsent:
+                self.flush()
+            if events & ~(select.EPOLLIN | select.EPOLLOUT):
+                self._ending = True  # reading tells what is wrong
+            if events == select.EPOLLOUT:
+                return
+        self.readable = True
+        if self.on_ready is not None:
+            self.on_ready()
+        else:
+            self._wake(True)
 
     def flush(self) -> None:
         """Send what `send_soon` has kept."""
         self._queued = False
-        if self._sock.fileno() < 0:
-            return
         try:
-            self._send()
+            if unsent := self.unsent:
+                self.unsent = unsent[self._sock.send(unsent) :]
+        except BlockingIOError:
+            pass  # there is no room now
         except OSError:
-            self._unsent = b""
-            self._ending = True  # reading tells what is wrong
-            self._tell()
-        if self._unsent:
-            self._reactor.watch_room(self._sock)
-
-    def _tell(self) -> None:
-        self.readable = True
-        if self._on_ready is not None:
-            self._on_ready()
-        else:
-            self._wake(True)
+            if self._sock.fileno() < 0:
+                return
+            self.unsent = b""
+            self.signal(select.EPOLLERR)
+        if self.unsent:
+            self.reactor.watch_room(self._sock)
 
     def expire(self, now: float) -> float:
         """End a wait whose time is up; returns when that will be."""

@@ -102,7 +102,7 @@ class SocketLine:
                     is_over = self._is_ending  # since the wait for an answer
                     piece = None if is_over else await self._stream.receive_before(RECEIVE_BYTES, deadline)
                 self._came = b""
-                self._stream.call(self._look)
+                self._stream.on_ready = self._look
                 self._look()  # it may have gone before that
             else:
                 with trio.CancelScope(deadline=deadline) as self._waiting:
@@ -172,7 +172,7 @@ class _Answering:
         if self.asked:
             return
         stream = self._stream
-        if stream.busy:  # the client does not read what it was told: from now on it is answered at its own pace
+        if stream.unsent:  # the client does not read what it was told: from now on it is answered at its own pace
             stream.rouse()
             return
         try:

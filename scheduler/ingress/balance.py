@@ -93,9 +93,13 @@ class Balancer:
         Args:
             tried: Those that this request has been to.
         """
-        free = [target for target in candidates if target not in tried and self._room(target)]
+        free = []
+        for target in candidates:
+            load = self._loads.get(target)
+            if target not in tried and (load is None or load.in_flight - load.answered < self._in_flight_max):
+                free.append(target)
         if len(free) > 1:
-            free = [target for target in free if self._loads.get(target, _NEW).aside_until <= now] or free
+            free = self._not_aside(now, free) or free
         if len(free) <= 1:
             return free[0] if free else None
         draw = self._rng.random
@@ -103,9 +107,12 @@ class Balancer:
         first, second = free[index], free[index - 1 - int(draw() * (len(free) - 1))]
         return second if self._is_cheaper(now, second, first) else first
 
+    def _not_aside(self, now: float, targets: list[Target]) -> list[Target]:
+        return [target for target in targets if self._loads.get(target, _NEW).aside_until <= now]
+
     def begin(self, target: Target) -> None:
         """A request goes to this replica."""
-        self._load(target).in_flight += 1
+        (self._loads.get(target) or self._load(target)).in_flight += 1
 
     def answers(self, target: Target) -> None:
         """The answer to one has begun; told again by `end` or `release`."""
@@ -113,8 +120,9 @@ class Balancer:
 
     def end(self, now: float, target: Target, latency_s: float | None, *, answered: bool = False) -> None:
         """It is over; `latency_s` until its answer began, None when the replica failed."""
-        load = self._load(target)
-        load.in_flight = max(0, load.in_flight - 1)
+        load = self._loads.get(target) or self._load(target)
+        if load.in_flight:
+            load.in_flight -= 1
         load.answered -= answered
         if latency_s is None:
             load.failures += 1
@@ -163,10 +171,6 @@ class Balancer:
             load = self._loads[target] = _Load()
         return load
 
-    def _room(self, target: Target) -> bool:
-        load = self._loads.get(target)
-        return load is None or load.in_flight - load.answered < self._in_flight_max
-
 
 def _current(load: _Load, now: float) -> float:
     return max(LATENCY_FLOOR_S, faded(load.latency_s, now - load.noted_at))
@@ -174,7 +178,8 @@ def _current(load: _Load, now: float) -> float:
 
 def smoothed(average_s: float, latency_s: float, elapsed_s: float) -> float:
     """The average after one more latency; a lower one counts for more the longer nothing was heard."""
-    weight = WEIGHT if latency_s > average_s else max(WEIGHT, 1.0 - math.exp(-max(0.0, elapsed_s) / DECAY_S))
+    is_long_ago = latency_s <= average_s and elapsed_s > WEIGHT * DECAY_S
+    weight = max(WEIGHT, 1.0 - math.exp(-elapsed_s / DECAY_S)) if is_long_ago else WEIGHT
     return average_s + weight * (latency_s - average_s)
 
 
@@ -210,7 +215,8 @@ class RetryBudget:
     noted_at: float = -math.inf
 
     def note_request(self, now: float) -> None:
-        self._fade(now)
+        if now != self.noted_at:  # those of one row come at one time
+            self._fade(now)
         self.reserve += self.share
 
     def take(self, now: float, *, leaving: float = 0.0) -> bool:

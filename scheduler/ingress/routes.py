@@ -21,7 +21,7 @@ from mesh.dataclass import dataclass
 from mesh.names import NodeId
 
 APP_NAME = re.compile(r"[a-z0-9-]{1,40}")
-PATH_PREFIX = "/apps/"
+PATH_PREFIX = b"/apps/"
 
 
 class Target(NamedTuple):
@@ -91,23 +91,22 @@ def build_routes(
     return RouteTable({name: _route(name, placed, nodes, reports) for name, placed in by_app.items()})
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Asked:
-    """Which app a request is for, and what of its path is the app's."""
+    """Which app a request is for, and what of its path is not the app's."""
 
     app: str
-    path: str
-    prefix: str  # what was cut off; "" when the app was named by Host
+    prefix: bytes  # b"" when the app was named by Host
 
 
 @dataclass(frozen=True, slots=True)
 class Redirect:
     """The path names an app and nothing within it; a relative link there would miss the app."""
 
-    path: str
+    path: bytes
 
 
-def find_app(host: str, path: str, suffixes: tuple[str, ...]) -> Asked | Redirect | None:
+def find_app(host: bytes, path: bytes, suffixes: tuple[str, ...]) -> Asked | Redirect | None:
     """The app that a request is for: by Host `NAME.SUFFIX`, or by path `/apps/NAME/`; None when it names none.
 
     A Host that names an app wins: there, `/apps/…` is the app's own path.
@@ -116,24 +115,25 @@ def find_app(host: str, path: str, suffixes: tuple[str, ...]) -> Asked | Redirec
         host: As sent, port included.
         suffixes: Names under which apps live, in lower case: "localhost" and what was configured.
     """
-    app = _app_of_host(host, suffixes)
-    if app is not None:
-        return Asked(app, path, "")
+    asked = _asked_by_host(host, suffixes)
+    if asked is not None:
+        return asked
     if not path.startswith(PATH_PREFIX):
         return None
-    label, slash, rest = path[len(PATH_PREFIX) :].partition("/")
-    if not APP_NAME.fullmatch(label):
+    label, slash, _ = path[len(PATH_PREFIX) :].partition(b"/")
+    if not APP_NAME.fullmatch(app := label.decode("latin-1")):
         return None
     prefix = PATH_PREFIX + label
-    return Asked(label, "/" + rest, prefix) if slash else Redirect(prefix + "/")
+    return Asked(app, prefix) if slash else Redirect(prefix + b"/")
 
 
 @lru_cache(maxsize=256)
-def _app_of_host(host: str, suffixes: tuple[str, ...]) -> str | None:
+def _asked_by_host(sent: bytes, suffixes: tuple[str, ...]) -> Asked | None:
     """The app that this Host names; clients ask for few, and often."""
+    host = sent.decode("latin-1")
     name = host.rsplit(":", 1)[0] if not host.endswith("]") else host
     label, dot, rest = name.lower().removesuffix(".").partition(".")
-    return label if dot and rest in suffixes and APP_NAME.fullmatch(label) else None
+    return Asked(label, b"") if dot and rest in suffixes and APP_NAME.fullmatch(label) else None
 
 
 def _route(

@@ -102,9 +102,7 @@ class Serving:
             self._app = self._taken.asked.app
             await self._serve(self._taken.asked)
             return
-        asked = find_app(
-            self._request.host.decode("latin-1"), self._request.path.decode("latin-1"), self._ingress.config.suffixes
-        )
+        asked = find_app(self._request.host, self._request.path, self._ingress.config.suffixes)
         if isinstance(asked, Redirect):
             await self._redirect(asked)
             return
@@ -220,7 +218,7 @@ class Serving:
         if upstream is None:
             return None
         try:
-            address = address_of(self._request, asked, self._at)
+            address = address_of(asked.prefix, self._at.assignment_index)
             limits = self._ingress.config.relay
             self._outcome = await relay(self._exchange, upstream, body, address, limits, answers)
         except BaseException:
@@ -264,7 +262,7 @@ class Serving:
         return winner.upstream
 
     def _runner(self, target: Target, asked: Asked, upstream: Upstream | None) -> Runner:
-        address = address_of(self._request, asked, target)
+        address = address_of(asked.prefix, target.assignment_index)
         head = upstream_head(self._request, self._exchange.endpoints, address, NO_BODY)
         return Runner(target, head, self._connect_until(), upstream)
 
@@ -331,7 +329,7 @@ class Serving:
         await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
 
     async def _redirect(self, redirect: Redirect) -> None:
-        location = redirect.path.encode("latin-1")
+        location = redirect.path
         if self._request.query:
             location += b"?" + self._request.query
         self._status = 308

@@ -55,20 +55,18 @@ class Shortcut:
         """Pass the request on, if it is one of the many; None leaves it to the ingress."""
         if request.method != "GET":
             return None
-        asked = find_app(request.host.decode("latin-1"), request.path.decode("latin-1"), self._suffixes)
-        route = self.routes.apps.get(asked.app) if isinstance(asked, Asked) else None
-        if route is None:
+        asked = find_app(request.host, request.path, self._suffixes)
+        if not isinstance(asked, Asked) or (route := self.routes.apps.get(asked.app)) is None:
             return None
-        assert isinstance(asked, Asked)
         now = client.now
         target = self.balancer.choose(now, route.ready)
-        if target is None or not self.pool.has_room(target):
+        if target is None or not ((is_local := self.pool.is_local(target)) or self.pool.has_room(target)):
             return None
         self.accounts.begin()
         self._budget.note_request(now)
         self.balancer.begin(target)
         taken = Taken(self, client, request, asked, target, now)
-        if not taken.send():
+        if not (is_local and taken.send()):
             client.hand_over()  # to the replica that was drawn: another draw would favour those of this node
         return taken
 
@@ -92,19 +90,14 @@ class Taken:
         self.at_ms = int(time.time() * 1000)
 
     def send(self) -> bool:
-        """Pass the request on over a connection at rest; False if there is none."""
-        pool, target, request = self._shortcut.pool, self.target, self.request
-        upstream = pool.take(target) if pool.is_local(target) else None
-        if upstream is None:
+        """Pass the request on to a replica of this node, over a connection at rest; False if there is none."""
+        upstream = self._upstream = self._shortcut.pool.take(self.target)
+        if upstream is None or not isinstance(stream := upstream.stream, ReplicaStream):
+            return False  # or there is no reactor on this system
+        address = address_of(self.asked.prefix, self.target.assignment_index)
+        if not stream.send_soon(upstream_head(self.request, self._client.endpoints, address, NO_BODY)):
             return False
-        self._upstream = upstream
-        if not isinstance(upstream.stream, ReplicaStream):
-            return False  # there is no reactor on this system
-        address = address_of(request, self.asked, target)
-        if not upstream.stream.send_soon(upstream_head(request, self._client.endpoints, address, NO_BODY)):
-            return False
-        self._stream = upstream.stream
-        self._stream.call(self._look)
+        self._stream, stream.on_ready = stream, self._look
         return True
 
     def abandon(self) -> None:
@@ -117,7 +110,7 @@ class Taken:
     def hand_over(self) -> Upstream | None:
         """The connection to the replica, if it has one, for whoever goes on."""
         if self._stream is not None and self._upstream is not None:
-            self._stream.call(None)
+            self._stream.on_ready = None
             self._upstream.sent_at = self.began
         return self._upstream
 
@@ -125,7 +118,7 @@ class Taken:
         """Something has come from the replica: a whole answer is passed on."""
         stream, upstream = self._stream, self._upstream
         assert stream is not None and upstream is not None
-        if stream.busy:  # it speaks before it was asked, so nobody knows whose answer comes next
+        if stream.unsent:  # it speaks before it was asked, so nobody knows whose answer comes next
             stream.take_back()
             upstream.close()
             self._stream = self._upstream = None
@@ -139,7 +132,8 @@ class Taken:
                 return
             answer = upstream.reader.read_whole(piece)
             if answer is not None:
-                self._pass_on(stream, upstream, *answer)
+                head, body = answer
+                self._pass_on(stream, upstream, head, body)
                 return
             upstream.reader.receive(piece)
             stream.acknowledge()
@@ -151,8 +145,8 @@ class Taken:
 
     def _pass_on(self, stream: ReplicaStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:
         self._client.answer(head.status, downstream_fields(head), body)
-        shortcut, now = self._shortcut, stream.now
-        stream.call(None)
+        shortcut, now = self._shortcut, stream.reactor.now
+        stream.on_ready = None
         shortcut.balancer.end(now, self.target, now - self.began)
         if not shortcut.pool.keep(now, self.target, upstream):
             upstream.close()
@@ -181,18 +175,13 @@ class Taken:
 
 def request_id_of(request: RequestHead) -> str:
     """The client's own name for its request, by which it finds its account; "" for none."""
-    return (request.header(b"x-request-id") or b"")[:REQUEST_ID_CHARACTERS_MAX].decode("latin-1")
-
-
-def address_of(request: RequestHead, asked: Asked, target: Target) -> Address:
-    """Where a request for an app goes on its replica."""
-    whole = request.target
-    if asked.prefix:
-        path = asked.path.encode("latin-1")
-        whole = path + b"?" + request.query if request.query or whole.endswith(b"?") else path
-    return Address(whole, asked.prefix.encode(), _assignment(target.assignment_index))
+    for name, value in request.headers:
+        if name == b"x-request-id":
+            return value[:REQUEST_ID_CHARACTERS_MAX].decode("latin-1")
+    return ""
 
 
 @lru_cache(maxsize=256)
-def _assignment(index: int) -> tuple[tuple[bytes, bytes], ...]:
-    return ((b"x-freecloud-assignment", b"%d" % index),)
+def address_of(prefix: bytes, assignment_index: int) -> Address:
+    """Where a request for an app goes on its replica."""
+    return Address(prefix, ((b"x-freecloud-assignment", b"%d" % assignment_index),))

@@ -111,6 +111,7 @@ class UpstreamPool:
         reactor: Callable[[], Reactor | None] = lambda: None,
     ) -> None:
         self._upstreams = upstreams
+        self.is_local = upstreams.is_local
         self._reactor = reactor
         self._limits = limits
         self._idle_s = idle_s
@@ -123,7 +124,7 @@ class UpstreamPool:
 
     async def open(self, target: Target, *, deadline: float) -> Upstream:
         """A new connection; raises as `Upstreams.open` does."""
-        if self._upstreams.is_local(target):
+        if self.is_local(target):
             local = await self._upstreams.open(target, deadline=deadline)
             if isinstance(local, LoopbackStream) and (reactor := self._reactor()) is not None:
                 local = local.within(reactor)
@@ -136,13 +137,9 @@ class UpstreamPool:
             raise
         return Upstream(stream, self._limits, on_closed=lambda: self._count(target, -1))
 
-    def is_local(self, target: Target) -> bool:
-        """Does this replica run on this node?"""
-        return self._upstreams.is_local(target)
-
     def has_room(self, target: Target) -> bool:
         """Whether its app may have one more connection to that node."""
-        if self._upstreams.is_local(target):
+        if self.is_local(target):
             return True
         return self._tunnels_of[target.node, target.app] < TUNNELS_MAX - self._tunnels[target.node]
 
@@ -169,7 +166,7 @@ class UpstreamPool:
         resting = self._idle.get(target)
         if resting is None:
             resting = self._idle[target] = []
-        limit = IDLE_LOCAL_MAX if self._upstreams.is_local(target) else IDLE_REMOTE_MAX
+        limit = IDLE_LOCAL_MAX if self.is_local(target) else IDLE_REMOTE_MAX
         if len(resting) >= limit or (self._served is not None and target not in self._served):
             return False
         upstream.idle_since = now

@@ -29,11 +29,11 @@ async def relayed(head: bytes) -> AsyncIterator[tuple[Wire, Wire, list[Outcome]]
     """The client's end and the app's, once this head has passed; nothing is buffered between them."""
     ours, theirs = trio.testing.lockstep_stream_pair()
     outcomes: list[Outcome] = []
-    asked = find_app("web.localhost", "/", ("localhost",))
+    asked = find_app(b"web.localhost", b"/", ("localhost",))
     assert isinstance(asked, Asked)
 
     async def handle(exchange: Exchange) -> None:
-        address = address_of(exchange.request, asked, target_of("web-1"))
+        address = address_of(asked.prefix, target_of("web-1").assignment_index)
         outcomes.append(await relay(exchange, Upstream(ours, LIMITS), RequestBody(exchange), address, LIMITS))
         if outcomes[0].fate in (Fate.TIMED_OUT, Fate.BAD_ANSWER):
             await exchange.respond(504, [])

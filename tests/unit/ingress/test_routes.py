@@ -101,15 +101,15 @@ def test_replicas_of_suspected_nodes_are_kept_apart() -> None:
 @pytest.mark.parametrize(
     ("host", "path", "found"),
     [
-        ("web.localhost", "/x", Asked("web", "/x", "")),
-        ("WEB.localhost:6781", "/x", Asked("web", "/x", "")),
-        ("web.localhost.", "/x", Asked("web", "/x", "")),
-        ("web.apps.test", "/", Asked("web", "/", "")),
-        ("web.localhost", "/apps/other/", Asked("web", "/apps/other/", "")),
-        ("127.0.0.1:6781", "/apps/web/", Asked("web", "/", "/apps/web")),
-        ("[::1]:6781", "/apps/web/a/b", Asked("web", "/a/b", "/apps/web")),
-        ("", "/apps/web/a", Asked("web", "/a", "/apps/web")),
-        ("localhost", "/apps/web", Redirect("/apps/web/")),
+        ("web.localhost", "/x", Asked("web", b"")),
+        ("WEB.localhost:6781", "/x", Asked("web", b"")),
+        ("web.localhost.", "/x", Asked("web", b"")),
+        ("web.apps.test", "/", Asked("web", b"")),
+        ("web.localhost", "/apps/other/", Asked("web", b"")),
+        ("127.0.0.1:6781", "/apps/web/", Asked("web", b"/apps/web")),
+        ("[::1]:6781", "/apps/web/a/b", Asked("web", b"/apps/web")),
+        ("", "/apps/web/a", Asked("web", b"/apps/web")),
+        ("localhost", "/apps/web", Redirect(b"/apps/web/")),
         ("localhost", "/", None),
         ("a.b.localhost", "/", None),
         ("web.localhost.evil.test", "/", None),
@@ -119,4 +119,4 @@ def test_replicas_of_suspected_nodes_are_kept_apart() -> None:
     ],
 )
 def test_an_app_is_named_by_host_or_else_by_path(host: str, path: str, found: object) -> None:
-    assert find_app(host, path, ("localhost", "apps.test")) == found
+    assert find_app(host.encode(), path.encode(), ("localhost", "apps.test")) == found

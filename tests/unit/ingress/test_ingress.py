@@ -403,7 +403,7 @@ async def test_an_app_that_hangs_on_another_node_leaves_that_nodes_others_reacha
         await trio.sleep_forever()
 
     async with field_of() as field, trio.open_nursery() as nursery:
-        monkeypatch.setattr(field.upstreams, "is_local", lambda target: False)
+        field.upstreams.elsewhere |= {ONE, other}
         await field.replica(ONE, hang)
         await field.replica(other, naming("other"))
         field.ingress.set_routes(table_of(ONE, other))

@@ -18,6 +18,9 @@ from mesh.errors import ExhaustedError
 SMALL_BYTES_MAX = 64 * 1024
 """So much comes with a head anyway, in one read."""
 
+WAITING_A_PLACE = 32
+"""Those that wait do not give way to a newcomer, so one token must not have all of a node's connections wait."""
+
 
 class LargeBodies:
     """The places of all tokens; this machine's owner needs none."""
@@ -56,18 +59,19 @@ class Arrival:
         """Wait until a body that has this size at least may be read on.
 
         Raises:
-            ExhaustedError: No place became free in the time that a body may pause.
+            ExhaustedError: Too many wait, or no place became free in the time that a body may pause.
         """
         if size_bytes <= SMALL_BYTES_MAX or self._places is not None or self._principal is OWNER:
             return
         limits, places = self._bodies.limits, self._bodies.places_of(self._principal)
-        with trio.move_on_after(limits.http_body_idle_s):
-            await places.acquire()
-            self._places = places
-            return
+        if places.statistics().tasks_waiting < WAITING_A_PLACE * limits.api_bodies_a_token:
+            with trio.move_on_after(limits.http_body_idle_s):
+                await places.acquire()
+                self._places = places
+                return
         raise ExhaustedError(
             f"{self._principal.name} sends too many large bodies at once",
-            why=f"limits.api_bodies_a_token is {limits.api_bodies_a_token}, and none of them has ended in time",
+            why=f"limits.api_bodies_a_token is {limits.api_bodies_a_token}",
             hint="send fewer at a time, or use another token",
             code="limit.bodies",
         )

@@ -12,7 +12,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from daemon.api.auth import OWNER, Principal
 from daemon.api.body import json_of
-from daemon.api.large_bodies import SMALL_BYTES_MAX, LargeBodies
+from daemon.api.large_bodies import SMALL_BYTES_MAX, WAITING_A_PLACE, LargeBodies
 from daemon.api.operations import Call, schema
 from daemon.limits import NodeLimits
 from mesh.errors import ExhaustedError
@@ -82,6 +82,15 @@ async def test_who_stalls_holds_up_the_large_bodies_of_its_token_alone_and_not_f
         nursery.cancel_scope.cancel()
     await wait_all_tasks_blocked()
     assert await senders.seconds_for(PLACES, ONE, 16) == 0
+
+
+async def test_only_so_many_wait() -> None:
+    senders = Senders()
+    async with trio.open_nursery() as nursery:
+        await senders.stall(nursery, PLACES + PLACES * WAITING_A_PLACE, announced=True)
+        with trio.fail_after(0.001), pytest.raises(ExhaustedError, match="too many large bodies"):
+            await senders.send(ONE, 2)
+        nursery.cancel_scope.cancel()
 
 
 async def test_a_place_is_free_again_after_a_refusal_while_others_keep_theirs() -> None:

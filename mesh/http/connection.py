@@ -61,6 +61,7 @@ class HttpConnection:
         handler: Called once a request, one at a time.
         counts: The server's, added to.
         lane: The server's, for those who cost others their time.
+        overdue: The server's too, for those whose head is; they come in thousands, and would fill the other one.
         address: Whom this counts for; "" for nobody.
     """
 
@@ -74,6 +75,7 @@ class HttpConnection:
         shortcut: Shortcut | None = None,
         *,
         lane: SlowLane,
+        overdue: SlowLane,
         address: str,
     ) -> None:
         self.endpoints = endpoints
@@ -83,6 +85,7 @@ class HttpConnection:
         self._counts = counts
         self.reached = counts.reached
         self._lane = lane
+        self._overdue = overdue
         self._address = address
         self._ahead = 0  # requests in a row that had come before the last answer left
         self._is_in_lane = False
@@ -115,15 +118,15 @@ class HttpConnection:
         is_sending = isinstance(self._stream, ReactorStream) and bool(self._stream.unsent)
         return self._request is None and self._underway is None and not is_sending
 
-    async def take_turn(self) -> None:
-        """Wait in the slow lane; meanwhile this connection gives way to a newcomer.
+    async def take_turn(self, lane: SlowLane | None = None) -> None:
+        """Wait in the slow lane, or in this one; meanwhile this connection gives way to a newcomer.
 
         Raises:
             OSError: The client is gone, and not just done with asking: what it has sent ahead is not worked off.
         """
         self._is_in_lane = True
         try:
-            await self._lane.take_turn(self._address)
+            await (lane or self._lane).take_turn(self._address)
         finally:
             self._is_in_lane = False
         if isinstance(self._stream, ReactorStream) and self._stream.ending:
@@ -254,11 +257,12 @@ class HttpConnection:
                 in_head, deadline = True, trio.current_time() + limits.head_time_s
             if not await self._fill_idle(deadline):
                 if is_new and await self._speaks_at_last():
+                    deadline = trio.current_time() + limits.head_time_s
                     continue
                 if self.draining or not reader.unread:
                     self._note_silence(first)
                     return None
-                await self.take_turn()  # these, too, come in crowds
+                await self.take_turn(self._overdue)  # these, too, come in crowds
                 self._counts.timed_out += 1
                 why = f"the limit is {limits.head_time_s:g} s"
                 raise HttpRefused("the request's head took too long", status=408, why=why, code="limit.head-time")
@@ -266,10 +270,14 @@ class HttpConnection:
     async def _speaks_at_last(self) -> bool:
         """One that has said nothing at all is closed in its turn: ten thousand that came together would leave together,
         and be back at once. Until then it costs no time, and gives way. Returns whether something came meanwhile."""
-        if self.draining or not isinstance(self._stream, ReactorStream):
+        if self.draining or not isinstance(stream := self._stream, ReactorStream):
             return False
-        await self.take_turn()
-        return self._stream.readable
+        if not stream.readable:
+            with trio.CancelScope() as self._idle:
+                stream.on_ready = self._idle.cancel
+                await self._overdue.take_turn(self._address)
+            self._idle = stream.on_ready = None
+        return stream.readable
 
     def _note_silence(self, first: bool) -> None:
         if not self.draining:

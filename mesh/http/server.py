@@ -73,7 +73,7 @@ class HttpServer:
         self.reactor: Reactor | None = None
         """Runs while the server does, for connections that its handler needs; None where there can be none."""
         self._counts = Counts()
-        self._lane = SlowLane()
+        self._lane, self._overdue = SlowLane(), SlowLane()
         self._connections: dict[HttpConnection, None] = {}
         self._admission = Admission(limits, self._counts.refused)
         self._accepted = 0
@@ -117,7 +117,7 @@ class HttpServer:
 
     async def drain(self, deadline: float) -> None:
         """Take no more connections, let idle ones end, give those at work until the deadline; then end all."""
-        self._draining = self._lane.is_open = True
+        self._draining = self._lane.is_open = self._overdue.is_open = True
         self._accepting.cancel()
         for connection in tuple(self._connections):
             connection.drain()
@@ -135,7 +135,7 @@ class HttpServer:
             self._admission.turned_away,
             counts.requests,
             tuple(sorted(counts.refused.items())),
-            self._lane.turns,
+            self._lane.turns + self._overdue.turns,
             counts.timed_out,
             counts.gone,
             counts.failed,
@@ -152,6 +152,7 @@ class HttpServer:
             self._counts,
             self._shortcut,
             lane=self._lane,
+            overdue=self._overdue,
             address=_counted(endpoints),
         )
         self._connections[connection] = None

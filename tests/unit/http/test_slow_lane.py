@@ -11,6 +11,7 @@ import trio.testing
 from mesh.http.exchange import CRUMBS_A_TURN, Exchange
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Endpoints
+from mesh.http.reactor import SWEEP_S
 from mesh.http.server import HttpServer
 from mesh.http.slow_lane import (
     ADDRESSES_MAX,
@@ -213,6 +214,20 @@ async def test_what_a_client_has_asked_ahead_takes_no_more_turns_once_it_is_gone
         while server.statistics().connections:
             await trio.testing.wait_all_tasks_blocked()
         assert server.statistics().slowed < 100
+
+
+async def test_who_waits_to_be_closed_is_heard_and_is_in_nobodys_way(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesh.http.slow_lane.TURN_EVERY_S", 3600.0)  # the first in each lane has a turn, and no other
+    async with connected(answer, replace(DEFAULT_LIMITS, head_time_s=0.05, ahead_max=0)) as (server, first):
+        async with await trio.open_tcp_stream(*first.socket.getpeername()) as late:
+            assert await first.receive_some() == b""
+            async with await trio.open_tcp_stream(*late.socket.getpeername()) as stalled:
+                await stalled.send_all(GET[:-2])
+                await trio.testing.wait_all_tasks_blocked(2 * SWEEP_S)  # both are overdue
+                await late.send_all(GET + LAST)
+                with trio.fail_after(10):
+                    assert b"".join([piece async for piece in late]).count(b" 200 ") == 2
+        assert server.statistics().slowed == 2
 
 
 @pytest.mark.autojump

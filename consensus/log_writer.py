@@ -28,6 +28,9 @@ IMPATIENT_S = 0.01
 """So long may this node's loop stand still for a write: to be woken for its end costs it more than most disks take.
 Whoever has waited in vain doesn't for a while, so that a slow disk holds up a tenth of all else at most."""
 
+FORGIVEN_S = 0.1
+"""Of such whiles, after as long without any: a quick disk has a slow write now and then, and the next is quick."""
+
 DISK_FULL = "the leader's disk is full; with some space freed there it goes on by itself"
 
 
@@ -93,7 +96,7 @@ class LogWriter:
             return ()
         if not self._thread.do_within(PATIENCE_S, self._next()):
             self._is_idle = False
-            self._impatient_until = now + IMPATIENT_S
+            self._impatient_until = max(self._impatient_until, now - FORGIVEN_S) + IMPATIENT_S
             return ()
         return self._note_written()
 

@@ -197,6 +197,8 @@ class Reads:
 
     def applied_to(self, index: int) -> bool:
         """The state machine here got this far; returns whether that answers any."""
+        if not self._to_apply:
+            return False
         ready = [(at, token) for at, token in self._to_apply if at <= index]
         if ready:
             self._to_apply = [(at, token) for at, token in self._to_apply if at > index]

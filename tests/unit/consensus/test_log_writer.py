@@ -14,9 +14,10 @@ import trio.testing
 from consensus.disk import File
 from consensus.log_records import GroupWrite
 from consensus.log_store import LogOptions, LogStore
-from consensus.log_writer import LogWriter
+from consensus.log_writer import FORGIVEN_S, IMPATIENT_S, LogWriter
 from consensus.raft.messages import EntryKind, LogEntry
 from mesh.errors import DiskError
+from mesh.own_thread import OwnThread
 from tests.unit.consensus.memory_disk import MemoryDisk
 
 OPTIONS = LogOptions(segment_bytes=16 * 1024, ballast_bytes=16 * 1024)
@@ -104,6 +105,30 @@ async def test_a_quick_disk_is_waited_for_and_a_slow_one_is_not(monkeypatch: pyt
         await user.until(lambda: user.writes == 1)
         assert writer.written == 2
         nursery.cancel_scope.cancel()
+
+
+async def test_a_few_slow_writes_are_forgiven_and_then_one_in_a_while_is_waited_for(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    now, waited_at = [1000.0], []
+
+    def in_vain(thread: OwnThread, _limit_s: float, do: Callable[[], None]) -> bool:
+        waited_at.append(now[0])
+        thread.start(do)
+        return False
+
+    monkeypatch.setattr(OwnThread, "do_within", in_vain)
+    monkeypatch.setattr("consensus.log_writer.reader", lambda: lambda: now[0])
+    _, writer, user = writer_on(MemoryDisk())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(writer.run)
+        for index in range(1, 51):
+            await trio.testing.wait_all_tasks_blocked()
+            now[0] += IMPATIENT_S / 10
+            user.wants(writer, write(index))
+            await user.until(partial(lambda index: user.writes == index, index))
+        nursery.cancel_scope.cancel()
+    assert len(waited_at) == pytest.approx(FORGIVEN_S / IMPATIENT_S + 5, abs=1)
 
 
 async def test_a_compaction_that_is_wanted_during_another_needs_no_write_to_be_done() -> None:

@@ -24,7 +24,7 @@ from mesh.http.messages import (
     Signal,
     StoppedReading,
 )
-from mesh.http.reactor import ReactorStream
+from mesh.http.reactor import SWEEP_S, ReactorStream
 from mesh.http.responses import ResponseWriter, encode_fields, problem, refusal
 from mesh.http.slow_lane import PAUSE_EVERY_BYTES
 from mesh.http.streams import BROKEN, ByteStream, finish_sending, receive_much, receive_until, send_within
@@ -310,10 +310,11 @@ class Exchange:
         bytes_max = max(limits.read_bytes, left + 1 if left <= limits.body_read_bytes else limits.body_read_bytes)
         asked_at = self._asked_at = trio.current_time()
         try:
-            if isinstance(self._stream, ReactorStream) and bytes_max > limits.read_bytes:
-                self._asked_at = None  # it gathers in the kernel, so nobody here knows its pace
-                piece = await receive_much(self._stream, bytes_max, asked_at + limits.body_idle_s)
-            else:
+            # While it gathers in the kernel nobody here knows its pace: so for no longer than it cannot lag.
+            piece, gather_s = None, min(self._credit_s / 2, limits.body_idle_s)
+            if isinstance(self._stream, ReactorStream) and bytes_max > limits.read_bytes and gather_s > SWEEP_S:
+                piece = await receive_much(self._stream, bytes_max, asked_at + gather_s)
+            if piece is None:
                 piece = await receive_until(self._stream, bytes_max, asked_at + limits.body_idle_s)
         except BROKEN as error:
             raise self._reader.fail(PeerGone("the client broke off its request")) from error

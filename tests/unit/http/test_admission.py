@@ -7,7 +7,7 @@ import socket
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import inf
 from pathlib import Path
 
@@ -68,9 +68,10 @@ async def heard(stream: trio.abc.ReceiveStream) -> bytes:
     return b""
 
 
-@pytest.mark.parametrize("said", [b"G", POST], ids=["head", "body"])
-async def test_the_oldest_that_does_not_finish_its_request_gives_way(said: bytes) -> None:
-    async with door_of(TWO) as door:
+@pytest.mark.parametrize("limits", [TWO, replace(TWO, body_read_bytes=1 << 20)], ids=["relay", "files"])
+@pytest.mark.parametrize("said", [b"G", POST, POST.replace(b"1000000", b"65536")], ids=["head", "body", "one read"])
+async def test_the_oldest_that_does_not_finish_its_request_gives_way(said: bytes, limits: HttpLimits) -> None:
+    async with door_of(limits) as door:
         oldest, _ = await door.enter(said), await door.enter(said)
         assert (await heard(await door.enter(GET))).endswith(b"hello")
         assert await heard(oldest) == b""

@@ -31,7 +31,8 @@ IDLE = [attack for attack in ATTACKS if attack.kind == "idle"]
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[AttackedNode]:
-    with scratch() as folder, attacked_node(folder, SOON | {"streams_a_token": len(ADDRESSES)}) as made:
+    for_all = {"streams_a_token": len(ADDRESSES), "api_bodies_mib_a_second": 1024}  # or few would come to other limits
+    with scratch() as folder, attacked_node(folder, SOON | for_all) as made:
         made.deploy(OTHER_APP)
         yield made
 
@@ -56,7 +57,7 @@ def serves(node: AttackedNode, attack: Attack, pid: int | None) -> None:
 @pytest.mark.parametrize("attack", [attack for attack in ATTACKS if attack not in IDLE], ids=str)
 def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, attack: Attack) -> None:
     pid, before = node.daemon.pid, node.counted()
-    needs_place = attack.door == "ingress" and attack.kind.endswith("bodies")  # a replica has 64 for them
+    needs_place = attack.kind.endswith("bodies")  # a replica has 64 for them, and a token 8
     meeting = 50 if needs_place else len(ADDRESSES)
     with attacked(attack, node.daemon.addresses[attack.door], node.stolen_token) as tally:
         wait_until("the attack is under way", lambda: attack.is_under_way(tally()))

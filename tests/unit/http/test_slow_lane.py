@@ -219,9 +219,10 @@ async def test_what_a_client_has_asked_ahead_takes_no_more_turns_once_it_is_gone
 async def test_who_waits_to_be_closed_is_heard_and_is_in_nobodys_way(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mesh.http.slow_lane.TURN_EVERY_S", 3600.0)  # the first in each lane has a turn, and no other
     async with connected(answer, replace(DEFAULT_LIMITS, head_time_s=0.05, ahead_max=0)) as (server, first):
-        async with await trio.open_tcp_stream(*first.socket.getpeername()) as late:
-            assert await first.receive_some() == b""
-            async with await trio.open_tcp_stream(*late.socket.getpeername()) as stalled:
+        address = first.socket.getpeername()
+        assert await first.receive_some() == b""
+        async with await trio.open_tcp_stream(*address) as late:
+            async with await trio.open_tcp_stream(*address) as stalled:
                 await stalled.send_all(GET[:-2])
                 await trio.testing.wait_all_tasks_blocked(2 * SWEEP_S)  # both are overdue
                 await late.send_all(GET + LAST)

@@ -43,7 +43,8 @@ class NodeLimits:
         connections_an_address: Of these from one address; loopback is exempt.
         descriptors_kept: That no connection to the API or the ingress gets: for links, the ledger and files.
         auth_failures: Wrong API tokens that an address may offer within a minute before it has to wait.
-        streams_a_token: Answers that one API token may follow at once: events, logs, deploys.
+        streams_a_token: Answers that one API token may follow at once: events, logs, deploys; and large downloads
+            of one object by its links.
         files_moved_after_s: When a node has been out for so long, its copies of files are made anew elsewhere. The same
             on every node.
         guests_asked_after_s: So often a node that is not trusted has to prove that it keeps what it was given.

@@ -16,6 +16,7 @@ from daemon.api.problems import MEDIA_TYPE, problem
 from daemon.documents.problem import BrokenOff
 from mesh.errors import FreecloudError
 from mesh.failures import sole_error
+from mesh.http.limits import SOON_BYTES_MAX
 from mesh.http.messages import PeerGone
 
 JSON = "application/json"
@@ -131,6 +132,8 @@ class Content(Response):
         self.raw_headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in told.items()]
         self._left = int(told.get("content-length", "0"))
         self._read = read
+        self.is_large = self._is_open or self._left > SOON_BYTES_MAX
+        """Whether it leaves at its reader's pace."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         begun = False

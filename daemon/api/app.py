@@ -140,6 +140,8 @@ class Api:
         answer = await operation.handler(Call(self._services, principal, request, self._bodies))
         if not isinstance(answer, Lines | Content):
             return document(answer)
+        if is_link and isinstance(answer, Content) and answer.is_large:
+            held.enter_context(self._streams.place_of_link(scope["path"]))
         answer.allow = partial(self._check_still, principal)
         answer.failed = self._services.refusals.add_error
         return answer

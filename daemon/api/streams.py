@@ -1,10 +1,10 @@
-"""How many streamed answers one token may have at once: each holds a queue here, and often a stream to another node."""
+"""How many streamed answers one token or link may have at once: each holds a queue or chunks of a file here."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 from daemon.api.auth import OWNER, Principal
 from mesh.errors import ExhaustedError
@@ -14,30 +14,33 @@ class Streams:
     """Counts them; this machine's owner is not counted, who could not stop the daemon otherwise.
 
     Args:
-        token_max: For each token.
+        token_max: For each token, and for each object that links lead to.
     """
 
     def __init__(self, token_max: int) -> None:
         self._token_max = token_max
         self._open: Counter[str] = Counter()
 
-    @contextmanager
-    def place(self, principal: Principal) -> Iterator[None]:
+    def place(self, principal: Principal) -> AbstractContextManager[None]:
         """Hold a place while an answer is streamed; raises ExhaustedError when there is none."""
         if principal is OWNER:
-            yield
-            return
-        if self._open[principal.token_id] >= self._token_max:
-            raise ExhaustedError(
-                f"{principal.name} follows too much at once",
-                why=f"limits.streams_a_token is {self._token_max}",
-                hint="end some, or use another token",
-                code="limit.streams",
-            )
-        self._open[principal.token_id] += 1
+            return nullcontext()
+        what = f"{principal.name} follows too much at once"
+        return self._place(principal.token_id, what, "end some, or use another token")
+
+    def place_of_link(self, path: str) -> AbstractContextManager[None]:
+        """The same for a large download, which whoever has the link can begin and never read."""
+        return self._place(path, "too many download this at once", "try again in a moment, or at another node")
+
+    @contextmanager
+    def _place(self, whose: str, what: str, hint: str) -> Iterator[None]:
+        if self._open[whose] >= self._token_max:
+            why = f"limits.streams_a_token is {self._token_max}"
+            raise ExhaustedError(what, why=why, hint=hint, code="limit.streams")
+        self._open[whose] += 1
         try:
             yield
         finally:
-            self._open[principal.token_id] -= 1
-            if not self._open[principal.token_id]:
-                del self._open[principal.token_id]
+            self._open[whose] -= 1
+            if not self._open[whose]:
+                del self._open[whose]

@@ -33,6 +33,9 @@ WATCH_S = 10.0
 TRIM_EVERY_S = 10.0
 HAND_OVER_S = 5.0
 
+TIGHT = 0.75
+"""Of the limit of memory: what the connections that are open can still bring should fit above it."""
+
 ROOMY_BYTES = 10 << 30
 """With so much free no disk is short, whatever share of it is in use: a tenth of a large one is more than a node needs,
 and the marks would refuse the first deploy on many a laptop."""
@@ -106,6 +109,10 @@ class Headroom:
         if not (why := self._memory_short()):
             return None
         return HttpRefused("this node is short of memory", status=503, why=why, code="limit.memory")
+
+    def is_tight(self) -> bool:
+        """Whether a crowd of connections has to become smaller, so that it does not come to refusals."""
+        return self.memory() >= TIGHT * self.limits.memory_mib * MIB  # as of now: a second brings hundreds of MB
 
     def check_addition(self) -> None:
         """Raises UnavailableError or ExhaustedError while nothing may be added through this node (fault D7)."""

@@ -158,7 +158,8 @@ class Serving:
         listeners = self._mesh.listeners
         tls = api_tls(self._mesh.identity, listeners.addresses["http"])
         http = [trio_listener(listeners.http)]
-        by_tcp = partial(serve_asgi, limits=for_api(self._mesh.config.limits), tls=tls, shed=self._headroom.refusal)
+        limits, room = for_api(self._mesh.config.limits), self._headroom
+        by_tcp = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_tight=room.is_tight)
         server = await nursery.start(by_tcp, self._api, http)
         self._mesh.refusals.ask_http(server.statistics)
         self._mesh.refusals.ask_http(self._ingress.http_statistics)
@@ -233,7 +234,8 @@ class Serving:
         mesh = self._mesh
         detour = way_round(mesh.gossip.view, mesh.peers, mesh.rng)
         upstreams = MeshUpstreams(self._me, mesh.peers, self._local, detour)
-        self._ingress = Ingress(for_ingress(mesh.config.limits), upstreams, mesh.rng, self._headroom.refusal)
+        room = self._headroom
+        self._ingress = Ingress(for_ingress(mesh.config.limits), upstreams, mesh.rng, room.refusal, room.is_tight)
         register_landing(mesh.server, self._local)
         register_detour(mesh.server, mesh.peers)
         self._routes = RouteFollower(self._me, mesh.ledger, mesh.gossip, self._runner.reports, self._ingress.set_routes)

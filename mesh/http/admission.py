@@ -1,7 +1,11 @@
 """Who gets into a server, and who gives way when connections or descriptors run out.
 
 Whoever only keeps the server waiting (for a handshake, a request, or a body that lags) keeps nobody else from being
-served: the oldest of them goes. Only when all are at work is a newcomer closed: the edge sheds, it doesn't queue.
+served: the oldest of them goes. To seem at work is cheap, though: a WebSocket, an answer that is not read. So next goes
+one of an address that has more than the newcomer's. Else the newcomer is closed: the edge sheds, it doesn't queue.
+
+Each connection may hold some 100 KiB, and ten thousand more than a node has. So before requests are shed for want of
+memory, there is room for fewer connections.
 
 Source: nginx, `ngx_drain_connections`. A client that keeps a connection for later has to expect its end anyway
 (RFC 9112 section 9.5).
@@ -10,7 +14,7 @@ Source: nginx, `ngx_drain_connections`. A client that keeps a connection for lat
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from math import inf
 
@@ -29,6 +33,10 @@ SPARE = 32
 SCARCE_S = 5.0
 """For so long after descriptors were scarce, each newcomer takes the place of another."""
 
+TIGHT_SHARE = 10
+TIGHT_LEAVING = 16
+"""While memory is tight each newcomer takes the place of so many others, until a tenth of all places are in use."""
+
 
 class Visitor:
     """One connection from the moment it was accepted; it is served within `scope`."""
@@ -46,9 +54,11 @@ class Admission:
 
     Args:
         refused: Added to, by the code of the limit, for each that is turned away or cut short.
+        is_tight: Whether the process is near its limit of memory.
     """
 
-    def __init__(self, limits: HttpLimits, refused: Counter[str]) -> None:
+    def __init__(self, limits: HttpLimits, refused: Counter[str], is_tight: Callable[[], bool] | None = None) -> None:
+        self._is_tight = is_tight
         self._limits = limits
         self._refused = refused
         self._by_address: Counter[str] = Counter()
@@ -71,13 +81,15 @@ class Admission:
 
     def enter(self, address: str, descriptor: int) -> Visitor | None:
         """Let one more in, if there is room or somebody gives way; the address "" has no limit of its own."""
-        if address and self._by_address[address] >= self._limits.connections_an_address_max:
+        limits, has = self._limits, self._by_address[address] if address else 0
+        if has >= limits.connections_an_address_max:
             self.turn_away("limit.connections-an-address")
-        elif self._descriptors is not None and not self._descriptors.allow(descriptor, self._limits.descriptors_kept):
+        elif self._descriptors is not None and not self._descriptors.allow(descriptor, limits.descriptors_kept, has):
             self.turn_away("limit.descriptors")
-        elif len(self.staying) >= self._limits.connections_max and not self.make_room("limit.connections"):
+        elif len(self.staying) >= limits.connections_max and not self.make_room("limit.connections", has):
             self.turn_away("limit.connections")
         else:
+            self._spare_memory()
             visitor = Visitor(address)
             self.staying[visitor] = None
             self._by_address[address] += 1
@@ -98,8 +110,19 @@ class Admission:
         self.turned_away += 1
         self._refused[code] += 1
 
-    def make_room(self, code: str) -> bool:
-        """Have one end, for the limit of this code; False when all that were looked at are at work."""
+    def _spare_memory(self) -> None:
+        beyond = len(self.staying) - self._limits.connections_max // TIGHT_SHARE
+        if beyond > 0 and self._is_tight is not None and self._is_tight():
+            for _ in range(min(beyond, TIGHT_LEAVING)):
+                self.make_room("limit.memory", 0)
+
+    def make_room(self, code: str, newcomer_has: int) -> bool:
+        """Have one end, for the limit of this code; False when none of those that were looked at has to.
+
+        Args:
+            newcomer_has: Connections of its address.
+        """
+        greediest, most = None, newcomer_has + 1
         for _ in range(min(LOOKED_AT_MAX, len(self.staying))):
             visitor, _ = self.staying.popitem(last=False)
             connection = visitor.connection
@@ -107,11 +130,17 @@ class Admission:
                 connection.drain()  # it has asked for nothing, so nothing is refused
                 return True
             if connection is None or connection.keeps_waiting:
-                self._refused[code] += 1
-                visitor.scope.cancel()
-                return True
+                greediest = visitor
+                break
             self.staying[visitor] = None
-        return False
+            if visitor.address and self._by_address[visitor.address] > most:
+                greediest, most = visitor, self._by_address[visitor.address]
+        if greediest is None:
+            return False
+        self.staying.pop(greediest, None)
+        self._refused[code] += 1
+        greediest.scope.cancel()
+        return True
 
 
 class _Descriptors:
@@ -126,7 +155,7 @@ class _Descriptors:
         self._room = 0
         self._scarce_until = -inf
 
-    def allow(self, descriptor: int, kept: int) -> bool:
+    def allow(self, descriptor: int, kept: int, newcomer_has: int) -> bool:
         """Whether a newcomer may keep this one; makes room for the next."""
         now = trio.current_time()
         is_high = not is_for_outsiders(descriptor + SPARE, kept)
@@ -137,7 +166,7 @@ class _Descriptors:
             self._scarce_until = now + SCARCE_S
         fullest_first = sorted(self.doors, key=lambda door: -len(door.staying))
         for _ in range(sum(len(door.staying) for door in self.doors) + 1 - self._room):
-            if not any(door.make_room("limit.descriptors") for door in fullest_first):
+            if not any(door.make_room("limit.descriptors", newcomer_has) for door in fullest_first):
                 break
         return is_for_outsiders(descriptor, kept)
 

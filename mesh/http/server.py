@@ -54,6 +54,7 @@ class HttpServer:
         handler: Called for each request with its `Exchange`.
         tls: When given, connections speak TLS first; its handshake has `head_time_s`.
         shed: Why no request is served now, if so; asked before each.
+        is_tight: Whether memory is; see `admission`.
         shortcut: Answers some requests in the handler's place.
     """
 
@@ -64,6 +65,7 @@ class HttpServer:
         *,
         tls: ssl.SSLContext | None = None,
         shed: Shed | None = None,
+        is_tight: Callable[[], bool] | None = None,
         shortcut: Shortcut | None = None,
     ) -> None:
         self._handler = handler if shed is None else _shedding(handler, shed)
@@ -75,7 +77,7 @@ class HttpServer:
         self._counts = Counts()
         self._lane, self._overdue = SlowLane(), SlowLane()
         self._connections: dict[HttpConnection, None] = {}
-        self._admission = Admission(limits, self._counts.refused)
+        self._admission = Admission(limits, self._counts.refused, is_tight)
         self._accepted = 0
         self._draining = False
         self._accepting = trio.CancelScope()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import field
 
 import trio
@@ -55,10 +55,16 @@ class Ingress:
     Args:
         rng: For the balancer's draws.
         shed: Why no request is served now, if so.
+        is_tight: Whether memory is, so that there is room for fewer connections.
     """
 
     def __init__(
-        self, config: IngressConfig, upstreams: Upstreams, rng: random.Random, shed: Shed | None = None
+        self,
+        config: IngressConfig,
+        upstreams: Upstreams,
+        rng: random.Random,
+        shed: Shed | None = None,
+        is_tight: Callable[[], bool] | None = None,
     ) -> None:
         self.config = config
         self.pool = UpstreamPool(upstreams, config.relay, reactor=lambda: self._server.reactor)
@@ -77,7 +83,7 @@ class Ingress:
         self.held = 0
         self._rerouted = trio.Event()
         self._shortcut = Shortcut(config.suffixes, self.pool, self.balancer, self.budget, self.accounts)
-        self._server = HttpServer(self.handle, config.http, shed=shed, shortcut=self._shortcut.take)
+        self._server = HttpServer(self.handle, config.http, shed=shed, is_tight=is_tight, shortcut=self._shortcut.take)
 
     def set_routes(self, routes: RouteTable) -> None:
         """Serve by this table from the next request on; what is being answered goes on as it is."""

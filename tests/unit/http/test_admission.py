@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import socket
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from math import inf
@@ -15,6 +15,7 @@ import pytest
 import trio
 import trio.testing
 
+from mesh.http.admission import TIGHT_LEAVING
 from mesh.http.exchange import Exchange
 from mesh.http.http1 import RequestReader
 from mesh.http.limits import HttpLimits
@@ -23,6 +24,7 @@ from mesh.identity import create_identity
 from tests.unit.http.served import wire_to
 
 GET = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"
+WORK = GET.replace(b"/", b"/work", 1)
 POST = b"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1000000\r\n\r\n"
 TWO = HttpLimits(connections_max=2, head_time_s=100)
 
@@ -52,9 +54,11 @@ class Door:
 
 
 @asynccontextmanager
-async def door_of(limits: HttpLimits, tls: ssl.SSLContext | None = None) -> AsyncIterator[Door]:
+async def door_of(
+    limits: HttpLimits, tls: ssl.SSLContext | None = None, is_tight: Callable[[], bool] | None = None
+) -> AsyncIterator[Door]:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    server = HttpServer(answer, limits, tls=tls)
+    server = HttpServer(answer, limits, tls=tls, is_tight=is_tight)
     with ExitStack() as sockets, trio.fail_after(20):
         async with trio.open_nursery() as nursery:
             await nursery.start(server.run, listeners)
@@ -91,7 +95,7 @@ async def test_who_does_not_finish_a_handshake_gives_way(tmp_path: Path) -> None
         assert await heard(oldest) == b""
 
 
-@pytest.mark.parametrize("said", [GET.replace(b"/", b"/work", 1), POST + bytes(30_000)], ids=["waits", "uploads"])
+@pytest.mark.parametrize("said", [WORK, POST + bytes(30_000)], ids=["waits", "uploads"])
 async def test_those_at_work_stay_and_a_newcomer_is_turned_away(said: bytes) -> None:
     async with door_of(TWO) as door:
         for _ in range(2):
@@ -99,6 +103,31 @@ async def test_those_at_work_stay_and_a_newcomer_is_turned_away(said: bytes) -> 
         assert await heard(await door.enter(GET)) == b""
         figures = door.server.statistics()
         assert (figures.connections, figures.turned_away, figures.refused) == (2, 1, (("limit.connections", 1),))
+
+
+async def test_among_those_at_work_one_gives_way_whose_address_has_more_than_the_newcomers() -> None:
+    async with door_of(HttpLimits(connections_max=4)) as door:
+        await door.enter(WORK, "127.1.1.1")
+        oldest, *_ = [await door.enter(WORK, "127.1.2.1") for _ in range(3)]
+        assert await heard(await door.enter(WORK, "127.1.2.1")) == b""
+        await door.enter(WORK, "127.1.1.1")
+        assert await heard(oldest) == b""
+        for source in ("127.1.1.1", "127.1.2.1"):  # two each
+            assert await heard(await door.enter(GET, source)) == b""
+        assert (await heard(await door.enter(GET, "127.1.3.1"))).endswith(b"hello")
+
+
+async def test_while_memory_is_tight_a_crowd_becomes_smaller() -> None:
+    is_tight = False
+    async with door_of(HttpLimits(connections_max=100), is_tight=lambda: is_tight) as door:
+        for _ in range(30):
+            await door.enter(WORK, "127.1.1.1")
+        is_tight = True
+        for left in (31 - TIGHT_LEAVING, 11, 11):
+            await door.enter(WORK, "127.1.2.1")
+            await trio.testing.wait_all_tasks_blocked()
+            assert door.server.statistics().connections == left
+        assert door.server.statistics().refused == (("limit.memory", 22),)
 
 
 async def test_an_address_has_its_share_and_gets_back_what_it_closes() -> None:

@@ -221,13 +221,12 @@ async def test_who_waits_to_be_closed_is_heard_and_is_in_nobodys_way(monkeypatch
     async with connected(answer, replace(DEFAULT_LIMITS, head_time_s=0.05, ahead_max=0)) as (server, first):
         address = first.socket.getpeername()
         assert await first.receive_some() == b""
-        async with await trio.open_tcp_stream(*address) as late:
-            async with await trio.open_tcp_stream(*address) as stalled:
-                await stalled.send_all(GET[:-2])
-                await trio.testing.wait_all_tasks_blocked(2 * SWEEP_S)  # both are overdue
-                await late.send_all(GET + LAST)
-                with trio.fail_after(10):
-                    assert b"".join([piece async for piece in late]).count(b" 200 ") == 2
+        async with await trio.open_tcp_stream(*address) as late, await trio.open_tcp_stream(*address) as stalled:
+            await stalled.send_all(GET[:-2])
+            await trio.testing.wait_all_tasks_blocked(2 * SWEEP_S)  # both are overdue
+            await late.send_all(GET + LAST)
+            with trio.fail_after(10):
+                assert b"".join([piece async for piece in late]).count(b" 200 ") == 2
         assert server.statistics().slowed == 2
 
 

@@ -60,6 +60,7 @@ class Sample:
     at_s: float
     memory_mib: float
     descriptors: int
+    replicas: int = 0  # each takes descriptors for as long as it is there
 
 
 @dataclass(slots=True)
@@ -159,7 +160,7 @@ def look(run: Run, account: Account, mesh: NetworkCluster, clerks: Sequence[Cler
     for node in mesh.nodes[:ELDERS]:
         account.samples.setdefault(node.name, []).append(sample(node, at_s))
     last = [account.samples[node.name][-1] for node in mesh.nodes[:ELDERS]]
-    memory = ", ".join(f"{each.memory_mib:.1f} MiB and {each.descriptors} descriptors" for each in last)
+    memory = ", ".join(f"{one.memory_mib:.1f} MiB, {one.descriptors} descriptors for {one.replicas}" for one in last)
     run.note(f"{at_s / 60:.1f} min: all agree {took_s:.1f} s after {after}; {len(lost)} lost; {memory}")
 
 
@@ -194,7 +195,8 @@ def resting(clerks: Sequence[Clerk]) -> Iterator[None]:
 def sample(node: Resident, at_s: float) -> Sample:
     pid = node.pid
     assert pid is not None, f"{node.name} is gone, and nobody killed it"
-    return Sample(at_s, own_mib(pid), len(list(Path(f"/proc/{pid}/fd").iterdir())))
+    (replicas,) = (row["replicas"] for row in node.client.get("/v1/nodes")["nodes"] if row["name"] == node.name)
+    return Sample(at_s, own_mib(pid), len(list(Path(f"/proc/{pid}/fd").iterdir())), replicas)
 
 
 def others(mesh: NetworkCluster, rng: random.Random) -> dict[str, Callable[[], None]]:
@@ -290,11 +292,21 @@ def tell(run: Run, account: Account, changes: int) -> None:
 def slope_per_hour(
     samples: Sequence[Sample], value: Callable[[Sample], float], since_s: float = WARM_S
 ) -> float | None:
-    """By least squares, of what was taken when the node was warm; None: too short a time."""
+    """By least squares, of what was taken when the node was warm; None: too short a time.
+
+    A sample is compared with those of as many replicas: one that moves here late in the run is no leak.
+    """
     warm = [each for each in samples if each.at_s >= since_s]
     if len(warm) < 3 or warm[-1].at_s - warm[0].at_s < TELLS_S:
         return None
-    return 3600 * statistics.linear_regression([each.at_s for each in warm], [value(each) for each in warm]).slope
+    times_s: list[float] = []
+    values: list[float] = []
+    for replicas in {each.replicas for each in warm}:
+        alike = [each for each in warm if each.replicas == replicas]
+        middle_s = statistics.fmean(each.at_s for each in alike)
+        times_s += [each.at_s - middle_s for each in alike]
+        values += map(value, alike)
+    return 3600 * statistics.linear_regression(times_s, values).slope
 
 
 CLAIM = Claim("endurance", __doc__ or "", measure, smoke=3, full=120, realtime=False)

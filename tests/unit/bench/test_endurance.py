@@ -103,3 +103,10 @@ def test_a_slope_is_that_of_a_warm_node_and_takes_its_time() -> None:
     warm = [Sample(WARM_S + minute * 60, 600 + minute / 20, 50) for minute in range(60)]
     assert slope_per_hour([*warming, *warm], memory) == pytest.approx(3.0)
     assert slope_per_hour([*warming, *warm[:5]], memory) is None
+
+
+@pytest.mark.parametrize("leak", [0, 1])
+def test_a_replica_that_comes_late_is_no_leak_and_hides_none(leak: int) -> None:
+    replicas = [1] * 90 + [2] * 30
+    samples = [Sample(at * 60, 40, 27 + 3 * count + leak * at, count) for at, count in enumerate(replicas)]
+    assert slope_per_hour(samples, lambda each: each.descriptors, 0.0) == pytest.approx(60 * leak, abs=1e-6)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
 from typing import get_args
 
@@ -106,7 +105,8 @@ async def test_a_bad_frame_on_a_live_link_is_counted_and_told(tmp_path: Path, se
         refusals.ask_links(second.peers, second.server)
         link = first.peers.link_to(second.id)
         assert link is not None
-        await link._stream.send_all(sent)
+        link.mux._urgent.append(sent)
+        link.wake()
         await until(lambda: refusals.counts()["frame"] == 1)
         refusals.tell()
         assert (told[0], refusals.limits_hit(), second.peers.linked()) == ("refused.frame", hit, frozenset())
@@ -144,7 +144,7 @@ async def test_a_flood_of_empty_frames_costs_a_guest_its_link(tmp_path: Path, tr
         refusals.ask_links(second.peers, second.server)
         link = first.peers.link_to(second.id)
         assert link is not None
-        with suppress(trio.BrokenResourceError):
-            await link._stream.send_all(encode_frame(FrameKind.PONG, bytes(8)) * 20 * AT_ONCE_MAX)
+        # By the link's own writer, which may have something to say at this moment, too.
+        link.mux._urgent.append(encode_frame(FrameKind.PONG, bytes(8)) * 20 * AT_ONCE_MAX)
         assert await link.prove(20.0) == trusted
         await until(lambda: refusals.limits_hit() == ({} if trusted else {"limit.frame-rate": 1}))

@@ -31,7 +31,9 @@ class Batch:
 
     def last(self, do: Callable[[], None]) -> None:
         """Do this behind all that waits for the end of the batch; outside of one at once."""
-        if not self.later(do):
+        if self._depth:
+            self._due[do] = None
+        else:
             do()
 
     def __enter__(self) -> None:
@@ -41,9 +43,10 @@ class Batch:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         try:
-            while self._depth == 1 and self._due:
-                do = next(iter(self._due))
-                del self._due[do]
+            due = self._due
+            while due and self._depth == 1:
+                do = next(iter(due))
+                del due[do]
                 do()
         finally:
             self._depth -= 1

@@ -369,6 +369,8 @@ class Link:
         mux = self.mux
         while (mux.events or mux.retiring) and (events := mux.take_events()):
             with self._batch:
+                if len(events) > 1:
+                    self.wake()  # so what is answered at once leaves together
                 try:
                     for event in events:
                         if not isinstance(event, NoticeReceived):

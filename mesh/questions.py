@@ -193,11 +193,14 @@ class Questions:
     def answer(self, question: Question, reply: bytes) -> None:
         """Send what `mesh.methods` made of the answer, once for each question; nobody may wait for it any more."""
         self._unanswered -= 1
-        head = _HEAD.pack(0, ANSWER, question.number)
-        if len(reply) > ANSWER_BYTES_MAX or not self._link.mux.notice(question.lane, head + reply):
+        link, head, is_short = self._link, _HEAD.pack(0, ANSWER, question.number), len(reply) <= ANSWER_BYTES_MAX
+        if is_short and not self._unanswered and link.notify(question.lane, head + reply):
+            link.mux.calls -= 1  # no other answer can follow that it would share a write with
+            return
+        if not (is_short and link.mux.notice(question.lane, head + reply)):
             self._answer_at_length(question.lane, head, reply)
-        self._link.mux.calls -= 1
-        self._link.wake()
+        link.mux.calls -= 1
+        link.wake()
 
     def _answer_at_length(self, lane: Lane, head: bytes, reply: bytes) -> None:
         """On a stream of its own, where windows keep it here until the peer reads."""

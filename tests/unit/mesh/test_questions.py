@@ -228,6 +228,30 @@ async def test_a_retired_link_waits_for_prompt_answers_and_closes_at_once_behind
 
 
 @pytest.mark.autojump
+@pytest.mark.parametrize("count", [1, 5])
+async def test_what_is_asked_in_one_read_is_answered_in_one_write(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    here, there = link_pair()
+    here.server.register_prompt(PROMPT, lambda caller, request, give: give(request))
+    request = PROMPT.name_on_the_wire + PROMPT.codec.encode(Text("x"))
+    asked = [struct.pack(">BBIi", 0, 1, number, -1) + request for number in range(count)]
+    writes: list[bytes] = []
+
+    def take(payload: bytes) -> bool:
+        writes.append(payload)
+        return True
+
+    async with trio.open_nursery() as nursery:
+        start(nursery, here)
+        await trio.testing.wait_all_tasks_blocked()
+        monkeypatch.setattr(here.stream, "try_send", take)
+        await there.stream.send_all(b"".join(encode_frame(FrameKind.NOTICE, each, flags=PROMPT.lane) for each in asked))
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+    assert [len(list(FrameDecoder().feed(write))) for write in writes] == [count]
+    assert here.link.mux.calls == 0
+
+
+@pytest.mark.autojump
 async def test_notices_of_one_batch_keep_their_order() -> None:
     here, there = link_pair()
     heard: list[int] = []

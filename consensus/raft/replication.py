@@ -21,7 +21,7 @@ from mesh.machine import ASLEEP
 from mesh.names import NodeId
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Batch:
     """Entries on their way; whoever lacks the same is sent the same."""
 
@@ -41,6 +41,7 @@ class Replication:
         self.tell_at = ASLEEP  # when those hear what is new who were neither sent it nor told that it is committed
         self._tell_by = ASLEEP  # how long that may be put off
         self._commit_then = 0  # when it was set
+        self._flushed_to = core.log.last_index
         self._observers: dict[NodeId, int] = {}  # the last entry that each waits for, at some follower
         self._thrift = Thrift(core)
         self._batch: _Batch | None = None  # the last one of this flush
@@ -69,6 +70,10 @@ class Replication:
 
     def flush(self, read_round: int) -> bool:
         """Send what each follower lacks, as far as its window allows. Returns whether any waits for a snapshot."""
+        log = self._core.log
+        if self._flushed_to <= log.commit and self._flushed_to < log.last_index:
+            self._put_off_telling(log.commit)  # new entries, and those before them were committed in time
+        self._flushed_to = log.last_index
         is_telling, self._batch = self.is_telling, None
         is_waiting = False
         while self._core.read_at:
@@ -79,15 +84,13 @@ class Replication:
             self._feed(peer, read_round, is_telling=is_telling)
             is_waiting = is_waiting or peer.transfer is not None
         if is_telling:
-            self.tell_at, commit = ASLEEP, self._core.log.commit
-            self._observers = {node_id: index for node_id, index in self._observers.items() if index > commit}
+            self.tell_at = ASLEEP
+            self._observers = {node_id: index for node_id, index in self._observers.items() if index > log.commit}
         return is_waiting
 
     def _feed(self, peer: Progress, read_round: int, *, is_telling: bool) -> None:
-        if peer.state is ProgressState.SNAPSHOT:
-            return
-        if peer.state is ProgressState.PROBE:
-            if not peer.probe_sent:
+        if peer.state is not ProgressState.REPLICATE:
+            if peer.state is ProgressState.PROBE and not peer.probe_sent:
                 peer.probe_sent = self._send_append(peer)
             return
         last_index = self._core.log.last_index
@@ -114,7 +117,7 @@ class Replication:
             self._commit_then = self._core.log.commit
 
     def _put_off_telling(self, commit_before: int) -> None:
-        """From the second commit on while the others wait: those who are fed at once do, and more is likely to come.
+        """Something follows on a commit while the others wait: those who are fed at once do, and more will come.
 
         Not if an observer's last entry was committed before: it has proposed none since, and stands still until it has
         that one, from a follower that may be any.
@@ -199,7 +202,11 @@ class Replication:
     @property
     def is_feeding_all(self) -> bool:
         """Whether no follower is probed, or sent a snapshot: these are repeated after a while."""
-        return all(peer.state is ProgressState.REPLICATE for peer in self.peers.values())
+        replicate = ProgressState.REPLICATE
+        for peer in self.peers.values():  # noqa: SIM110 (asked after each write)
+            if peer.state is not replicate:
+                return False
+        return True
 
     def is_at_rest(self) -> bool:
         """Whether no follower lacks anything, as far as this leader knows."""
@@ -237,15 +244,20 @@ class Replication:
         news = peer.acknowledge(reply.match)
         if not self._thrift.first:
             self._thrift.acknowledged(peer)
-        if peer.state is ProgressState.PROBE and (news or reply.match == peer.match):
+        if peer.state is not ProgressState.REPLICATE:
+            self._feed_again(peer, is_news=news, is_all=reply.match == peer.match)
+        return news and peer.match > log.commit and self.advance_commit()
+
+    def _feed_again(self, peer: Progress, *, is_news: bool, is_all: bool) -> None:
+        """One that is probed, or sent a snapshot, has acknowledged something; `is_all`: and never more than that."""
+        if peer.state is ProgressState.PROBE and (is_news or is_all):
             peer.replicate()
-        elif peer.state is ProgressState.SNAPSHOT and peer.match + 1 >= log.first_index:
+        elif peer.state is ProgressState.SNAPSHOT and peer.match + 1 >= self._core.log.first_index:
             # Whatever snapshot brought it here, it can be fed from the log again (pitfall 24).
             peer.replicate()
-        elif news and peer.transfer is not None and peer.transfer.index <= peer.match:
+        elif is_news and peer.transfer is not None and peer.transfer.index <= peer.match:
             # It has installed that one, and meanwhile the log was compacted beyond it: another one.
             peer.need_snapshot(self._core.now)
-        return news and peer.match > log.commit and self.advance_commit()
 
     def receive_refused(self, peer: Progress, reply: AppendRefused) -> None:
         agreement, _ = self._core.log.agreement_hint(reply.hint_index, reply.hint_term)

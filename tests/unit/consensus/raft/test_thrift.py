@@ -74,6 +74,25 @@ def test_while_entries_are_committed_briskly_the_others_wait_longer_but_not_for_
     assert sent(talk, 3) == count + 1
 
 
+def test_writes_that_follow_on_each_other_are_brisk_though_each_takes_most_of_the_wait() -> None:
+    talk = brisk_leader()
+    for _ in range(4):
+        talk.propose(b"x")
+        talk.wrote()
+        talk.pass_time(0.7 * LATER_S)
+        talk.hear(2, Appended(talk.status.last_index))
+    assert (sent(talk, 2), sent(talk, 3)) == (4, 0)
+
+
+def test_new_entries_put_nobody_off_while_older_ones_are_not_committed() -> None:
+    talk = brisk_leader()
+    write_briskly(talk, 3)
+    for _ in range(3):
+        talk.propose(b"the second replica never answers")
+        talk.pass_time(BRISK_S)
+    assert sent(talk, 3) == 6
+
+
 def test_when_commits_cease_the_others_wait_no_longer_than_for_a_single_entry() -> None:
     talk = brisk_leader()
     write_briskly(talk, 5)

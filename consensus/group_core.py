@@ -159,14 +159,15 @@ class GroupCore:
         """`may_wait`: an entry alone; in a batch, what was answered before it would have to be taken back."""
         results: list[tuple[LogEntry, bytes]] = []
         self._left, self.retry_at = (), ASLEEP
+        machine, normal = self.machine, EntryKind.NORMAL
         for place, entry in enumerate(entries):
-            if entry.index <= self.machine.applied:
+            if entry.index <= machine.applied:
                 continue  # a snapshot holds it (pitfall 23)
             try:
-                if entry.kind is EntryKind.NORMAL:
-                    results.append((entry, self.machine.apply(entry.index, entry.term, entry.payload)))
+                if entry.kind is normal:
+                    results.append((entry, machine.apply(entry.index, entry.term, entry.payload)))
                 else:
-                    self.machine.advance(entry.index)
+                    machine.advance(entry.index)
             except Unfinished:
                 self._left, self.retry_at, self._is_under_way = entries[place:], self.now + REST_S, True
                 break

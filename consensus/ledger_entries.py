@@ -378,10 +378,15 @@ RESULTS_MAX = 512
 """Whose bytes are remembered: more than there are requests under way, each with a detail of its own."""
 
 
-@lru_cache(RESULTS_MAX)
 def encode_result(result: Result) -> bytes:
-    """As it stands in a session and travels; nearly all are the same few."""
-    return LEDGER.encode(result)
+    """As it stands in a session and travels."""
+    return _encode_done(result.detail) if type(result) is Done else LEDGER.encode(result)
+
+
+@lru_cache(RESULTS_MAX)
+def _encode_done(detail: str) -> bytes:
+    """Nearly all are the same few."""
+    return LEDGER.encode(Done(detail))
 
 
 @lru_cache(RESULTS_MAX)

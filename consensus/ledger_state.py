@@ -181,6 +181,7 @@ class LedgerState:
         """Which nodes hold which part of the data; a part that every ledger has."""
         self._parts: dict[str, Part] = {part.name: part for part in (self.layout, *parts)}
         self._facts = Facts(limits)
+        self._apply = dict(APPLY)  # who tells of changes puts its own in between
         self.applied = 0
         """The index of the last applied entry; 0 before the first."""
         self.members_at = 0
@@ -217,8 +218,10 @@ class LedgerState:
                 lied and this node must stop.
         """
         assert index > self.applied, f"entry {index} was applied already, up to {self.applied}"
-        proposal = self._read.pop(payload, None)
-        if proposal is None:
+        proposal: Proposal | None
+        if not self._read:
+            proposal = LEDGER.decode(payload, Proposal)
+        elif (proposal := self._read.pop(payload, None)) is None:
             proposal = LEDGER.decode(payload, Proposal)
             self._read.clear()  # another leader's: what this one has appended may never be committed
         try:
@@ -277,9 +280,9 @@ class LedgerState:
         session = sessions.get(proposal.session_id)
         if session is None or session.node_id != proposal.proposer:
             return encode_result(_out_of_session("unknown", "the ledger does not know this session (any more)"))
-        if proposal.sequence == session.sequence and session.result:
-            return session.result
         if proposal.sequence != session.sequence + 1:
+            if proposal.sequence == session.sequence and session.result:
+                return session.result
             what = f"request {proposal.sequence} of this session is past or too early"
             return encode_result(_out_of_session("sequence", what, f"the last one was {session.sequence}"))
         result = encode_result(self.run(proposal.entry, context))
@@ -290,10 +293,11 @@ class LedgerState:
         return result
 
     def run(self, entry: Entry, context: Context) -> Result:
-        """Apply an entry that is no repetition; `apply` calls it. Who tells of changes overrides it."""
-        if type(entry) in ABOUT_MEMBERS:
+        """Apply an entry that is no repetition; `apply` calls it."""
+        kind = type(entry)
+        if kind in ABOUT_MEMBERS:
             self.members_at = context.index
-        if type(entry) not in WITHOUT_PROPOSER:
+        if kind not in WITHOUT_PROPOSER:
             proposer = self._facts.active(context.proposer)
             if proposer is None or not proposer.trusted:
                 return refused("proposer", "only a trusted member proposes", context.proposer)
@@ -310,7 +314,7 @@ class LedgerState:
             self.news += 1
             return self._parts[entry.part].run(entry.payload, context)
         self.news += 1
-        return APPLY[type(entry)](self._facts, entry, context)
+        return self._apply[kind](self._facts, entry, context)
 
     def snapshot(self) -> bytes:
         """The whole state as canonical bytes: equal states give equal bytes."""

@@ -128,6 +128,7 @@ class LogMirror:
             self._base = index
 
     def _note_configurations(self, entries: Sequence[LogEntry]) -> None:
+        config = EntryKind.CONFIG
         for entry in entries:
-            if entry.kind is EntryKind.CONFIG and entry.index > self.snapshot.index:
+            if entry.kind is config and entry.index > self.snapshot.index:
                 self._configurations.append((entry.index, RAFT.decode(entry.payload, Configuration)))

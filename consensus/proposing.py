@@ -21,7 +21,7 @@ ENTRIES = frozenset(get_args(Entry))
 
 # What each proposal begins with: all but its five fields, here four empty ones and none.
 _PROPOSAL_HEAD = LEDGER.encode(Proposal(NodeId(""), b"", 0, 0, cast(Entry, None)))[: -len(b"\xa0\xc4\0\0\0\xc0")]
-
+_PROPOSAL_BYTES_MAX = LEDGER.limits.total_bytes_max
 
 REQUESTS_MAX = 128
 REQUESTS_BYTES_MAX = 64 * 1024
@@ -107,11 +107,12 @@ def proposal_of(proposer: NodeId, request: ProposeRequest, time_ms: int) -> tupl
     entry: Any = LEDGER.decode(request.entry)
     if type(entry) not in ENTRIES:
         raise ProtocolError(f"a {type(entry).__name__} is no entry")
-    fields = proposer, request.session_id, request.sequence, time_ms
-    payload = _PROPOSAL_HEAD + msgpack.Packer(buf_size=SMALL_BYTES).pack(fields)[1:] + request.entry
-    if len(payload) > LEDGER.limits.total_bytes_max:
+    session_id, sequence = request.session_id, request.sequence
+    fields = msgpack.Packer(buf_size=SMALL_BYTES).pack((proposer, session_id, sequence, time_ms))
+    payload = _PROPOSAL_HEAD + fields[1:] + request.entry
+    if len(payload) > _PROPOSAL_BYTES_MAX:
         raise ProtocolError(f"an entry of {len(request.entry)} bytes", why="that is more than a replica reads")
-    return payload, Proposal(*fields, entry)
+    return payload, Proposal(proposer, session_id, sequence, time_ms, entry)
 
 
 def written(entry: Entry) -> bytes:

@@ -18,8 +18,8 @@ from consensus.ledger_entries import (
     SetApp,
     Unassign,
 )
-from consensus.ledger_facts import Context
-from consensus.ledger_state import LedgerState, is_done
+from consensus.ledger_facts import Context, Facts
+from consensus.ledger_state import APPLY, LedgerState, is_done
 from consensus.parts import Part
 from consensus.records import App, ReleaseState
 from mesh.names import NodeId
@@ -57,12 +57,11 @@ class _ToldState(LedgerState):
     def __init__(self, parts: Iterable[Part], tell: Callable[[Context, str, str], None]) -> None:
         super().__init__(parts=parts)
         self._tell = tell
+        self._apply.update(dict.fromkeys(TOLD, self._apply_and_tell))
 
-    def run(self, entry: Entry, context: Context) -> Result:
-        if type(entry) not in TOLD:
-            return super().run(entry, context)
+    def _apply_and_tell(self, facts: Facts, entry: Entry, context: Context) -> Result:
         event = self._event(entry, context)  # before: afterwards nobody knows where a replica ran
-        result = super().run(entry, context)
+        result = APPLY[type(entry)](facts, entry, context)
         if event is not None and is_done(result):
             self._tell(context, *event)
         return result

@@ -12,11 +12,14 @@ A replica that became a voter *after* the date is heard, or nobody could ever be
 from __future__ import annotations
 
 from collections.abc import Mapping
+from operator import attrgetter
 
 from consensus.raft.core import Core
 from consensus.raft.messages import REPLIES, Envelope, EpochOver, ReplicaMark
 from consensus.raft.outputs import MessageFenced, NewerEpochSeen
 from mesh.names import NodeId
+
+_START = attrgetter("store_id", "boot_counter", "boot_nonce")
 
 
 class Fences:
@@ -45,7 +48,10 @@ class Fences:
         is_reply = isinstance(envelope.body, REPLIES)
         if is_reply and not self._core.members.current.includes(sender.node_id):
             return False  # of a replica that was removed, perhaps: it counts nowhere (pitfall 15)
-        why = self._refuse(sender, is_reply=is_reply)
+        if is_reply and self.is_foreign(sender):
+            why: str | None = "its store is not the one that the ledger knows"
+        else:
+            why = self._refuse_start(sender)
         if why is not None and self._told.get(sender.node_id) != why:
             self._told[sender.node_id] = why
             self._core.emit(MessageFenced(sender.node_id, why))
@@ -66,14 +72,11 @@ class Fences:
             self._epoch_told = envelope.epoch
             self._core.emit(NewerEpochSeen(envelope.epoch, sender))
 
-    def _refuse(self, mark: ReplicaMark, *, is_reply: bool) -> str | None:
-        if is_reply and self.is_foreign(mark):
-            return "its store is not the one that the ledger knows"
-        return self._refuse_start(mark)
-
     def _refuse_start(self, mark: ReplicaMark) -> str | None:
         known = self._known.get(mark.node_id)
         newest = self._newest.get(mark.node_id)
+        if known is not None and known is newest and _START(known) == _START(mark):
+            return None  # as nearly always
         if known is not None and known.store_id == mark.store_id and known.boot_counter >= mark.boot_counter:
             if known.boot_counter > mark.boot_counter:
                 return "the ledger knows a later start of the sender"

@@ -56,9 +56,9 @@ class Membership:
 
     def note_appended(self, entries: Iterable[LogEntry]) -> bool:
         """Returns whether another configuration acts now."""
-        found = False
+        found, config = False, EntryKind.CONFIG  # to ask an enumeration takes as long as all else in this loop
         for entry in entries:
-            if entry.kind is EntryKind.CONFIG:
+            if entry.kind is config:
                 self._history.append((entry.index, RAFT.decode(entry.payload, Configuration)))
                 found = True
         if found:

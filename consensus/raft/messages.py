@@ -84,7 +84,7 @@ class Configuration:
         return node_id in self.voters or node_id in self.voters_outgoing
 
     def includes(self, node_id: NodeId) -> bool:
-        return self.is_voter(node_id) or node_id in self.learners
+        return node_id in self.voters or node_id in self.voters_outgoing or node_id in self.learners
 
     def keeps(self, node_id: NodeId) -> bool:
         """Whether this replica still takes part when the change is complete."""

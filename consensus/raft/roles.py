@@ -17,6 +17,7 @@ from consensus.raft.leadership import Leadership
 from consensus.raft.messages import (
     FROM_LEADER,
     Append,
+    Appended,
     Body,
     Envelope,
     Heartbeat,
@@ -96,6 +97,10 @@ class Roles:
         core = self._core
         sender = envelope.sender
         body = envelope.body
+        if envelope.term == core.term and self.leadership is not None and type(body) is Appended:
+            self.leadership.receive(sender, body)  # most of what a leader hears, and somebody waits for it
+            self.end_if_over()
+            return
         if isinstance(body, PreVoteRequest):
             self.election.answer_pre_vote(sender.node_id, body)
             return

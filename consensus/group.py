@@ -12,23 +12,24 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from math import inf
 
-from consensus.beginnings import epoch_number, new_epoch, opening_term, recovering_write
+from consensus.beginnings import epoch_number
 from consensus.group_core import GroupCore
-from consensus.group_effects import Fenced, GroupConfig, GroupOutput, GroupStatus, Mode, PeerFacts, StateMachine
+from consensus.group_effects import (
+    Fenced,
+    GroupConfig,
+    GroupOutput,
+    GroupStatus,
+    Mode,
+    PeerFacts,
+    Settled,
+    StateMachine,
+)
 from consensus.group_observer import Observer
 from consensus.group_replica import Replica
 from consensus.log_mirror import LogMirror
-from consensus.log_records import Recovered
+from consensus.log_records import GroupWrite, Recovered
 from consensus.pull import Piece, PieceRequest, PullAnswer, PullRequest
-from consensus.raft.messages import (
-    FROM_LEADER,
-    Configuration,
-    Envelope,
-    PreVoteRequest,
-    ReplicaMark,
-    SnapshotMeta,
-    VoteRequest,
-)
+from consensus.raft.messages import Configuration, Envelope, ReplicaMark, SnapshotMeta
 from consensus.raft.outputs import (
     Beat,
     BecameFollower,
@@ -191,10 +192,7 @@ class Group:
             return Busy(self.leader, "there is a leader" if self.leader is not None else "a write is under way")
         self._become_observer()
         self._observer.puller.stop()
-        epoch = new_epoch(max(number, core.log.announced), self._rng)
-        core.machine.go_without(opening_term(epoch))
-        core.log.queue(recovering_write(core.me, epoch, core.log.mirror.last, group=core.group))
-        return epoch
+        return self._observer.open_epoch(number)
 
     def _not_leader(self) -> NotLeader:
         return NotLeader(self._core.leader, "this node is an observer")
@@ -202,16 +200,10 @@ class Group:
     # --- what the network brings ------------------------------------------------------------------------------
 
     def receive(self, now: float, envelope: Envelope) -> bool:
-        """Take a Raft message; returns whether there may be something to do now (see `Raft.receive`).
-
-        A leader, or who wants to be one, makes an observer a replica; but not one whose memory its copy of the ledger
-        does not know: its answers would not be heard, and while it hears a leader it would not copy (fault D5).
-        """
-        core = self._core
-        core.now = now
+        """Take a Raft message; returns whether there may be something to do now (see `Raft.receive`)."""
+        self._core.now = now
         if self._replica is None:
-            calls = isinstance(envelope.body, (*FROM_LEADER, VoteRequest, PreVoteRequest))
-            if not calls or envelope.epoch != core.log.epoch or not core.log.is_quiet or not core.is_known():
+            if not self._observer.is_called_by(envelope):
                 return True
             self._become_replica()
         assert self._replica is not None
@@ -289,8 +281,10 @@ class Group:
     def take_acknowledgements(self) -> Sequence[Outgoing]:
         """The write that was taken last is durable: what may be said now. Then `written`, which looks at all else."""
         # What was to be said in an earlier term goes unsaid: nobody there is listening any more.
+        if not (waiting := self._core.log.take_waiting()):
+            return ()
         term = self._core.log.hard_state.term if self._replica is None else self._replica.raft.term
-        return [outgoing for outgoing in self._core.log.take_waiting() if outgoing.envelope.term >= term]
+        return [outgoing for outgoing in waiting if outgoing.envelope.term >= term]
 
     def written(self, now: float) -> bool:
         """The write that was taken last is durable; returns whether there may be something to do now."""
@@ -315,10 +309,8 @@ class Group:
         core.note_saved(save)
         if self._replica is not None:
             self._replica.snapshot_saved(meta, is_install=save.is_install)
-        elif save.is_install and not core.log.mirror.reaches_snapshot:
-            core.log.begin_behind(meta)
-        elif not save.is_install:
-            core.compact_behind(meta)
+        else:
+            self._observer.snapshot_saved(meta, is_install=save.is_install)
 
     def snapshot_not_saved(self, now: float, meta: SnapshotMeta) -> None:
         """The disk was full: nothing changed."""
@@ -394,6 +386,14 @@ class Group:
             said, core.send = core.send, []
             return said
         return () if self._replica is None else self._replica.raft.take_messages()
+
+    def take_settled(self) -> Sequence[Settled]:
+        """`GroupOutput.settled` ahead of the rest, which takes as long again to find; a driver need not ask."""
+        return () if self._replica is None else self._replica.take_settled()
+
+    def take_write(self) -> GroupWrite | None:
+        """Likewise `GroupOutput.write` of a follower, for which its leader waits."""
+        return None if self._replica is None else self._replica.take_write()
 
     def take_output(self) -> GroupOutput:
         """What is to be done; see `GroupOutput`."""

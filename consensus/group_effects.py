@@ -162,6 +162,8 @@ class GroupOutput:
     3. `save`: see there. One is outstanding at a time.
     4. `compact_to`: `LogStore.compact`, unless 0.
     5. `pull`: ask that peer, then `Group.pull_answered` or `Group.pull_failed`.
+
+    What was taken ahead, by `Group.take_settled` or `Group.take_write`, is not in it; an output is taken after those.
     """
 
     send: tuple[Outgoing, ...]

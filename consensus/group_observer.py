@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import random
 
-from consensus.beginnings import epoch_number
+from consensus.beginnings import epoch_number, new_epoch, opening_term, recovering_write
 from consensus.group_core import GroupCore
 from consensus.group_effects import Fenced
 from consensus.log_records import GroupWrite
 from consensus.pull import Piece, PullAnswer, PulledSnapshot, Puller
+from consensus.raft.messages import FROM_LEADER, Envelope, PreVoteRequest, SnapshotMeta, VoteRequest
 from mesh.machine import ASLEEP
 
 
@@ -22,6 +23,7 @@ class Observer:
 
     def __init__(self, core: GroupCore, rng: random.Random) -> None:
         self._core = core
+        self._rng = rng
         self._committed = 0  # what the peers said is committed, as far as it was copied
         self.puller = Puller(core.mesh_id, core.group, core.log.epoch, position=core.position, rng=rng)
 
@@ -53,6 +55,31 @@ class Observer:
             core.apply(log.entries(core.machine.applied + 1, min(self._committed, log.last)))
         self.puller.epoch = core.log.epoch
         self.puller.go_on(core.now)
+
+    def is_called_by(self, envelope: Envelope) -> bool:
+        """Whether this makes a replica of it: a leader does, or who wants to be one.
+
+        But not of one whose memory its copy of the ledger does not know: its answers would not be heard, and while it
+        hears a leader it would not copy (fault D5).
+        """
+        core = self._core
+        calls = isinstance(envelope.body, (*FROM_LEADER, VoteRequest, PreVoteRequest))
+        return calls and envelope.epoch == core.log.epoch and core.log.is_quiet and core.is_known()
+
+    def open_epoch(self, number: int) -> int:
+        """See `Group.recover`; returns the epoch."""
+        core = self._core
+        epoch = new_epoch(max(number, core.log.announced), self._rng)
+        core.machine.go_without(opening_term(epoch))
+        core.log.queue(recovering_write(core.me, epoch, core.log.mirror.last, group=core.group))
+        return epoch
+
+    def snapshot_saved(self, meta: SnapshotMeta, *, is_install: bool) -> None:
+        """Durable; if it was to be installed, the state machine has been restored from it."""
+        if not is_install:
+            self._core.compact_behind(meta)
+        elif not self._core.log.mirror.reaches_snapshot:
+            self._core.log.begin_behind(meta)
 
     def _take(self, answer: PullAnswer, *, observing: bool) -> bool:
         core = self._core

@@ -121,7 +121,8 @@ class Replica:
         if isinstance(taken, Refusal):
             return dict.fromkeys(proposals, taken)
         index, term = taken
-        self._pending.update({index + place: (term, token) for place, token in enumerate(proposals)})
+        for at, token in enumerate(proposals, index):
+            self._pending[at] = term, token
         return {}
 
     def read(self, token: int) -> None:
@@ -139,8 +140,9 @@ class Replica:
         core = self._core
         is_news = self.raft.receive(core.now, envelope)
         body = envelope.body
-        is_in_vain = isinstance(body, Heartbeat) and not core.machine.applied <= body.commit <= self.raft.commit
-        if isinstance(body, FROM_LEADER) and self.raft.leader == envelope.sender.node_id and not is_in_vain:
+        if type(body) not in FROM_LEADER or self.raft.leader != envelope.sender.node_id:
+            return is_news
+        if type(body) is not Heartbeat or core.machine.applied <= body.commit <= self.raft.commit:
             core.heard_at = core.now
             core.term_seen = max(core.term_seen, envelope.term)
         return is_news
@@ -162,6 +164,20 @@ class Replica:
         self.raft.snapshot_failed(self._core.now, meta)
 
     # --- outputs ----------------------------------------------------------------------------------------------
+
+    def take_settled(self) -> Sequence[Settled]:
+        """See `Group.take_settled`: what is committed is applied, if somebody here waits for any of it."""
+        if self._pending and (committed := self.raft.take_committed()):
+            self.apply(committed)
+        settled, self._core.settled = self._core.settled, []
+        return settled
+
+    def take_write(self) -> GroupWrite | None:
+        """See `Group.take_write`."""
+        persist, then_send = self.raft.take_write()
+        if persist is not None:
+            self._queue_write(persist, then_send)
+        return self._core.log.take_write()
 
     def drain(self) -> tuple[Event, ...]:
         """Carry over what the Raft replica wants done, until nothing that was just done has made more ready."""
@@ -214,20 +230,16 @@ class Replica:
     def apply(self, committed: Sequence[LogEntry]) -> bool:
         """These, and what was left before; returns whether that has made more ready."""
         core = self._core
-        for entry, result in core.apply(committed):
-            self._settle(entry.index, entry.term, result)
+        results = core.apply(committed)
+        if self._pending:
+            self._settle(results)
         is_more = self.raft.applied_to(core.now, core.machine.applied)
         return self._tell_facts() or is_more
 
     def _queue_write(self, persist: Persist, then_send: Sequence[Outgoing]) -> None:
         core = self._core
-        write = GroupWrite(
-            core.group,
-            hard_state=persist.hard_state,
-            truncate_from=persist.truncate_from,
-            entries=persist.entries,
-            reset_to=persist.reset_to.index if persist.reset_to is not None else 0,
-        )
+        reset_to = persist.reset_to.index if persist.reset_to is not None else 0
+        write = GroupWrite(core.group, persist.hard_state, persist.truncate_from, persist.entries, reset_to)
         core.log.queue(write, ticket=persist.ticket, then_send=then_send)
 
     def _answer_needs(self, output: Output) -> None:
@@ -253,12 +265,13 @@ class Replica:
                 case _:
                     pass
 
-    def _settle(self, index: int, term: int, result: bytes) -> None:
-        expected, token = self._pending.pop(index, (0, 0))
-        if expected:
-            # Another term's entry there means that leadership ended, and with it everything was settled.
-            assert expected == term, f"entry {index} of term {expected} was replaced while its leader led"
-            self._core.settled.append(Settled(token, index, result))
+    def _settle(self, results: Sequence[tuple[LogEntry, bytes]]) -> None:
+        for entry, result in results:
+            term, token = self._pending.pop(entry.index, (0, 0))
+            if term:
+                # Another term's entry there means that leadership ended, and with it everything was settled.
+                assert term == entry.term, f"entry {entry.index} of term {term} was replaced while its leader led"
+                self._core.settled.append(Settled(token, entry.index, result))
 
     def _settle_all(self) -> None:
         """Leadership is over: whoever waits has to ask the next leader what became of it."""

@@ -13,7 +13,7 @@ import trio
 
 from consensus.disk import NoSpace
 from consensus.group import Group
-from consensus.group_effects import GroupOutput, SaveSnapshot
+from consensus.group_effects import GroupOutput, SaveSnapshot, Settled
 from consensus.log_store import LogStatistics, LogStore
 from consensus.log_writer import LogWriter
 from consensus.pull import PULL, STALE_S, Piece, PieceRequest, Pull, PullAnswer, PullRequest
@@ -86,6 +86,7 @@ class Host:
         self._sources = sources
         self._groups: dict[int, Group] = {}
         self._listeners: dict[int, Callable[[GroupOutput], None]] = {}
+        self._settlers: dict[int, Callable[[Sequence[Settled]], None]] = {}
         self._heralds: dict[int, Callable[[], None]] = {}
         self._applied: dict[int, int] = {}
         self._sleep = Sleep()
@@ -108,13 +109,22 @@ class Host:
         server.register(PULL_PIECE, self._serve_piece)
 
     def add(
-        self, number: int, group: Group, listener: Callable[[GroupOutput], None], herald: Callable[[], None]
+        self,
+        number: int,
+        group: Group,
+        listener: Callable[[GroupOutput], None],
+        settler: Callable[[Sequence[Settled]], None],
+        herald: Callable[[], None],
     ) -> None:
-        """Run this group; `listener` is told each of its outputs after the host has taken its own parts of it, and
-        `herald` is called before anything of it leaves this node."""
+        """Run this group.
+
+        `listener` is told each of its outputs after the host has taken its own parts of it, and `settler` the ends of
+        proposals that are known ahead of one; `herald` is called before anything of it leaves this node.
+        """
         assert number not in self._groups, f"group {number} runs already"
         self._groups[number] = group
         self._listeners[number] = listener
+        self._settlers[number] = settler
         self._heralds[number] = herald
         self._applied[number] = group.machine.applied
 
@@ -188,6 +198,24 @@ class Host:
 
     def _due(self) -> float:
         return min([group.next_deadline() for group in self._groups.values()])
+
+    def _hurry(self) -> None:
+        """What others wait for after a message or a write; and when that has left this node, `_look` at all else."""
+        if self._failure is not None:
+            return
+        try:
+            for number, group in self._groups.items():
+                if group.is_leader:
+                    if settled := group.take_settled():
+                        self._heralds[number]()
+                        self._settlers[number](settled)
+                elif (write := group.take_write()) is not None:
+                    self._writer.want(number, write)
+                    self._note_written(self._writer.begin(may_wait=True))
+        except FreecloudError as error:
+            self.end_with(error)
+        else:
+            self.wake()
 
     def _look(self) -> None:
         """What the loop would do, without a turn of it.
@@ -287,7 +315,7 @@ class Host:
         """See `LogUser`, of which this is one."""
         with self._peers.batch:
             if self._note_written(groups):
-                self.wake()
+                self._peers.batch.later(self._hurry)
 
     def _note_written(self, groups: Iterable[int]) -> bool:
         """Returns whether there may be something to do now."""
@@ -345,7 +373,8 @@ class Host:
             if now - self._measured_at >= ROUND_TRIP_EVERY_S:
                 self._measure(now)
             if is_news:
-                self.wake()
+                if not self._peers.batch.later(self._hurry):
+                    self._sleep.wake()
             elif not group.is_leader and self._sleep.ends_soon:
                 # A heartbeat draws another election timeout; an answer moves no timer. Should the new one end before
                 # the last, it is held at the last one's end, which is no later than the longest.

@@ -93,7 +93,7 @@ class Ledger:
         self._contacts = tuple(contacts)
         self._doubt = doubt or Doubt(node_id, doubted=False)
         recovered = recovered_or_founded(log, node_id if founder else None)
-        self._group = Group(
+        self._group = group = Group(
             config := config or GroupConfig(),
             mark_of(node_id, start.boot, start.follows),
             group=LEDGER_GROUP,
@@ -111,7 +111,7 @@ class Ledger:
         self._copies = PartCopies(parts, peers, server, sources=self._sources, epoch=self._epoch, complete=self._resume)
         self._host = Host(log, snapshots, peers, server, sources=self._sources_of_copies, settle=self._copies.settle)
         self._make_requests(server, rng, wall_ms, config.pending_max)
-        self._host.add(LEDGER_GROUP, self._group, self._take_output, self.read_indexes.tell_lease)
+        self._host.add(LEDGER_GROUP, group, self._take_output, self.proposals.settle, self.read_indexes.tell_lease)
         self._moved: trio.Event | None = None  # while somebody waits for a change
         self._watchers = Watchers()
         self._pace = Pace()
@@ -378,7 +378,7 @@ class Ledger:
         for event in output.events:
             if isinstance(event, Fenced):
                 raise fenced_error(event)
-        self.proposals.take_output(output)
+        self.proposals.settle(output.settled)
         self.read_indexes.take_output(output)
         self._peers.batch.last(self._look_around)
 

@@ -11,7 +11,7 @@ import trio
 
 from consensus.detours import Detours
 from consensus.group import Group
-from consensus.group_effects import GroupOutput, Mode
+from consensus.group_effects import Mode, Settled
 from consensus.ledger_entries import LEDGER, Entry, Proposal
 from consensus.proposer import MARGIN_S, Attempt, Outcome, Proposer, ProposerOutput
 from consensus.proposing import (
@@ -174,9 +174,9 @@ class Proposals:
     def statistics(self) -> ProposalStatistics:
         return ProposalStatistics(self._proposer.proposals, self._proposer.retries)
 
-    def take_output(self, output: GroupOutput) -> None:
+    def settle(self, ends: Sequence[Settled]) -> None:
         """The group has decided about what was appended here."""
-        for settled in output.settled:
+        for settled in ends:
             parcel, place = self._settled.pop(settled.token)
             parcel.answer(place, settled_answer(settled.index, settled.result))
 

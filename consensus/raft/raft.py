@@ -34,6 +34,7 @@ from consensus.raft.outputs import (
     NotLeader,
     Outgoing,
     Output,
+    Persist,
     PersistTicket,
     RaftStatus,
     Refusal,
@@ -346,6 +347,18 @@ class Raft:
             return ()
         said, core.to_send = core.to_send, []
         return said
+
+    def take_committed(self) -> tuple[LogEntry, ...]:
+        """`Output.committed` ahead of the rest, for who has somebody waiting for it; () if anything has to be first."""
+        core, writes = self._core, self._writes
+        if core.events or core.is_held or writes.failed or (writes.since is None and core.log.is_dirty):
+            return ()
+        return core.log.take_committed() if self._receiver.installing is None else ()
+
+    def take_write(self) -> tuple[Persist | None, tuple[Outgoing, ...]]:
+        """A follower's `Output.persist` and `send_after_persist` ahead of the rest, unless anything has to be first."""
+        is_first = not (self._core.events or self._core.to_send) and self._roles.leadership is None
+        return self._writes.take() if is_first else (None, ())
 
     def _flush(self) -> None:
         if self._roles.leadership is not None and not self._is_flushed:

@@ -18,7 +18,7 @@ from consensus.beginnings import LEDGER_GROUP, epoch_number, epoch_of, founding_
 from consensus.boot import Doubt, fenced_error, mark_of, next_start, note_registered
 from consensus.disk import NoSpace
 from consensus.group import Group
-from consensus.group_effects import Fenced, GroupOutput, SaveSnapshot
+from consensus.group_effects import Fenced, GroupOutput, SaveSnapshot, Settled
 from consensus.host import LAG_S_MAX, ROUND_TRIP_EVERY_S
 from consensus.ledger_state import LedgerState
 from consensus.log_records import GroupWrite
@@ -314,6 +314,12 @@ class Agreeing:
 
     def perform(self) -> None:
         """Carry out what the group wants done, in as many outputs as that takes."""
+        if self.group.is_leader:
+            if settled := self.group.take_settled():
+                self._observe(self.group.machine.applied)
+                self._settle(settled)
+        elif (write := self.group.take_write()) is not None:
+            self._write_later(write)
         while self._perform_one().has_more:
             pass
         self.due = self.group.next_deadline()
@@ -334,15 +340,18 @@ class Agreeing:
             self._pull(output.pull)
         self._look_for_copy()
         self._observe(output.applied_to)
-        for settled in output.settled:
-            settle = self._proposals.pop(settled.token, None)
-            if settle is not None:
-                settle(settled.index, settled.result)
+        self._settle(output.settled)
         for read in output.reads:
             done = self._reads.pop(read.token, None)
             if done is not None:
                 done(isinstance(read, ReadReady))
         return output
+
+    def _settle(self, ends: Sequence[Settled]) -> None:
+        for settled in ends:
+            settle = self._proposals.pop(settled.token, None)
+            if settle is not None:
+                settle(settled.index, settled.result)
 
     def _send(self, said: Sequence[Outgoing]) -> None:
         for outgoing in said:

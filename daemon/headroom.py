@@ -8,6 +8,7 @@ ends; it ends by itself.
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Callable
 from contextlib import suppress
@@ -112,7 +113,7 @@ class Headroom:
 
     def is_tight(self) -> bool:
         """Whether a crowd of connections has to become smaller, so that it does not come to refusals."""
-        return self.memory() >= TIGHT * self.limits.memory_mib * MIB  # as of now: a second brings hundreds of MB
+        return self._memory_now() >= TIGHT * self.limits.memory_mib * MIB  # a second brings hundreds of MB
 
     def check_addition(self) -> None:
         """Raises UnavailableError or ExhaustedError while nothing may be added through this node (fault D7)."""
@@ -144,11 +145,11 @@ class Headroom:
     def memory_bytes(self) -> int:
         now = trio.current_time()
         if now - self._memory[0] >= LOOK_S:
-            self._memory = (now, self.memory())
+            self._memory = (now, self._memory_now())
             if self._memory[1] >= self.limits.memory_mib * MIB and now - self._trimmed_at >= TRIM_EVERY_S:
                 self._trimmed_at = now
                 give_back()
-                self._memory = (now, self.memory())
+                self._memory = (now, self._memory_now())
         return self._memory[1]
 
     def disk_use(self) -> DiskUse:
@@ -162,6 +163,15 @@ class Headroom:
     def _is_past(self, percent: int) -> bool:
         use = self.disk_use()
         return use.used_percent >= percent and use.free_bytes < ROOMY_BYTES
+
+    def _memory_now(self) -> int:
+        """To ask takes a descriptor: while there is none, the last answer has to do."""
+        try:
+            return self.memory()
+        except OSError as error:
+            if error.errno not in (errno.EMFILE, errno.ENFILE):
+                raise
+            return self._memory[1]
 
     def _memory_short(self) -> str:
         used_mib, limit_mib = self.memory_bytes() // MIB, self.limits.memory_mib

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, cast
@@ -46,6 +47,20 @@ def refuses(check: object) -> FreecloudError | None:
     except FreecloudError as error:
         return error
     return None
+
+
+@pytest.mark.autojump
+async def test_without_a_descriptor_to_ask_with_memory_is_what_it_was() -> None:
+    def ask_in_vain() -> int:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    machine = Machine()
+    machine.memory_mib = LIMITS.memory_mib
+    headroom = machine.headroom()
+    assert headroom.refusal() is not None
+    headroom.memory = ask_in_vain
+    await trio.sleep(LOOK_S)
+    assert headroom.is_tight() and headroom.refusal() is not None
 
 
 @pytest.mark.autojump

@@ -2,7 +2,7 @@
 
 Whoever only keeps the server waiting (for a handshake, a request, or a body that lags) keeps nobody else from being
 served: the oldest of them goes. To seem at work is cheap, though: a WebSocket, an answer that is not read. So next goes
-one of an address that has more than the newcomer's. Else the newcomer is closed: the edge sheds, it doesn't queue.
+one of the address that has most, if that is more than the newcomer's. Else the newcomer is closed: the edge sheds.
 
 Each connection may hold some 100 KiB, and ten thousand more than a node has. So before requests are shed for want of
 memory, there is room for fewer connections.
@@ -37,6 +37,9 @@ TIGHT_SHARE = 10
 TIGHT_LEAVING = 16
 """While memory is tight each newcomer takes the place of so many others, until a tenth of all places are in use."""
 
+FEW = 6
+"""Connections, as a browser opens them. Who has no more is no cause of tight memory, and does not give way for it."""
+
 
 class Visitor:
     """One connection from the moment it was accepted; it is served within `scope`."""
@@ -62,6 +65,8 @@ class Admission:
         self._limits = limits
         self._refused = refused
         self._by_address: Counter[str] = Counter()
+        self._staying_of: dict[str, dict[Visitor, None]] = {}  # by address, the oldest first; not of ""
+        self._greediest = ""  # of the addresses that have entered or were looked at; to ask all would take too long
         self._descriptors: _Descriptors | None = None
         self.staying: OrderedDict[Visitor, None] = OrderedDict()
         """Those who were not asked to give way, the longest not looked at first."""
@@ -93,6 +98,9 @@ class Admission:
             visitor = Visitor(address)
             self.staying[visitor] = None
             self._by_address[address] += 1
+            if address:
+                self._staying_of.setdefault(address, {})[visitor] = None
+                self._weigh(address)
             self.open += 1
             return visitor
         return None
@@ -100,7 +108,7 @@ class Admission:
     def leave(self, visitor: Visitor) -> None:
         """Its connection is closed."""
         self.open -= 1
-        self.staying.pop(visitor, None)
+        self._part_with(visitor)
         self._by_address[visitor.address] -= 1
         if not self._by_address[visitor.address]:
             del self._by_address[visitor.address]
@@ -114,33 +122,51 @@ class Admission:
         beyond = len(self.staying) - self._limits.connections_max // TIGHT_SHARE
         if beyond > 0 and self._is_tight is not None and self._is_tight():
             for _ in range(min(beyond, TIGHT_LEAVING)):
-                self.make_room("limit.memory", 0)
+                self.make_room("limit.memory", 0, spared=FEW)
 
-    def make_room(self, code: str, newcomer_has: int) -> bool:
+    def make_room(self, code: str, newcomer_has: int, *, spared: int = 0) -> bool:
         """Have one end, for the limit of this code; False when none of those that were looked at has to.
 
         Args:
             newcomer_has: Connections of its address.
+            spared: An address with no more than so many loses none but idle ones.
         """
-        greediest, most = None, newcomer_has + 1
         for _ in range(min(LOOKED_AT_MAX, len(self.staying))):
-            visitor, _ = self.staying.popitem(last=False)
+            visitor = next(iter(self.staying))
             connection = visitor.connection
             if connection is not None and connection.is_idle:
+                self._part_with(visitor)
                 connection.drain()  # it has asked for nothing, so nothing is refused
                 return True
-            if connection is None or connection.keeps_waiting:
-                greediest = visitor
-                break
-            self.staying[visitor] = None
-            if visitor.address and self._by_address[visitor.address] > most:
-                greediest, most = visitor, self._by_address[visitor.address]
-        if greediest is None:
+            is_spared = 0 < self._staying_count(visitor.address) <= spared
+            if not is_spared and (connection is None or connection.keeps_waiting):
+                self._cut(visitor, code)
+                return True
+            self.staying.move_to_end(visitor)
+            self._weigh(visitor.address)
+        if self._staying_count(self._greediest) <= max(newcomer_has + 1, spared):
             return False
-        self.staying.pop(greediest, None)
-        self._refused[code] += 1
-        greediest.scope.cancel()
+        self._cut(next(iter(self._staying_of[self._greediest])), code)
         return True
+
+    def _staying_count(self, address: str) -> int:
+        return len(self._staying_of.get(address, ()))
+
+    def _weigh(self, address: str) -> None:
+        if self._staying_count(address) > self._staying_count(self._greediest):
+            self._greediest = address
+
+    def _cut(self, visitor: Visitor, code: str) -> None:
+        self._part_with(visitor)
+        self._refused[code] += 1
+        visitor.scope.cancel()
+
+    def _part_with(self, visitor: Visitor) -> None:
+        self.staying.pop(visitor, None)
+        if (same := self._staying_of.get(visitor.address)) is not None:
+            same.pop(visitor, None)
+            if not same:
+                del self._staying_of[visitor.address]
 
 
 class _Descriptors:

@@ -15,7 +15,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.http.admission import TIGHT_LEAVING
+from mesh.http.admission import LOOKED_AT_MAX, TIGHT_LEAVING
 from mesh.http.exchange import Exchange
 from mesh.http.http1 import RequestReader
 from mesh.http.limits import HttpLimits
@@ -128,6 +128,25 @@ async def test_while_memory_is_tight_a_crowd_becomes_smaller() -> None:
             await trio.testing.wait_all_tasks_blocked()
             assert door.server.statistics().connections == left
         assert door.server.statistics().refused == (("limit.memory", 22),)
+
+
+async def test_a_row_of_modest_addresses_does_not_give_way_in_place_of_a_greedy_one_behind_it() -> None:
+    async with door_of(HttpLimits(connections_max=2 * LOOKED_AT_MAX + 10)) as door:
+        for number in range(2 * LOOKED_AT_MAX):
+            await door.enter(WORK, f"127.1.{number // 2}.1")
+        oldest, *_ = [await door.enter(WORK, "127.2.1.1") for _ in range(10)]
+        assert (await heard(await door.enter(GET, "127.3.1.1"))).endswith(b"hello")
+        assert await heard(oldest) == b""
+        assert door.server.statistics().refused == (("limit.connections", 1),)
+
+
+async def test_who_has_few_connections_may_finish_its_request_while_memory_is_tight() -> None:
+    async with door_of(HttpLimits(connections_max=100, head_time_s=100), is_tight=lambda: True) as door:
+        modest = await door.enter(GET[:5], "127.1.1.1")
+        for _ in range(30):
+            await door.enter(WORK, "127.1.2.1")
+        await modest.send_all(GET[5:])
+        assert (await heard(modest)).endswith(b"hello")
 
 
 async def test_an_address_has_its_share_and_gets_back_what_it_closes() -> None:

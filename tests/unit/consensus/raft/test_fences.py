@@ -74,6 +74,26 @@ def test_of_two_copies_the_one_that_the_ledger_registered_is_heard_whoever_spoke
     assert talk.status.term == 8
 
 
+def test_a_twin_is_not_heard_though_the_registered_start_is_all_the_time() -> None:
+    talk = Dialogue(term=1)
+    talk.raft.set_known_marks({name(2): mark(2)})
+    for _ in range(2):
+        talk.hear(2, Heartbeat(0, 0))
+    assert not talk.has(MessageFenced)
+    talk.hear(2, Heartbeat(0, 0), sender=mark(2, nonce=2))
+    assert talk.has(MessageFenced)
+
+
+def test_the_registered_start_is_not_heard_any_more_when_a_later_one_has_spoken() -> None:
+    talk = Dialogue(term=1)
+    talk.raft.set_known_marks({name(2): mark(2)})
+    talk.hear(2, Heartbeat(0, 0))
+    talk.hear(2, Heartbeat(0, 0), sender=mark(2, boot=2))
+    assert not talk.has(MessageFenced)
+    talk.hear(2, Heartbeat(0, 0))
+    assert talk.has(MessageFenced)
+
+
 def test_a_start_that_does_not_go_on_from_the_registered_one_is_not_heard_however_high_it_counts() -> None:
     """Fault D6: a snapshot of a home from before start 5 was started three times while nobody led."""
     talk = Dialogue()

@@ -347,8 +347,7 @@ class Host:
         """A call of its own: what it knows is forgotten with it, and a snapshot may be as large as all of the state."""
         group = self._groups[number]
         try:
-            if not save.is_install:
-                await self._settle()
+            await self._settle()  # before one from elsewhere, too: it may find here what it leaves out
             await trio.to_thread.run_sync(self._snapshots.save, number, save.meta, save.payload, limiter=self._threads)
         except NoSpace:
             group.snapshot_not_saved(trio.current_time(), save.meta)

@@ -437,9 +437,8 @@ class Agreeing:
             digest = blake2b(save.payload, digest_size=32).digest()
             self._oracle.saves(self.life, epoch_of(save.meta.term), save.meta.index, digest)
         try:
-            if not save.is_install:
-                for part in self.parts.values():
-                    part.settle()
+            for part in self.parts.values():
+                part.settle()
             self.snapshots.save(LEDGER_GROUP, save.meta, save.payload)
         except NoSpace:
             self.group.snapshot_not_saved(self.now(), save.meta)

@@ -92,21 +92,19 @@ class Ledger:
         self._me, self._peers = node_id, peers
         self._contacts = tuple(contacts)
         self._doubt = doubt or Doubt(node_id, doubted=False)
-        recovered = recovered_or_founded(log, node_id if founder else None)
         self._group = group = Group(
             config := config or GroupConfig(),
             mark_of(node_id, start.boot, start.follows),
             group=LEDGER_GROUP,
             mesh_id=mesh_id,
-            recovered=recovered,
+            recovered=(recovered := recovered_or_founded(log, node_id if founder else None)),
             snapshot=snapshots.newest(LEDGER_GROUP, covering=recovered.base),
             machine=self.state,
             facts=self._doubt.peer_facts,
             rng=rng,
             now=trio.current_time(),
         )
-        parts = self.state.stored_parts
-        for part in parts.values():
+        for part in (parts := self.state.stored_parts).values():
             part.on_damage = self.end_with
         self._copies = PartCopies(parts, peers, server, sources=self._sources, epoch=self._epoch, complete=self._resume)
         self._host = Host(log, snapshots, peers, server, sources=self._sources_of_copies, settle=self._copies.settle)
@@ -371,6 +369,8 @@ class Ledger:
 
     def _resume(self) -> None:
         """The files of all parts are there."""
+        self.state.note_fetched()
+        self._seen_applied = -1  # whoever waits for that looks again
         self._group.resume(trio.current_time())
         self._host.wake()
 

@@ -270,6 +270,10 @@ class LedgerState:
         """Whether what all parts say is of the same moment as the ledger."""
         return not self._ahead
 
+    def note_fetched(self) -> None:
+        """The files that were wanted are there: it may be whole now, and in a quiet mesh no entry comes to show it."""
+        self._look_ahead()
+
     def _look_ahead(self) -> None:
         self._ahead = [part for part in self._ahead if part.wanted or part.is_ahead(self.applied)]
 

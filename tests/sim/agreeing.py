@@ -468,8 +468,10 @@ class Agreeing:
         part = self._lacking()
         if part is None:
             self._is_fetching = False
+            self.state.note_fetched()
             self.group.resume(self.now())
             self.perform()
+            self._changed()
             return
 
         def answered(response: object | None) -> None:

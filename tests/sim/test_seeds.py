@@ -37,6 +37,11 @@ def test_every_seed_is_green_and_long_enough() -> None:
         assert all(summary.struck_in[fault] >= SEEDS / 5 for fault in FAULTS), summary.struck_in
 
 
+@pytest.mark.parametrize("seed", [146, 505], ids=["a part that was not synced", "reads behind a fetched part"])
+def test_a_seed_that_has_found_a_fault_is_green(seed: int) -> None:
+    assert not simulate(draw(seed)).failure
+
+
 @pytest.mark.deadline(600)
 def test_each_kind_of_fault_changes_an_outcome() -> None:
     """`python -m tests.sim.effects` counts on, and wants a fifth of all seeds."""

@@ -10,6 +10,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
 
 import pytest
 import trio
@@ -21,6 +23,7 @@ from consensus.group_effects import GroupConfig, SaveSnapshot
 from consensus.ledger import Ledger
 from consensus.ledger_entries import CreateMesh, Noop, PutApiToken
 from consensus.log_store import LogOptions, LogStore
+from consensus.parts import StoredPart
 from consensus.raft.config import RaftConfig
 from consensus.records import ApiToken, BootMark, MeshRecord
 from consensus.snapshot_store import SnapshotStore
@@ -205,3 +208,14 @@ async def test_many_writers_share_few_syncs(tmp_path: Path) -> None:
 
 async def propose_noop(ledger: Ledger) -> None:
     await ledger.propose(Noop(), deadline=soon())
+
+
+async def test_a_read_that_waits_for_a_part_goes_on_when_that_is_fetched_though_nobody_writes(tmp_path: Path) -> None:
+    part = SimpleNamespace(wanted=(1, 1), is_ahead=lambda applied: False)
+    async with lone_ledger(tmp_path, MemoryDisk()) as ledger, trio.open_nursery() as nursery:
+        ledger.state._ahead = [cast(StoredPart, part)]
+        nursery.start_soon(partial(ledger.read_barrier, deadline=soon(5)))
+        await trio.testing.wait_all_tasks_blocked()
+        assert nursery.child_tasks
+        part.wanted = None
+        ledger._resume()

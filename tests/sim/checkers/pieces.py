@@ -1,5 +1,7 @@
 """A piece of a file that was called kept never lies on fewer than two disks again, wherever it is moved.
 
+One disk is enough for a mesh that has given up all other nodes, as after a lost majority: its ledger has no more.
+
 Disks lose nothing here: then whatever is missing was thrown away by somebody who should not have done it.
 """
 
@@ -17,15 +19,16 @@ class Pieces:
     def __init__(self) -> None:
         self.on: defaultdict[str, dict[bytes, int]] = defaultdict(dict)
         """By the node's name: pieces, each with its generation."""
-        self.kept: dict[bytes, None] = {}
-        """Those that somebody was told to be safe, in that order."""
+        self.kept: dict[bytes, int] = {}
+        """Those that somebody was told to be safe, in that order, each with the least number of disks that it lies on."""
 
     def put(self, node: str, piece: bytes) -> None:
         """It is durable there; one that is there already counts as new."""
         self.on[node][piece] = self.on[node].get(piece, -1) + 1
 
-    def called_kept(self, piece: bytes) -> None:
-        self.kept[piece] = None
+    def called_kept(self, piece: bytes, nodes: int) -> None:
+        """By somebody whose mesh has so many nodes that it has not given up."""
+        self.kept[piece] = max(1, min(ENOUGH, nodes))
         self._check(piece, "was called kept")
 
     def drop(self, node: str, piece: bytes) -> None:
@@ -36,5 +39,5 @@ class Pieces:
 
     def _check(self, piece: bytes, what: str) -> None:
         holders = [node for node, held in self.on.items() if piece in held]
-        if len(holders) < ENOUGH:
+        if len(holders) < self.kept[piece]:
             raise Violation("pieces", f"{piece.hex()[:8]} {what}, and lies on {holders or 'no disk'}")

@@ -6,10 +6,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from consensus.layout.state import Offer, for_layout
 from consensus.ledger_state import LedgerState
-from storage.places import ENOUGH
 from tests.sim.checkers.violation import Violation
 from tests.sim.client import PATIENCE
 from tests.sim.history import Outcome
@@ -46,13 +46,11 @@ class Pieces(Workload):
         def arrive() -> None:
             node = host.process
             assert isinstance(node, Node)
-            node.keeping.keep(piece, kept)
+            node.keeping.keep(piece, partial(kept, node, _counted_on(node.state)))
 
-        def kept(is_kept: bool) -> None:
+        def kept(node: Node, nodes_before: int, is_kept: bool) -> None:
             if is_kept:
-                node = host.process
-                assert isinstance(node, Node)
-                node.pieces.called_kept(piece)
+                node.pieces.called_kept(piece, min(nodes_before, _counted_on(node.state)))
             finish(is_kept)
 
         if host.process is not None:
@@ -62,6 +60,10 @@ class Pieces(Workload):
     def check(self, final: LedgerState) -> None:
         node = next(node for host in self.world.alive() if isinstance(node := host.process, Node))
         disks = node.pieces.on.values()
-        for piece in node.pieces.kept:
-            if sum(piece in held for held in disks) < ENOUGH:
+        for piece, least in node.pieces.kept.items():
+            if sum(piece in held for held in disks) < least:
                 raise Violation("pieces", f"{piece.hex()[:8]} was kept, and is nowhere")
+
+
+def _counted_on(state: LedgerState) -> int:
+    return sum(member.seen_alive and node not in state.outs for node, member in state.active_members().items())

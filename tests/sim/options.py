@@ -91,6 +91,12 @@ PATIENT_EVERY, PATIENT_FIRST = 16, 7
 APPS_MOVE = "deployments"
 """The workload of those seeds, which no other one draws."""
 
+FILES_FROM = 1_000_000
+"""From this seed on five nodes are asked for nothing but files, and what happens to them is mostly to be killed."""
+
+KILLS = ("crash", "crash_at_effect", "leader_crash", "power_loss")
+KILL_SHARE, BESIDE_KILLS_SHARE = 0.5, 0.15
+
 SAFETY_STEPS = 8_000
 """A large and busy mesh gets less time: another seed finds more for the same money than the rest of this one."""
 
@@ -146,6 +152,7 @@ class Options:
     encode: float  # share of messages that go through their codec
     constants: Constants
     follow_apps: bool = False  # in the calm, until what runs is what is wanted
+    is_of_files: bool = False  # see `FILES_FROM`
 
     def text(self) -> str:
         """One line a field, for the head of a printed trace."""
@@ -161,6 +168,8 @@ class Options:
 def draw(seed: int) -> Options:
     """The options of this seed."""
     drawn = _draw(seed)
+    if seed >= FILES_FROM:
+        return of_files(drawn)
     return patient(drawn) if seed % PATIENT_EVERY == PATIENT_FIRST else drawn
 
 
@@ -177,6 +186,33 @@ def patient(options: Options) -> Options:
         clients=1,
         think_s=1.0,
         follow_apps=True,
+    )
+
+
+def of_files(options: Options) -> Options:
+    """Short and dense: half of the other seeds have no files, and in the rest few writes get through."""
+    rng = random.Random(f"options:{options.seed}:files")
+    network = options.network
+    shares = {**dict.fromkeys(KILLS, KILL_SHARE), "crash": 1.0}
+    return replace(
+        options,
+        nodes=5,
+        safety_s=rng.uniform(4.0, 10.0),
+        safety_steps=SAFETY_STEPS // 3,
+        faults=_subset(options.seed, FAULTS, BESIDE_KILLS_SHARE, shares),
+        network=replace(
+            network,
+            loss=network.loss / 4,
+            delay_min_s=network.delay_min_s / 4,
+            delay_mean_s=network.delay_mean_s / 4,
+            clog=network.clog / 4,
+        ),
+        fault_gap_s=rng.uniform(2.0, 5.0),
+        outage_s=rng.uniform(0.1, 1.5),
+        workloads=("objects", "pieces"),
+        think_s=rng.uniform(0.1, 0.4),
+        request_s=rng.uniform(1.0, 3.0),
+        is_of_files=True,
     )
 
 

@@ -20,7 +20,7 @@ class Pieces:
         self.on: defaultdict[str, dict[bytes, int]] = defaultdict(dict)
         """By the node's name: pieces, each with its generation."""
         self.kept: dict[bytes, int] = {}
-        """Those that somebody was told to be safe, in that order, each with the least number of disks that it lies on."""
+        """Those that somebody was told to be safe, in that order, each with the least number of its disks."""
 
     def put(self, node: str, piece: bytes) -> None:
         """It is durable there; one that is there already counts as new."""

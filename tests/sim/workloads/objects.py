@@ -47,6 +47,9 @@ EXPIRY = Expiry(BESIDE, after_s=4, old_after_s=1, old_kept=1)
 
 CHOICES = (("put", 0.45), ("look", 0.35), ("delete", 0.15), ("remove", 0.05))
 WITH_VERSIONS = (*CHOICES, ("versions", 0.4))
+LIST_SHARE = 0.1
+HASTE = 4
+"""So many times as often as for pieces, where nothing else is asked: a piece costs many more messages."""
 
 
 @dataclass(slots=True)
@@ -74,7 +77,14 @@ class Objects(Workload):
     def _place(self, number: int) -> Place:
         return Place(f"bucket-{number}", keeps_versions=number % 2 == 1)
 
+    def pause(self, client: str) -> None:
+        mean_s = self.world.options.think_s / (HASTE if self.world.options.is_of_files else 1)
+        self.world.agenda.after(self.rng.expovariate(1.0 / mean_s), self._turn, client)
+
     def act(self, client: str, done: Callable[[], None]) -> None:
+        if self.world.options.is_of_files and self.rng.random() < LIST_SHARE:
+            self._list(client, done)
+            return
         turn = self.rng.randrange(OBJECTS)
         place = self._places[turn]
         if place.operations > OPERATIONS_AN_OBJECT:
@@ -94,6 +104,21 @@ class Objects(Workload):
             host, operation = self.clients.any_host(self.rng), self.clients.begin(client, "read", place.bucket)
             look = self._noting(place, operation, done)
             self.clients.read(host, operation, lambda state: value_of(state, place.bucket), look)
+
+    def _list(self, client: str, done: Callable[[], None]) -> None:
+        """What a listing names, and what it leaves out, is a read of each object at one revision."""
+        listing = self.clients.begin(client, "list", "all")
+        reads = [self.clients.begin(client, "read", place.bucket) for place in self._places]
+
+        def answered() -> None:
+            listed = dict(pair.split("=") for pair in listing.answer.split() if listing.outcome is Outcome.DONE)
+            for read in reads:
+                told = listed.get(read.key, ABSENT)
+                now = self.world.agenda.now
+                read.finish(now, listing.outcome, revision=listing.revision, answer=told, epoch=listing.epoch)
+            done()
+
+        self.clients.read(self.clients.any_host(self.rng), listing, listing_of, answered)
 
     def _put(self, client: str, place: Place, done: Callable[[], None]) -> None:
         self._values += 1
@@ -198,6 +223,13 @@ def bucket_of(state: LedgerState, name: str) -> Bucket | None:
     index = state.part(PART)
     assert isinstance(index, IndexModel)
     return index.buckets.get(name)
+
+
+def listing_of(state: LedgerState) -> str:
+    """Each bucket that has its object in this state, with what that holds."""
+    index = state.part(PART)
+    assert isinstance(index, IndexModel)
+    return " ".join(f"{bucket.name}={stored.etag}" for bucket, stored in index.objects() if stored.key == KEY)
 
 
 def value_of(state: LedgerState, name: str) -> str:

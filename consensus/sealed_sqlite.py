@@ -20,6 +20,7 @@ from urllib.parse import quote
 import apsw
 
 from consensus.disk import AFTER_A_FAILURE, NoSpace
+from consensus.write_out import write_out
 from mesh.errors import DamagedError, DiskError
 
 KEY_BYTES = 32
@@ -102,6 +103,7 @@ def sync(path: str) -> None:
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
+            write_out(descriptor)
             os.fsync(descriptor)
         finally:
             os.close(descriptor)

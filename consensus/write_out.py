@@ -1,0 +1,42 @@
+"""A large file's way to the disk, a slice at a time.
+
+A disk serves in order. Behind all that one `fsync` of a state file gives it, a write of the log waited for 150 ms, and
+on all replicas at once, for they fill their files at the same pace. Source: sync_file_range(2); PostgreSQL's
+`checkpoint_flush_after`.
+"""
+
+from __future__ import annotations
+
+import ctypes  # trio brings it
+import errno
+import os
+from collections.abc import Callable
+from functools import cache
+
+SLICE_BYTES = 512 * 1024
+"""Some 2 ms of a disk's time."""
+
+_WRITE_AND_WAIT = 7  # SYNC_FILE_RANGE_WAIT_BEFORE | _WRITE | _WAIT_AFTER
+_NOT_KNOWN = frozenset({errno.ENOSYS, errno.EINVAL, errno.EOPNOTSUPP, errno.EPERM})
+
+
+def write_out(descriptor: int) -> None:
+    """Leave little for the `fsync` that has to follow; where the system has no such call, everything.
+
+    Raises:
+        OSError: Something was not written. That is told once: an `fsync` after it may say that all is well.
+    """
+    write_range = _write_range()
+    if write_range is None:
+        return
+    for offset in range(0, os.fstat(descriptor).st_size, SLICE_BYTES):
+        if write_range(descriptor, ctypes.c_int64(offset), ctypes.c_int64(SLICE_BYTES), _WRITE_AND_WAIT):
+            number = ctypes.get_errno()
+            if number in _NOT_KNOWN:
+                return
+            raise OSError(number, os.strerror(number))
+
+
+@cache
+def _write_range() -> Callable[..., int] | None:
+    return getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)

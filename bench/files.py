@@ -8,6 +8,7 @@ much memory the largest process took is printed as well. `--count` is the second
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Callable
@@ -107,6 +108,7 @@ def by_clients(load: Load) -> Done:
     Raises:
         NotMeasuredError: One of them was refused.
     """
+    os.sync()  # else the system writes what SeaweedFS has left in memory while we wait for the same disk
     command = [sys.executable, "-m", "bench.object_load"]
     done = subprocess.run(command, input=json.dumps(asdict(load)), cwd=ROOT, capture_output=True, text=True)
     if done.returncode:

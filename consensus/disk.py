@@ -116,6 +116,7 @@ class RealDisk:
 
     def __init__(self, folder: Path, *, is_there: bool = False) -> None:
         self._folder = folder
+        self._within = f"{folder}/"  # to join paths took a tenth of what Python does for a chunk
         self._synced = SYNCED
         if is_there:
             return
@@ -127,14 +128,14 @@ class RealDisk:
 
     def create(self, name: str) -> File:
         try:
-            descriptor = os.open(self._folder / name, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, FILE_MODE)
+            descriptor = os.open(self._within + name, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, FILE_MODE)
         except OSError as error:
             raise disk_failure(error, "create", name) from error
         return File(descriptor)
 
     def open(self, name: str) -> File:
         try:
-            return File(os.open(self._folder / name, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW))
+            return File(os.open(self._within + name, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW))
         except FileNotFoundError as error:
             raise MissingError(f"no file {name}", why=str(self._folder)) from error
         except OSError as error:
@@ -223,13 +224,15 @@ class RealDisk:
 
     def rename(self, old: str, new: str) -> None:
         try:
-            (self._folder / old).replace(self._folder / new)
+            os.replace(self._within + old, self._within + new)  # noqa: PTH105
         except OSError as error:
             raise disk_failure(error, "rename", old) from error
 
     def remove(self, name: str) -> None:
         try:
-            (self._folder / name).unlink(missing_ok=True)
+            os.unlink(self._within + name)  # noqa: PTH108
+        except FileNotFoundError:
+            return
         except OSError as error:
             raise disk_failure(error, "remove", name) from error
 

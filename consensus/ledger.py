@@ -241,9 +241,9 @@ class Ledger:
             FreecloudError: It was applied, and refused by what the mesh has agreed on.
         """
         done = committed(await self.proposals.propose(entry, deadline=deadline), self._quorum_text)
-        # Whoever changes something through this node finds it changed here.
-        with trio.move_on_after(OWN_WRITE_S), suppress(DeadlineError):
-            await self.wait_index(done.index, deadline=deadline)
+        if self.state.applied < done.index:  # whoever changes something through this node finds it changed here
+            with trio.move_on_after(OWN_WRITE_S), suppress(DeadlineError):
+                await self.wait_index(done.index, deadline=deadline)
         return done
 
     async def create_mesh(self, entry: CreateMesh, *, deadline: float) -> Committed:

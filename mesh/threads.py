@@ -66,7 +66,7 @@ class _Bell:
 
     async def result_of(self, do: Callable[[], T]) -> T:
         task = trio.lowlevel.current_task()
-        trio.lowlevel.start_thread_soon(do, lambda result: self._ring(task, result), "files")
+        trio.lowlevel.start_thread_soon(do, lambda result: self._ring(task, result))  # a name costs two calls
         result: T = await trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)
         return result
 

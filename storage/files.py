@@ -317,7 +317,7 @@ class Files:
 
         If a node was removed since, it knows the key: then the bytes are sealed anew before anything refers to them.
         """
-        content = replace(content, generation=seal.generation)
+        content = Content(content.size_bytes, content.depth, content.refs, seal.generation)
         while True:
             change = ForPart(PART, FILES.encode(wanted(content)), seal.generation)
             try:

@@ -28,6 +28,9 @@ D = TypeVar("D")
 """A type of `daemon.documents`."""
 
 
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False)
+
+
 def document(value: Any, status: int = 200) -> Response:
     """One JSON document; never cached, never sniffed."""
     headers = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
@@ -36,7 +39,7 @@ def document(value: Any, status: int = 200) -> Response:
 
 def _encoded(value: Any) -> bytes:
     """What every JSON reader takes: an infinite number is nobody's answer."""
-    return json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
+    return _ENCODER.encode(value).encode()
 
 
 Emit = Callable[[D], Awaitable[None]]

@@ -186,7 +186,8 @@ async def put_object(call: Call) -> ObjectDocument:
     conditions = tags_of(headers.get("if-match")), tags_of(headers.get("if-none-match"))
     upload = Upload(content_type, fields, *conditions, size_bytes=int(headers.get("content-length", "0")))
     await _check_room(call.services, upload.size_bytes)
-    body = checked(_body_of(call), digests_of(headers))
+    digests = digests_of(headers)
+    body = checked(_body_of(call), digests) if digests else _body_of(call)
     return document(await call.services.files.put(bucket, key, body, upload, change_s=CHANGE_S))
 
 

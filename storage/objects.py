@@ -104,11 +104,12 @@ class Objects:
         if not chunk:
             return Written(Content(0, 0, b""), digest.hexdigest())
         with self._transfer():
-            sealed = await self._worked(len(chunk), lambda: cipher.seal(chunk))
             try:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._keep, sealed)
-                    await self._worked(len(chunk), partial(digest.update, chunk))  # while disks are waited for
+                    # Beside the sealing, which takes one processor: the copies want all that there are.
+                    nursery.start_soon(self._worked, len(chunk), partial(digest.update, chunk))
+                    sealed = await self._worked(len(chunk), lambda: cipher.seal(chunk))
+                    await self._keep(sealed)
             except (FreecloudError, BaseExceptionGroup) as error:
                 raise sole_error(error) from error
         return Written(Content(len(chunk), 0, pack_refs([sealed.ref])), digest.hexdigest())

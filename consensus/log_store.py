@@ -344,7 +344,8 @@ class LogStore:
             # One by one: were two removals reordered by a crash, the hole between segments would look like damage.
             name = _name(segment)
             is_of_use = not self._used and not self._low_space
-            if is_of_use and size_of_file(self._disk, name) == self._options.segment_bytes:
+            is_of_use = is_of_use and size_of_file(self._disk, name) == self._options.segment_bytes
+            if is_of_use:
                 self._disk.rename(name, name + USED)
             else:
                 self._disk.remove(name)

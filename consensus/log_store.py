@@ -396,7 +396,7 @@ class LogStore:
         for log in self._groups.values():
             log.finish()
         self._use(header, len(raw), scan.end, scan.chain)
-        self._settle_tail(raw, scan)
+        self._settle_tail(scan)
 
     def _check_follows(self, header: SegmentHeader) -> None:
         if self._chain == -1:
@@ -406,7 +406,7 @@ class LogStore:
                 f"segment {header.number} of the log does not follow the one before it", code="damaged.log"
             )
 
-    def _settle_tail(self, raw: bytes, scan: Scan) -> None:
+    def _settle_tail(self, scan: Scan) -> None:
         """Make durable what was read, and zero what an interrupted write left behind it.
 
         The last unit may stand in the page cache alone: the process was killed before its fsync, or the fsync failed
@@ -414,8 +414,7 @@ class LogStore:
         power cut takes away; every unit before it was synced, or it would be the last. So were names, but for the last.
         """
         assert self._file is not None
-        tail = raw[scan.unit_start : scan.end] + bytes(scan.torn_until - scan.end)
-        if tail:
+        if tail := scan.last_unit + bytes(scan.torn_until - scan.end):
             self._disk.pwrite(self._file, scan.unit_start, tail)
         self._disk.fsync(self._file)
         self._disk.sync_folder()

@@ -19,6 +19,8 @@ A segment is a preallocated, zeroed file: a header page, then records, then zero
   had time to write it, it shows that the last unit too was complete once. Units with entries have none: the note that
   they are committed comes half a second later. The header of the next segment does the same for a segment's last unit:
   it holds that unit's crc.
+- A last unit without a mark may have been acknowledged all the same. If one bit is all that a record of it lacks, no
+  power cut has done that: the bit is set right. More rot than that, in that half second, looks torn and is cut.
 
 Sources: OSDI'14 "All File Systems Are Not Created Equal"; FAST'18 "Protocol-Aware Recovery"; LogCabin's segments.
 """
@@ -34,6 +36,7 @@ from enum import IntEnum
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from consensus.flipped_bit import find_flipped
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, UpgradeNeeded
 
@@ -110,6 +113,7 @@ class Scan:
     unit_start: int  # where the last unit begins; == `end`: there is none
     end: int  # where the next unit goes
     chain: int  # crc of the last record
+    last_unit: bytes  # as it was written, and is to be on the disk
     torn_until: int  # bytes from `end` up to here are remains of an interrupted write; == `end`: none
 
 
@@ -200,20 +204,57 @@ class SegmentCipher:
         records: list[Record] = []
         offset, chain = HEADER_BYTES, self.header.crc
         unit_start = offset
-        while (frame := self._frame_at(raw, offset)) is not None:
+        while True:
+            frame = self._frame_at(raw, offset)
+            if frame is None:
+                self._refuse_rot(raw, offset)
+                raw = self._mended(raw, offset)
+                frame = self._frame_at(raw, offset)
+            if frame is None:
+                break
             if frame.previous_crc != chain:
                 raise self._damaged(offset, "its record does not follow the one before it")
             record = self._open(raw, frame)
             if record.kind is RecordKind.MARK:
+                self._refuse_rot(raw, offset)
                 break
             records.append(record)
             chain = frame.crc
             unit_start = frame.unit_start
             offset = frame.end
-        self._refuse_rot(raw, offset)
         used = len(raw.rstrip(b"\0"))
         torn_until = offset if frame is not None and used <= frame.end else max(offset, used)
-        return Scan(tuple(records), unit_start, offset, chain, torn_until)
+        return Scan(tuple(records), unit_start, offset, chain, raw[unit_start:offset], torn_until)
+
+    def _mended(self, raw: bytes, offset: int) -> bytes:
+        """The segment with the record at this place whole, if it lacks one bit for that; else as it is."""
+        head = raw[offset : offset + FRAME_BYTES]
+        if len(head) < FRAME_BYTES or not any(head):
+            return raw
+        places = [(at, 1 << bit) for at in range(offset + 4, offset + 8) for bit in range(8)]  # the length
+        length = _FRAME.unpack_from(head)[1]
+        body = raw[offset + FRAME_BYTES : offset + FRAME_BYTES + min(length, BODY_BYTES_MAX)]
+        if len(body) == length:
+            difference = self._crc(head[: _FRAME.size], body, offset) ^ _CRC.unpack_from(head, _FRAME.size)[0]
+            places += [(offset + _FRAME.size + at, mask) for at, mask in enumerate(_CRC.pack(difference)) if mask]
+            for at, mask in find_flipped(difference, _FRAME.size + length):
+                places.append((offset + at + (_CRC.size if at >= _FRAME.size else 0), mask))
+        tried = bytearray(raw)
+        for at, mask in places:
+            tried[at] ^= mask
+            frame = self._frame_at(tried, offset) if mask.bit_count() == 1 else None
+            if frame is not None and self._opens(frame):
+                return bytes(tried)
+            tried[at] ^= mask
+        return raw
+
+    def _opens(self, frame: _Frame) -> bool:
+        """Among millions of bits one may make a crc right by chance."""
+        try:
+            self._cipher.decrypt(frame.nonce, frame.body, self._bound(frame.packed, frame.offset))
+        except InvalidTag:
+            return False
+        return True
 
     def _refuse_rot(self, raw: bytes, hole: int) -> None:
         """Raise if a valid record of a unit that began after the hole lies behind it."""
@@ -224,16 +265,16 @@ class SegmentCipher:
                 raise self._damaged(hole, f"a record that was written later stands whole at {found}")
             found = raw.find(_RECORD_MAGIC, found + 1)
 
-    def _frame_at(self, raw: bytes, offset: int) -> _Frame | None:
+    def _frame_at(self, raw: bytes | bytearray, offset: int) -> _Frame | None:
         """The record that starts there, if it is whole and belongs there."""
         if raw[offset : offset + 4] != _RECORD_MAGIC or offset + FRAME_BYTES > len(raw):
             return None
-        packed = raw[offset : offset + _FRAME.size]
+        packed = bytes(raw[offset : offset + _FRAME.size])
         _, length, unit_start, previous_crc, kind, version, _, group, index, term, nonce = _FRAME.unpack(packed)
         body_at = offset + FRAME_BYTES
         if not TAG_BYTES <= length <= min(BODY_BYTES_MAX, len(raw) - body_at):
             return None
-        body = raw[body_at : body_at + length]
+        body = bytes(raw[body_at : body_at + length])
         crc = self._crc(packed, body, offset)
         if _CRC.pack(crc) != raw[offset + _FRAME.size : body_at]:
             return None

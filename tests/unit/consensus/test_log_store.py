@@ -303,6 +303,36 @@ def test_rot_in_the_very_last_unit_is_damage_once_its_mark_reached_the_disk() ->
         open_store(quiet, seed=2)
 
 
+def test_any_flipped_bit_of_a_last_unit_without_a_mark_is_set_right_for_good() -> None:
+    """It looked torn, and an acknowledged entry was cut off (seed 1002239)."""
+    disk = MemoryDisk()
+    store = open_store(disk, options=LogOptions(segment_bytes=8 * 1024, ballast_bytes=0))
+    store.write([GroupWrite(0, entries=entries(1, 1, size=8)), GroupWrite(1, entries=entries(1, 1, size=8))])
+    (name,) = segments(disk)
+    written = bytes(disk.names[name].content).rstrip(b"\0")
+    for bit in range(8 * written.index(b"\xf5rec"), 8 * len(written)):
+        rotten = disk.crash(random.Random(1), keep_all=True)
+        rotten.flip(name, bit // 8, 1 << bit % 8)
+        for seed in (2, 3):  # the second start finds a mark behind what the first one has written
+            again = open_store(rotten, seed, LogOptions(segment_bytes=8 * 1024, ballast_bytes=0))
+            assert [again.recovered(group).entries for group in (0, 1)] == [entries(1, 1, size=8)] * 2, bit
+
+
+def test_a_segment_of_another_size_is_not_taken_for_the_next_spare() -> None:
+    """It was removed, and looked for all the same: the daemon ended."""
+    disk = MemoryDisk()
+    store = open_store(disk)
+    store.write([GroupWrite(0, entries=entries(1, 1))])
+    store.write([GroupWrite(0, entries=entries(2, 2, size=2 * SMALL.segment_bytes))])
+    store.write([GroupWrite(0, entries=entries(3, 3, size=SMALL.segment_bytes // 2))])
+    store.compact(0, 1)
+    store.make_spare()
+    store.compact(0, 2)
+    store.write([GroupWrite(0, entries=entries(4, 4, size=SMALL.segment_bytes // 2))])
+    store.make_spare()
+    assert SPARE in disk.list()
+
+
 @pytest.mark.parametrize("seed", range(40))
 def test_a_flipped_bit_of_a_synced_log_is_told_or_harmless(seed: int) -> None:
     rng = random.Random(seed)

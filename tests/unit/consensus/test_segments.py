@@ -105,8 +105,10 @@ def test_a_hole_in_the_last_unit_is_rot_once_its_mark_is_there() -> None:
     segment.write(entry(1))
     segment.write(entry(2))
     segment.raw[segment.starts[1] + 70] ^= 1
+    assert [record.index for record in segment.scan().records] == [1, 2], "no power cut takes a single bit"
+    segment.raw[segment.starts[1] + 70] ^= 2
     assert [record.index for record in segment.scan().records] == [1]
-    segment.raw[segment.starts[1] + 70] ^= 1
+    segment.raw[segment.starts[1] + 70] ^= 3
     segment.mark()
     segment.raw[segment.starts[1] + 70] ^= 1
     with pytest.raises(DamagedError):

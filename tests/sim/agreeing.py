@@ -29,7 +29,7 @@ from consensus.pull import Piece, PieceRequest, Pull, PullAnswer, PullRequest
 from consensus.raft.messages import RAFT, EntryKind, Envelope
 from consensus.raft.outputs import Outgoing, ReadReady, Refusal
 from consensus.snapshot_store import SnapshotStore
-from mesh.errors import DiskError, FreecloudError
+from mesh.errors import DiskError, FreecloudError, UnavailableError
 from mesh.names import MeshId, NodeId
 from tests.sim.checkers.recovered import HeldLog
 from tests.sim.group_config import group_config
@@ -515,7 +515,10 @@ class Agreeing:
 
     def _serve_pull(self, source: str, request: object, answer: Callable[[object], None]) -> None:
         if isinstance(request, PieceRequest):
-            answer(self.group.serve_piece(self.now(), request))
+            try:
+                answer(self.group.serve_piece(self.now(), request))
+            except UnavailableError as error:
+                answer(error)
             self.perform()
             return
         assert isinstance(request, PullRequest)

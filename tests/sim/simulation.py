@@ -129,8 +129,7 @@ class Simulation:
         for workload in self.workloads:
             workload.stop()
         core = self._settle(began, core, report)
-        for name in sorted(core & set(world.copies)):
-            raise Violation("liveness", f"a copy of {name} still runs beside it")
+        self._wait_for_copies_to_end(core)
         if not report.excused:
             self._agree_on_members(core)
             if self.options.follow_apps:
@@ -237,6 +236,15 @@ class Simulation:
             return core
         check_alive(what, waited_s=report.settled_s)
         return core
+
+    def _wait_for_copies_to_end(self, core: frozenset[str]) -> None:
+        """One that was too old to be taken for a copy has begun anew, and is found out then."""
+        world = self.cluster.world
+        end = world.agenda.now + LIVENESS_S_MAX
+        while core & set(world.copies) and world.agenda.now < end:
+            self._run_until(world.agenda.now + 0.25)
+        for name in sorted(core & set(world.copies)):
+            raise Violation("liveness", f"a copy of {name} still runs beside it")
 
     def _agree_on_members(self, core: frozenset[str]) -> None:
         world = self.cluster.world

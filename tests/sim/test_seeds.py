@@ -14,7 +14,7 @@ import pytest
 
 from tests.sim.effects import count, workers
 from tests.sim.faults.director import strike_of
-from tests.sim.options import FAULTS, WORKLOADS, draw
+from tests.sim.options import FAULTS, FILES_FROM, WORKLOADS, draw
 from tests.sim.run import run_seeds
 from tests.sim.simulation import simulate
 
@@ -37,7 +37,24 @@ def test_every_seed_is_green_and_long_enough() -> None:
         assert all(summary.struck_in[fault] >= SEEDS / 5 for fault in FAULTS), summary.struck_in
 
 
-@pytest.mark.parametrize("seed", [146, 505], ids=["a part that was not synced", "reads behind a fetched part"])
+FINDINGS = {
+    146: "a part that was not synced",
+    505: "reads behind a fetched part",
+    1222: "a survivor that is alone with a piece",
+    1_001_073: "a copy that is too old to be taken for one",
+    1_002_239: "a flipped bit that looked torn",
+}
+
+
+@pytest.mark.skipif(ONE is not None, reason="SIM_SEED replays one seed")
+@pytest.mark.deadline(3600)
+def test_every_seed_of_files_is_green_and_kills_somebody() -> None:
+    summary = run_seeds(FILES_FROM, SEEDS // 3)
+    assert not summary.failed, [f"seed {report.seed}: {report.failure}" for report in summary.failed]
+    assert summary.deaths["killed"] >= summary.seeds // 2
+
+
+@pytest.mark.parametrize("seed", FINDINGS, ids=FINDINGS.values())
 def test_a_seed_that_has_found_a_fault_is_green(seed: int) -> None:
     assert not simulate(draw(seed)).failure
 

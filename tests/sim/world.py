@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from math import inf
 
-from mesh.errors import DamagedError, DiskError, FencedError, FreecloudError
+from mesh.errors import DamagedError, DiskError, FencedError, FreecloudError, MissingError
 from tests.sim.checkers.violation import Violation
 from tests.sim.clock import Agenda, NodeClock
 from tests.sim.disk import ProcessDied
@@ -347,6 +347,8 @@ class World:
                 why = error.stable_code
             case _:
                 why = type(error).__name__
+        if isinstance(error, MissingError):
+            raise Violation("ended", f"{host.name} ended for something that it has mislaid itself: {error}")
         self._bury(host, why)
         self.network.close_links(host.name, list(self.hosts))
         if isinstance(error, FencedError) and error.stable_code == "fenced.clone":

@@ -229,10 +229,19 @@ class Prober:
         member.failures += 1
         if member.incarnation > probe.incarnation:
             return  # it has spoken since, perhaps as a new start: this silence was of before
-        if not probe.link_closed and not self._judgement.may_judge(now, probe.started):
+        if not probe.link_closed and not self._may_judge(now, probe.started):
             return
         if member.state in HEARING or member.probed(now):
             self._judgement.accuse(now, member, probe.evidence(now))
+
+    def _may_judge(self, now: float, since: float) -> bool:
+        """Who gets no datagrams, and is spoken to over a link, is not cut off."""
+        if self._judgement.may_judge(now, since):
+            return True
+        is_heard = any(self._silent_s(member.node_id) < now - since for member in self._members)
+        if is_heard:
+            self._judgement.hear(now)
+        return is_heard
 
     def _look_for_the_lost(self, now: float) -> None:
         """Ping newcomers, one of the dead, and whom others alone reach.

@@ -6,6 +6,8 @@ import random
 from collections import Counter
 from math import inf
 
+import pytest
+
 from gossip.messages import Ack, Packet, Ping, Rumour, decode_packet, first_incarnation
 from gossip.prober import DATAGRAMS_AT_LEAST_EVERY_S
 from gossip.profiles import LAN
@@ -76,6 +78,20 @@ def test_who_hears_its_links_alone_is_not_deaf() -> None:
     mesh.silent_s = {id_of(name): 0.6 for name in "bcde"}
     mesh.run(9)
     assert mesh.swim._judgement._deaf_until == -inf
+
+
+@pytest.mark.parametrize("is_spoken_to", [False, True])
+def test_who_gets_no_datagram_accuses_the_silent_if_a_link_speaks(is_spoken_to: bool) -> None:
+    """Else it took itself for cut off, for a minute (seed 1003016)."""
+    mesh = Watched()
+    mesh.run(10)
+    mesh.swim._awareness.note(+8)
+    mesh.silent_s = {id_of("b"): 0.1} if is_spoken_to else {}
+    while (now := mesh.swim.next_deadline()) < 45:
+        mesh.swim.tick(now)
+        mesh.swim.take_output()
+    states = {mesh.swim.view()[id_of(name)].state.value for name in "cde"}
+    assert (states != {"alive"}) == is_spoken_to
 
 
 def test_who_doubts_itself_trusts_no_link() -> None:

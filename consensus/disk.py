@@ -82,7 +82,7 @@ class Disk(Protocol):
         """Return when everything written to the file, and its length, is durable. Never raises `NoSpace`."""
 
     def let_go(self, file: File) -> None:
-        """The system need not keep in memory what is durable of this file: it won't be read soon."""
+        """The system need not keep in memory what is durable of this file, and may begin to write the rest."""
 
     def pwrite_synced(self, file: File, offset: int, payload: bytes) -> None:
         """`pwrite`, then `fsync` of what was written: one call where the system has one."""

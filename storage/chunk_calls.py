@@ -25,7 +25,7 @@ OUTDATED = "layout.outdated"
 @CHUNKS.message("chunk.keep", version=2, upgrades={1: lambda fields: [*fields, 0]})
 @dataclass(frozen=True, slots=True)
 class KeepChunk:
-    """Keep this, and answer when it is durable."""
+    """Keep this."""
 
     name: bytes
     sealed: bytes
@@ -36,6 +36,12 @@ class KeepChunk:
 @dataclass(frozen=True, slots=True)
 class ChunkKept:
     """It survives a power cut there."""
+
+
+@CHUNKS.message("chunk.taken")
+@dataclass(frozen=True, slots=True)
+class ChunkTaken:
+    """It can be read there, and will be durable within a minute."""
 
 
 @CHUNKS.message("chunk.fetch")
@@ -95,6 +101,7 @@ class OldestUpload:
 
 
 KEEP = Method("chunks.keep", KeepChunk, ChunkKept, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY)
+LEAVE = Method("chunks.leave", KeepChunk, ChunkTaken, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY)
 VOUCH = Method("chunks.vouch", FetchChunk, ChunkKept, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY)
 FETCH = Method(
     "chunks.fetch", FetchChunk, ChunkContent, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY, answers_at_length=True

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from mesh.dataclass import dataclass
+from storage.chunks import name_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +21,10 @@ class NewChunk:
     ciphertext: bytes
     generation: int = 0
     is_compared: bool = False  # the name was made of these very bytes just now, on this node
+    may_wait: bool = False  # nobody counts on this copy: a large one need not be durable before it is settled
+
+    def has_its_name(self) -> bool:
+        return self.is_compared or name_of(self.ciphertext) == self.name
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,5 +87,5 @@ class ChunkIndex(Protocol):
     def totals(self, segment: int | None = None) -> ChunkTotals:
         """The sums over all, or over those that lie in this segment."""
 
-    def close(self) -> None:
-        """Leave it in order, so that the next start can rely on it, if it is current."""
+    def close(self, *, is_in_order: bool = True) -> None:
+        """Leave it in order, so that the next start can rely on it: if it is current, and the folders are in order."""

@@ -1,9 +1,9 @@
 """The chunks on one node's disk: large ones in plain files, small ones packed, and an index that a scan makes anew.
 
-A chunk that `put` returned for survives a power cut. A plain file is named by what is in it: temporary file, fsync of
-both, rename (`plain_chunks`); how small ones are packed says `packed_segments`. Every read compares the bytes with the
-name; what differs is set aside and told as damaged, so that a good copy is fetched from elsewhere. No key is needed for
-any of it: a node that isn't trusted does the same.
+A chunk that `put` returned for survives a power cut, unless it was told that it may wait. A plain file is named by what
+is in it: temporary file, fsync of both, rename (`plain_chunks`); how small ones are packed says `packed_segments`.
+Every read compares the bytes with the name; what differs is set aside and told as damaged, so that a good copy is
+fetched from elsewhere. No key is needed for any of it: a node that isn't trusted does the same.
 
 A *generation* keeps a late deletion from removing what was stored anew meanwhile (rule F2): a chunk that is put with a
 higher one has that from then on, and a deletion names the one that it means.
@@ -27,7 +27,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, DiskError, FreecloudError, MissingError
 from storage.chunk_folders import FOLDERS, ChunkFolders, RealFolders
 from storage.chunk_index import ChunkEntry, ChunkIndex, NewChunk
-from storage.chunks import SEALED_BYTES_MAX, damaged, name_of
+from storage.chunks import SEALED_BYTES_MAX, misnamed
 from storage.packed_chunks import PackedChunks
 from storage.packed_segments import PackedSegments
 from storage.plain_chunks import PlainChunks
@@ -106,21 +106,23 @@ class ChunkStore:
             index.close()  # as it is: the next try may be in this process
             raise
 
-    def put(self, name: bytes, ciphertext: bytes, *, generation: int = 0, is_compared: bool = False) -> None:
+    def put(
+        self, name: bytes, ciphertext: bytes, *, generation: int = 0, is_compared: bool = False, may_wait: bool = False
+    ) -> None:
         """Store a chunk durably. One that is there already is left alone, if it is intact.
 
         Args:
             name: BLAKE3 of the ciphertext.
             ciphertext: What a `ChunkCipher` made.
             generation: A copy that is there with a lower one gets this one.
-            is_compared: See `NewChunk`.
+            is_compared, may_wait: See `NewChunk`.
 
         Raises:
             DamagedError: The ciphertext does not have that name.
             NoSpace: Nothing was stored.
             DiskError: The process must end.
         """
-        (refused,) = self.put_many((NewChunk(name, ciphertext, generation, is_compared),))
+        (refused,) = self.put_many((NewChunk(name, ciphertext, generation, is_compared, may_wait),))
         if refused is not None:
             raise refused
 
@@ -134,10 +136,9 @@ class ChunkStore:
             DiskError: The process must end.
         """
         outcomes: dict[int, DamagedError | NoSpace | None] = {
-            number: damaged(chunk.name, "it did not arrive as it was sealed")
+            number: misnamed(chunk.name)
             for number, chunk in enumerate(chunks)
-            if len(chunk.ciphertext) > SEALED_BYTES_MAX
-            or not (chunk.is_compared or name_of(chunk.ciphertext) == chunk.name)
+            if len(chunk.ciphertext) > SEALED_BYTES_MAX or not (self._is_large(chunk) or chunk.has_its_name())
         }
         new: dict[bytes, NewChunk] = {}
         names = [chunk.name for chunk in chunks]
@@ -146,12 +147,21 @@ class ChunkStore:
             for number, chunk in enumerate(chunks):
                 if number in outcomes:
                     continue
-                if chunk.name in known or len(chunk.ciphertext) > self._packed_bytes_max:
+                if chunk.name in known or self._is_large(chunk):
                     outcomes[number] = _refusal(partial(self._put_alone, chunk))
                 elif chunk.name not in new or chunk.generation > new[chunk.name].generation:
                     new[chunk.name] = chunk
             refused = _refusal(partial(self._put_new, tuple(new.values()))) if new else None
         return [outcomes.get(number, refused) for number in range(len(chunks))]
+
+    def unsynced(self) -> list[bytes]:
+        """The chunks that a power cut may take. It waits for nobody."""
+        return self._plain.unsynced()
+
+    def settle(self, name: bytes) -> None:
+        """Make one of those durable, if it is still there. Raises DiskError if the process must end."""
+        with self._changing((name,)), suppress(NoSpace):  # for the index; the next look at it notes that again
+            self._plain.settle(name)
 
     def get(self, name: bytes) -> bytes:
         """The ciphertext of that name, compared with it.
@@ -289,8 +299,11 @@ class ChunkStore:
 
     def close(self) -> None:
         """Leave the index in order. Nobody may be in a call, and nobody may call any more."""
+        with suppress(DiskError):  # then the next start has to look at the folders
+            for name in self.unsynced():
+                self.settle(name)
         self._packed.close()
-        self._index.close()
+        self._index.close(is_in_order=not self.unsynced())
 
     # --- one chunk ---------------------------------------------------------------------------------------------
 
@@ -307,6 +320,10 @@ class ChunkStore:
             except DiskError as error:
                 self._failure = str(error)
                 raise
+
+    def _is_large(self, chunk: NewChunk) -> bool:
+        """Then it has a file of its own, and is compared with its name on its way there."""
+        return len(chunk.ciphertext) > self._packed_bytes_max
 
     def _part_with(self, known: ChunkEntry) -> PlainChunks | PackedChunks:
         """Which part of the store has this chunk."""
@@ -335,8 +352,11 @@ class ChunkStore:
 
     def _put_alone(self, chunk: NewChunk) -> None:
         """One that is here already, or large."""
+        self._plain.settle(chunk.name)
         known = self._look(chunk.name, chunk.generation)
         if known is not None and self._is_intact(chunk.name, known):
+            if not chunk.has_its_name():
+                raise misnamed(chunk.name)
             if chunk.generation > known.generation:
                 self._part_with(known).renew(chunk.name, known, chunk.generation)
             return
@@ -345,7 +365,7 @@ class ChunkStore:
     def _put_new(self, chunks: Sequence[NewChunk]) -> None:
         """Some that are not here, either one or all of them small."""
         self._refuse_below_reserve(sum(len(chunk.ciphertext) for chunk in chunks))
-        if len(chunks[0].ciphertext) > self._packed_bytes_max:
+        if self._is_large(chunks[0]):
             self._plain.put(chunks[0])
         else:
             self._packed.put(chunks)
@@ -372,10 +392,10 @@ class ChunkStore:
         return int(self._wall_clock())
 
 
-def _refusal(store: Callable[[], None]) -> NoSpace | None:
+def _refusal(store: Callable[[], None]) -> DamagedError | NoSpace | None:
     """What it was refused for, if it was."""
     try:
         store()
-    except NoSpace as error:
+    except (DamagedError, NoSpace) as error:
         return error
     return None

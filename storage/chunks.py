@@ -211,6 +211,11 @@ def damaged(name: bytes, why: str) -> DamagedError:
     return DamagedError(f"chunk {name.hex()} is damaged", why=why, code="damaged.chunk")
 
 
+def misnamed(name: bytes) -> DamagedError:
+    """What to raise for bytes that are to be stored under this name, and have another one."""
+    return damaged(name, "it did not arrive as it was sealed")
+
+
 def _derived(key: bytes, purpose: str) -> bytes:
     return blake3(key, derive_key_context=purpose).digest()
 

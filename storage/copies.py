@@ -1,8 +1,9 @@
 """Chunks on their way to the nodes that hold them, and back.
 
 A chunk is kept where the layout in the ledger says (`storage.places`); it is acknowledged when a quorum of its holders
-has it on their disks, and one of its heirs while its partition moves; the last copy is still on its way then. If that
-one does not arrive it is a debt, which `upkeep` pays. What comes back is checked by its name, whoever gave it.
+has it on their disks, and one of its heirs while its partition moves; the last copy is still on its way then
+(`last_copies`). If that one does not arrive it is a debt, which `upkeep` pays. What comes back is checked by its name,
+whoever gave it.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from storage.chunk_calls import (
     ASK,
     FETCH,
     KEEP,
+    LEAVE,
     LIST,
     NAMES_MAX,
     OUTDATED,
@@ -33,15 +35,16 @@ from storage.chunk_calls import (
     ChunkKept,
     ChunkNames,
     ChunksHeld,
+    ChunkTaken,
     FetchChunk,
     KeepChunk,
     ListChunks,
 )
 from storage.chunk_store import Opened
 from storage.chunk_writer import ChunkWriter
-from storage.chunks import name_of
-from storage.guest_calls import GUEST_FETCH
+from storage.hedged_fetch import first_given
 from storage.holders import ranked
+from storage.last_copies import LastCopies
 from storage.places import Places, before, partition_of_chunk
 from storage.shelf import Shelf
 from storage.tally import Tally
@@ -54,9 +57,6 @@ KEEP_S = 10.0
 SOONER_S = 0.05
 """For as many nodes as make a chunk safe to have taken it, before the rest is given it as well. They need half as long
 when it goes to them alone: a home's way out is narrow, and so is the disk of each."""
-
-HEDGE_S = 1.0
-"""For one node to give a chunk before the next one is asked as well."""
 
 LATE_BYTES_MAX = 16 * 1024 * 1024
 """Of chunks that are safe and whose last copy is still on its way. One slow node must not fill this one's memory."""
@@ -105,9 +105,11 @@ class Copies:
         """Of chunks that are safe, and whose last copy is on its way."""
         self._disk = Threads(DISK_THREADS)
         self._writer = ChunkWriter(store)
+        self._last_copies = LastCopies(store, self._on_disk)
         self._failure: DiskError | None = None
         self._failed = trio.Event()
         server.register(KEEP, self._serve_keep)
+        server.register(LEAVE, self._serve_leave)
         server.register(VOUCH, self._serve_vouch)
         server.register(FETCH, self._serve_fetch)
         server.register(ASK, self._serve_ask)
@@ -122,6 +124,7 @@ class Copies:
         try:
             async with trio.open_nursery() as self._nursery:
                 self._nursery.start_soon(self._writer.run)
+                self._nursery.start_soon(self._last_copies.run)
                 task_status.started()
                 await self._failed.wait()
                 assert self._failure is not None, "it is set first"
@@ -174,13 +177,14 @@ class Copies:
             with tally.scope:
                 async with trio.open_nursery() as nursery:
                     stand_ins, sooner = self._stand_ins(tally), self._how_many_sooner(tally)
-                    for number, seat in enumerate(sorted(seats, key=self._expected_s)):
-                        if number == sooner:
-                            with trio.move_on_after(SOONER_S):
-                                await tally.decided.wait()
+                    order = sorted(seats, key=self._expected_s)
+                    expected_s = self._expected_s(order[:sooner][-1])
+                    for seat in reversed(order[:sooner]):  # who takes longest begins first
                         if seat is not None:
                             self._took_s[seat] = inf  # now: the next chunk may choose before that task has begun
                         nursery.start_soon(self._fill, chunk, seat, stand_ins, tally, deadline)
+                    for seat in order[sooner:]:
+                        nursery.start_soon(self._fill_last, chunk, seat, stand_ins, tally, deadline, expected_s)
                     await tally.decided.wait()
                     late = len(chunk.sealed)
                     self.late_bytes += late
@@ -225,6 +229,30 @@ class Copies:
                 tally.end(seat, is_kept=True)
                 return
         tally.end(seat, is_kept=False)
+
+    async def _fill_last(
+        self,
+        chunk: KeepChunk,
+        seat: NodeId | None,
+        stand_ins: Iterator[NodeId],
+        tally: Tally,
+        deadline: float,
+        expected_s: float,
+    ) -> None:
+        """A copy that counts only if the others take longer than `SOONER_S`; they are expected to take so long."""
+        due = trio.current_time() + SOONER_S
+        may_wait = seat is not None and self._is_here(seat) and not self._writer.takes(chunk.sealed)
+        # Where they are quick they have left after a third of their time, and the rest is their disks'.
+        is_early = may_wait and expected_s < SOONER_S / 2
+        await tally.wait_until(trio.current_time() + expected_s / 3 if is_early else due)
+        if seat is not None and may_wait and (is_early or tally.is_safe):
+            with suppress(FreecloudError):  # it may be of an older version; all else is for `_fill` to meet again
+                await self._peers.call(seat, LEAVE, chunk, deadline=min(deadline, trio.current_time() + KEEP_S))
+                await tally.wait_until(due)
+                if tally.is_safe:
+                    return
+        await tally.wait_until(due)
+        await self._fill(chunk, seat, stand_ins, tally, deadline)
 
     async def give(self, node_id: NodeId, name: bytes, sealed: bytes, *, deadline: float) -> None:
         """Have this very node keep a copy. Raises as `Peers.call`."""
@@ -296,29 +324,26 @@ class Copies:
             return await self._get(name)
         except FreecloudError:
             pass  # whatever is wrong here, others have it
-        found = await self._ask_all(name, self._places(), deadline)
-        if not found:
+        found = await self._ask_all(name, deadline)
+        if found is None:
             # It may have moved to nodes that this one has not heard of.
             version = self._places().version
             with suppress(FreecloudError):
                 await self._refresh(deadline)
             if self._places().version != version:
-                found = await self._ask_all(name, self._places(), deadline)
-        if not found:
+                found = await self._ask_all(name, deadline)
+        if found is None:
             raise UnavailableError("no node gave a piece of this file", why="all that could have it were asked")
         if self._nursery is not None and self._me in self._places().seats(name) and self.late_bytes < LATE_BYTES_MAX:
-            self._nursery.start_soon(self._mend, name, found[0])
-        return found[0]
+            self._nursery.start_soon(self._mend, name, found)
+        return found
 
-    async def _ask_all(self, name: bytes, places: Places, deadline: float) -> Sequence[bytes]:
-        """Its holders first, and guests last; what comes is one piece, or none."""
+    async def _ask_all(self, name: bytes, deadline: float) -> bytes | None:
+        """Its holders first, and guests last."""
+        places = self._places()
         others = [node_id for node_id in places.order(name) if node_id != self._me]
         others.sort(key=lambda node_id: not self._is_here(node_id))
-        guests = ranked(name, places.guests)
-        found: list[bytes] = []
-        with trio.move_on_at(deadline):
-            await self._race(name, [*others, *guests], found, deadline, guests=guests)
-        return found
+        return await first_given(self._peers, name, others, ranked(name, places.guests), deadline=deadline)
 
     async def _mend(self, name: bytes, sealed: bytes) -> None:
         """Keep what was missing or damaged here, while others may still have it whole."""
@@ -331,31 +356,6 @@ class Copies:
         finally:
             self.late_bytes -= len(sealed)
 
-    async def _race(
-        self, name: bytes, others: Sequence[NodeId], found: list[bytes], deadline: float, *, guests: Sequence[NodeId]
-    ) -> None:
-        """Ask one after the other, and the next one already when one takes long."""
-
-        async def ask(node_id: NodeId, failed: trio.Event) -> None:
-            try:
-                method = GUEST_FETCH if node_id in guests else FETCH
-                content = await self._peers.call(node_id, method, FetchChunk(name), deadline=deadline)
-            except FreecloudError:
-                failed.set()
-                return
-            if name_of(content.sealed) != name:
-                failed.set()  # nobody's word is taken for it
-                return
-            found.append(content.sealed)
-            nursery.cancel_scope.cancel()
-
-        async with trio.open_nursery() as nursery:
-            for node_id in others:
-                failed = trio.Event()
-                nursery.start_soon(ask, node_id, failed)
-                with trio.move_on_after(HEDGE_S):
-                    await failed.wait()
-
     # --- what others ask --------------------------------------------------------------------------------------
 
     async def _serve_keep(self, caller: Caller, chunk: KeepChunk) -> ChunkKept:
@@ -365,6 +365,13 @@ class Copies:
         await self._put(chunk.name, chunk.sealed, is_compared=caller.node_id == self._me)
         self._check_caller(chunk)  # an heir may have asked for all that is here in between
         return ChunkKept()
+
+    async def _serve_leave(self, caller: Caller, chunk: KeepChunk) -> ChunkTaken:
+        await self._get_in_step(chunk.version, caller)
+        self._check_caller(chunk)
+        self._check_copy()
+        await self._last_copies.put(chunk.name, chunk.sealed)
+        return ChunkTaken()
 
     async def _serve_vouch(self, caller: Caller, asked: FetchChunk) -> ChunkKept:
         await self._on_disk(lambda: self._store.renew(asked.name))

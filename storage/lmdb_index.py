@@ -144,7 +144,7 @@ class LmdbIndex:
         with self._inside(), self._environment.begin() as transaction:
             return self._read_totals(transaction, _TOTALS_KEY if segment is None else _segment_key(segment))
 
-    def close(self) -> None:
+    def close(self, *, is_in_order: bool = True) -> None:
         if self._earlier is not None:
             self._earlier.close()
         with self._inside():
@@ -152,7 +152,7 @@ class LmdbIndex:
             self._environment.close()
         if not self._is_sound:
             self._disk.remove(MARK)
-        elif self.is_current:
+        elif self.is_current and is_in_order:
             replace_file(self._disk, MARK, self._closed_mark())
 
     # --- what is believed --------------------------------------------------------------------------------------

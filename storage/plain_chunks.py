@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from consensus.disk import Disk, NoSpace, is_unreadable, read_file, write_file
-from mesh.errors import DiskError, MissingError
+from consensus.disk import Disk, NoSpace, is_unreadable, read_file
+from mesh.errors import DamagedError, DiskError, MissingError
 from storage.chunk_folders import (
     DAMAGED,
     TEMPORARY,
@@ -20,7 +20,10 @@ from storage.chunk_folders import (
     leftovers,
 )
 from storage.chunk_index import ChunkEntry, ChunkIndex, NewChunk
-from storage.chunks import SEALED_BYTES_MAX, damaged, name_of
+from storage.chunks import SEALED_BYTES_MAX, damaged, misnamed, name_of
+
+UNSYNCED_MAX = 1024
+"""Chunks that wait to be made durable. A start after a crash reads them all: a GiB, in some seconds."""
 
 
 class PlainChunks:
@@ -36,29 +39,54 @@ class PlainChunks:
         self._folders = folders
         self._index = index
         self._now_s = now_s
+        self._unsynced: dict[bytes, None] = {}  # they have their temporary names
 
     def put(self, chunk: NewChunk) -> None:
-        """Store what isn't there; without room for all of it, nothing stays. Raises NoSpace or DiskError."""
+        """Store what isn't there; without room for all of it, nothing stays.
+
+        Raises:
+            DamagedError: Its bytes have another name.
+            NoSpace, DiskError: As the disk says.
+        """
         disk = self._disk(chunk.name)
         file = file_name(chunk.name, chunk.generation)
         try:
-            # Durable under its temporary name, by which `compare` finds it if a crash takes the next one back. The
-            # system makes both durable at once, and would need as long again for the other name.
-            write_file(disk, file + TEMPORARY, chunk.ciphertext)
-            disk.sync_folder()
-            disk.rename(file + TEMPORARY, file)
+            may_wait = chunk.may_wait and len(self._unsynced) < UNSYNCED_MAX
+            _write(disk, file + TEMPORARY, chunk, may_wait=may_wait)
+            if may_wait:
+                self._unsynced[chunk.name] = None
+            else:
+                _name(disk, file)
             entry = ChunkEntry(len(chunk.ciphertext), chunk.generation, self._now_s())
             self._index.change({chunk.name: entry})
-        except NoSpace:
+        except (NoSpace, DamagedError):
+            self._unsynced.pop(chunk.name, None)
             disk.remove(file + TEMPORARY)
             disk.remove(file)
             raise
         self.forget_damaged(chunk.name)
 
+    def unsynced(self) -> list[bytes]:
+        """Those that wait for `settle`; anybody may ask at any time."""
+        return list(self._unsynced)
+
+    def settle(self, name: bytes) -> None:
+        """Make a chunk durable, if it waits for that."""
+        if name not in self._unsynced:
+            return
+        known, disk = self._index.get(name), self._disk(name)
+        if known is None or not self.has_file(name, known.generation):
+            self.compare(name)
+            return
+        file = file_name(name, known.generation)
+        _sync(disk, file + TEMPORARY)
+        _name(disk, file)
+        del self._unsynced[name]
+
     def get(self, name: bytes, known: ChunkEntry, *, is_compared: bool = True) -> bytes:
         """The chunk's bytes, compared with its name or not. Raises MissingError, DamagedError or DiskError."""
         disk = self._disk(name)
-        file = disk.open(file_name(name, known.generation))
+        file = disk.open(self._file(name, known.generation))
         try:
             # One byte more than any chunk has: whatever length a damaged inode claims, no memory is taken for it.
             ciphertext = disk.read(file, 0, min(disk.size(file), SEALED_BYTES_MAX + 1))
@@ -76,7 +104,7 @@ class PlainChunks:
         """The chunk's bytes, not compared, if no disk has to be waited for. None says nothing of the chunk."""
         disk = self._disk(name)
         try:
-            file = disk.open(file_name(name, known.generation))
+            file = disk.open(self._file(name, known.generation))
         except MissingError:
             return None
         try:
@@ -85,7 +113,7 @@ class PlainChunks:
             disk.close(file)
 
     def renew(self, name: bytes, known: ChunkEntry, generation: int) -> None:
-        """Give a chunk this generation, durably."""
+        """Give a chunk that is settled this generation, durably."""
         disk = self._disk(name)
         disk.rename(file_name(name, known.generation), file_name(name, generation))
         disk.sync_folder()
@@ -94,7 +122,8 @@ class PlainChunks:
     def drop(self, name: bytes, known: ChunkEntry) -> None:
         """Remove a chunk, durably."""
         disk = self._disk(name)
-        disk.remove(file_name(name, known.generation))
+        disk.remove(self._file(name, known.generation))
+        self._unsynced.pop(name, None)
         disk.sync_folder()
         self._index.change({name: None})
 
@@ -102,7 +131,8 @@ class PlainChunks:
         """Forget a chunk that is not what it was; its file stays until a good copy comes."""
         # In its folder, and not by copying: there may be no room, and its sectors may be the ones that can't be read.
         disk = self._disk(name)
-        disk.rename(file_name(name, known.generation), name.hex() + DAMAGED)
+        disk.rename(self._file(name, known.generation), name.hex() + DAMAGED)
+        self._unsynced.pop(name, None)
         disk.sync_folder()
         self._index.change({name: None})
 
@@ -110,11 +140,14 @@ class PlainChunks:
         self._disk(name).remove(name.hex() + DAMAGED)
 
     def has_file(self, name: bytes, generation: int) -> bool:
-        return _size_bytes(self._disk(name), file_name(name, generation)) is not None
+        return _size_bytes(self._disk(name), self._file(name, generation)) is not None
 
     def names(self, prefix: str) -> set[bytes]:
         """Those in the folder of this name, if there is one."""
-        return set(generations(self._folders.folder(prefix).list())) if prefix in self._folders.existing() else set()
+        if prefix not in self._folders.existing():
+            return set()
+        unsynced = self._unsynced_in(bytes.fromhex(prefix))  # first: one may get its name in between
+        return {*unsynced, *generations(self._folders.folder(prefix).list())}
 
     def compare_all(self) -> None:
         """Fill the index from the folders, and clear what a crash left in them."""
@@ -135,6 +168,8 @@ class PlainChunks:
             for file in unnamed:
                 _finish(disk, file)
             files = disk.list()
+        for finished in self._unsynced_in(prefix):
+            del self._unsynced[finished]
         chunks = generations(files)
         packed = {found for found, entry in known.items() if entry.place is not None}
         for file in leftovers(files, chunks.keys() | packed):
@@ -151,8 +186,47 @@ class PlainChunks:
         if changes:
             self._index.change(changes)
 
+    def _unsynced_in(self, prefix: bytes) -> list[bytes]:
+        return [name for name in self.unsynced() if name.startswith(prefix)]
+
+    def _file(self, name: bytes, generation: int) -> str:
+        return file_name(name, generation) + (TEMPORARY if name in self._unsynced else "")
+
     def _disk(self, name: bytes) -> Disk:
         return self._folders.folder(folder_name(name))
+
+
+def _write(disk: Disk, file: str, chunk: NewChunk, *, may_wait: bool) -> None:
+    """A new file, whose bytes are durable unless they may wait; one that an interrupted call has left is gone."""
+    disk.remove(file)
+    opened = disk.create(file)
+    try:
+        disk.pwrite(opened, 0, chunk.ciphertext)
+        if not may_wait and not chunk.is_compared:
+            disk.let_go(opened)  # the disk begins with them while they are compared
+        if not chunk.has_its_name():
+            raise misnamed(chunk.name)
+        if not may_wait:
+            disk.fsync(opened)
+            disk.let_go(opened)  # they are for later, and to keep them all costs new memory for each
+    finally:
+        disk.close(opened)
+
+
+def _name(disk: Disk, file: str) -> None:
+    """Durable under its temporary name, by which `compare` finds it if a crash takes the next one back. The system
+    makes both durable at once, and would need as long again for the other name."""
+    disk.sync_folder()
+    disk.rename(file + TEMPORARY, file)
+
+
+def _sync(disk: Disk, file: str) -> None:
+    opened = disk.open(file)
+    try:
+        disk.fsync(opened)
+        disk.let_go(opened)
+    finally:
+        disk.close(opened)
 
 
 def _finish(disk: Disk, file: str) -> None:
@@ -165,7 +239,8 @@ def _finish(disk: Disk, file: str) -> None:
             raise
         is_whole = False
     if is_whole:
-        disk.rename(file, final)
+        _sync(disk, file)  # after the end of a process it is whole in the system's memory alone
+        _name(disk, final)
     else:
         disk.remove(file)
 

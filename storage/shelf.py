@@ -25,14 +25,14 @@ class Shelf:
         self._opening = threading.Lock()
         self._store: ChunkStore | None = None
 
-    def put(self, name: bytes, sealed: bytes, *, is_compared: bool = False) -> None:
+    def put(self, name: bytes, sealed: bytes, *, is_compared: bool = False, may_wait: bool = False) -> None:
         """Keep a chunk durably. One that is here already counts as put anew: whoever judges it by its age begins again.
 
         Raises as `ChunkStore.put`.
         """
         store = self._opened()
         generation = store.has((name,)).get(name, -1) + 1
-        store.put(name, sealed, generation=generation, is_compared=is_compared)
+        store.put(name, sealed, generation=generation, is_compared=is_compared, may_wait=may_wait)
 
     def put_many(self, chunks: Sequence[tuple[bytes, bytes]]) -> list[FreecloudError | None]:
         """`put` for each of these pairs of name and bytes; what it would have raised, or None.
@@ -47,6 +47,12 @@ class Shelf:
     def renew(self, name: bytes) -> None:
         """Read a chunk, and count it as put anew. Raises as `get` and `put`."""
         self.put(name, self.get(name), is_compared=True)
+
+    def unsynced(self) -> list[bytes]:
+        return [] if self._store is None else self._store.unsynced()
+
+    def settle(self, name: bytes) -> None:
+        self._opened().settle(name)
 
     def get(self, name: bytes) -> bytes:
         store = self._opened_if_used()

@@ -35,6 +35,12 @@ class Tally:
         if self.is_safe or not self.coming:
             self.decided.set()
 
+    async def wait_until(self, deadline: float) -> None:
+        """For it to be decided."""
+        if not self.decided.is_set():
+            with trio.move_on_at(deadline):
+                await self.decided.wait()
+
     def give_up(self) -> None:
         self.is_outdated = True
         self.decided.set()

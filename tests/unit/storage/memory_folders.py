@@ -97,5 +97,5 @@ class MemoryIndex:
         ]
         return ChunkTotals(len(sizes), sum(sizes))
 
-    def close(self) -> None:
+    def close(self, *, is_in_order: bool = True) -> None:
         pass

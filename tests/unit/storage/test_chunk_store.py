@@ -241,8 +241,9 @@ def test_what_was_acknowledged_survives_a_crash_anywhere(
     assert not [file for file in left.files() if file.endswith(".new")]
     assert store.statistics().chunks == len(there)
     assert is_packed or len(there) == len(left.files())
-    later = store_on(left.crash(random.Random(seed + 1)), is_packed=is_packed).has(NAMES)
-    assert later.items() >= there.items()  # what the first start found is relied on
+    later = store_on(left.crash(random.Random(seed + 1)), is_packed=is_packed)
+    assert later.has(NAMES).items() >= there.items()  # what the first start found is relied on
+    assert all(later.get(name) == CHUNKS[name] for name in there)
 
 
 @either

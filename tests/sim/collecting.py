@@ -1,11 +1,14 @@
 """Random schedules of upload, delete, collect, copy and crash: `python -m tests.sim.collecting --seeds 1000`.
 
 Four nodes keep objects that have pieces in common, some of them for hours on their way; in half of all schedules also
-what they were, which is restored and removed for good, and all is sealed anew. They look for missing copies
-and for what no object needs as they always do, and at other moments, too; and they are killed at any moment, with and
-without their disk's memory of what was not synced. Three nodes that are not trusted hold further copies, and one of
-them may keep nothing and say it does. Then all is left alone for two hours. Every object that there is must open, byte
-for byte; and every piece must be on the nodes that are to hold it, and needed by an object; and who lied is found.
+what they were, which is restored and removed for good, and all is sealed anew. They look for missing copies and for
+what no object needs as they always do, and at other moments, too; and they are killed at any moment, with and without
+their disk's memory of what was not synced. In the long schedules three nodes that are not trusted hold further copies,
+and one of them may keep nothing and say it does. Then all is left alone for two hours. Every object that there is must
+open, byte for byte; and every piece must be on the nodes that are to hold it, and needed by an object; and who lied is
+found.
+
+Most schedules are short: those find more planted bugs in the same time (`collecting_bugs`).
 
 `--seed N` runs one schedule and tells what happens in it.
 """
@@ -13,9 +16,12 @@ for byte; and every piece must be on the nodes that are to hold it, and needed b
 from __future__ import annotations
 
 import argparse
+import gc
 import hashlib
 import math
 import multiprocessing
+import os
+import random
 import sys
 import tempfile
 import time
@@ -38,23 +44,30 @@ from storage.objects import Objects
 from storage.uploads import LATE_S, UPLOAD_S_MAX
 from storage.versions import Versions
 from tests.kept import KeptLines, code_digest
-from tests.sim.file_nodes import CHUNK_BYTES, FileNode, GuestNode, Life, World, made_up
+from tests.sim.file_nodes import CHUNK_BYTES, FileNode, GuestNode, Life, Shape, World, made_up
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger
 
 BUCKET, BUCKET_ID = "photos", "0" * 32
 KEYS = ("one", "two", "three")
-STEPS = 24
-SPAN_S = 3 * 3600.0
-"""From the first step to the last, which may take longer."""
+STEPS_MAX = 24
+PAUSE_S_MAX = 2700.0
+"""Between two steps; two of three have next to none."""
+
+LONG_EVERY = 20
+"""Schedules that have all steps, and guests; they take as long as five of the others, which have 3 to 10."""
 
 ALONE_S = 2 * 3600.0
 CHANGE_S = 30.0
+
+NICER = 10
 
 CRASHES = 0.1
 """Of all steps."""
 
 KEEP_VERSIONS = 0.5
 """Of all schedules."""
+
+MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # the index is not tried here
 
 Say = Callable[[str], None]
 Step = Callable[[str, Life], Awaitable[None]]
@@ -83,11 +96,11 @@ class Schedule:
             )
             steps = (*steps, self._delete, self._restore, *[self._remove_version] * 3, self._rekey)
         async with trio.open_nursery() as nursery:
-            for _ in range(STEPS):
-                await trio.sleep(rng.choice((0.0, 0.1, rng.uniform(0, 6 * SPAN_S / STEPS))))
+            for _ in range(world.shape.steps):
+                await trio.sleep(rng.choice((0.0, 0.1, rng.uniform(0, PAUSE_S_MAX))))
                 node, step = rng.choice(list(world.nodes.values())), rng.choice(steps)
                 if rng.random() < CRASHES:
-                    nursery.start_soon(self._crash, rng.choice((node, node, rng.choice(list(world.guests.values())))))
+                    nursery.start_soon(self._crash, rng.choice((node, rng.choice(list(world.servers.values())))))
                     continue
                 nursery.start_soon(self._take, step, node)
         await trio.sleep(LATE_S)
@@ -178,7 +191,7 @@ class Schedule:
         who, has_power = node.id[0], self._rng.random() < 0.5
         self._say(f"{who} is {'killed' if has_power else 'without power'}")
         node.kill(has_power=has_power)
-        await trio.sleep(self._rng.choice((1.0, self._rng.uniform(0, SPAN_S / 4))))
+        await trio.sleep(self._rng.choice((1.0, self._rng.uniform(0, PAUSE_S_MAX))))
         await self._world.nursery.start(node.run)
         self._say(f"{who} is back")
 
@@ -216,6 +229,8 @@ class Schedule:
         """Each piece is on one of those that can be believed, and whoever lied is not."""
         world = self._world
         guests = world.places().guests
+        if not world.guests:
+            return
         if world.distrusted - {world.liar}:
             yield "a guest that never lied is not trusted any more"
         if any(ranked(name, guests)[0] == world.liar for name in needed):
@@ -236,23 +251,47 @@ def _versions(life: Life) -> list[Version]:
     with life.files.index() as index:
         bucket = index.bucket(BUCKET)
         assert bucket is not None, "it was made first"
-        return index.versions(bucket, limit=10 * STEPS)
+        return index.versions(bucket, limit=10 * STEPS_MAX)
+
+
+def shape_of(seed: int) -> Shape:
+    rng = random.Random(f"shape:{seed}")
+    is_long = seed % LONG_EVERY == 0
+    steps = STEPS_MAX if is_long else rng.randint(3, 10)
+    return Shape(steps, has_guests=is_long, is_packed=rng.random() < 0.5, turns=rng.choice((0.1, 0.1, 0.3, 1.0)))
 
 
 def run(seed: int, say: Say = lambda text: None) -> list[str]:
     """What is wrong after this seed's schedule."""
     clock = trio.testing.MockClock(autojump_threshold=0)
+    shape = shape_of(seed)
 
     async def play(folder: Path) -> list[str]:
         ledger = FakeLedger(folder)
         async with trio.open_nursery() as nursery:
-            world = World(rng, ledger, FakeKeys(ledger), nursery)
+            world = World(rng, ledger, FakeKeys(ledger), nursery, shape)
             told = await Schedule(world, lambda text: say(f"{trio.current_time():9.1f}  {text}")).run()
             nursery.cancel_scope.cancel()
         return told
 
-    with tempfile.TemporaryDirectory(prefix="fc-collect-") as folder, made_up(seed) as rng:
+    with tempfile.TemporaryDirectory(prefix="fc-collect-", dir=MEMORY) as folder, made_up(seed, shape) as rng:
         return trio.run(play, Path(folder), clock=clock)
+
+
+def _begin_worker() -> None:
+    """It looks for garbage between schedules alone, and gives way to all else."""
+    os.nice(NICER)
+    gc.disable()
+    gc.freeze()
+
+
+def _run_and_collect(seed: int) -> list[str]:
+    try:
+        return run(seed)
+    except Exception as error:  # a finding like any other, with its seed
+        return [repr(error)]
+    finally:
+        gc.collect()
 
 
 def run_all(seeds: range, keep: Path) -> tuple[int, int]:
@@ -261,8 +300,8 @@ def run_all(seeds: range, keep: Path) -> tuple[int, int]:
     with KeptLines(keep, code_digest(["tests/sim/collecting.py"])) as kept:
         right = {line["seed"] for line in kept.lines}
         left = [seed for seed in seeds if seed not in right]
-        with multiprocessing.get_context("forkserver").Pool() as pool:
-            for seed, wrong in zip(left, pool.imap(run, left, chunksize=20), strict=True):
+        with multiprocessing.get_context("forkserver").Pool(None, _begin_worker) as pool:
+            for seed, wrong in zip(left, pool.imap(_run_and_collect, left, chunksize=20), strict=True):
                 if wrong:
                     bad += 1
                     print(f"WRONG seed {seed}: {'; '.join(wrong)}", flush=True)

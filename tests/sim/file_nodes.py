@@ -29,13 +29,14 @@ from mesh.job import Jobs
 from mesh.names import NodeId
 from mesh.rpc import Caller, Method
 from mesh.waiting import Waiting
-from storage.chunk_store import ChunkStore
+from storage.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
 from storage.copies import Copies
 from storage.files import Files
 from storage.guest_copies import GuestCopies
 from storage.guest_store import GuestStore
 from storage.holders import Holder
 from storage.objects import Objects
+from storage.packed_segments import PackedSegments
 from storage.places import Places
 from storage.shelf import Shelf
 from storage.upkeep import SWEEP_EVERY_S, Upkeep
@@ -48,6 +49,8 @@ CHUNK_BYTES = 256
 INLINE_REFS_MAX = 3
 LIST_REFS = 3
 """Small, so that an object of a KiB is a large one, with lists of lists."""
+
+SEGMENT_BYTES = 64 * 1024
 
 LATENCY_S = 0.05
 LOST = 0.02
@@ -85,14 +88,27 @@ class _ThreadAtOnce:
         return self._result
 
 
-async def _at_once(do: Callable[..., Any], *told: Any, **_: object) -> Any:
-    await trio.lowlevel.checkpoint()
-    return do(*told)
+@dataclass(frozen=True, slots=True)
+class Shape:
+    """What a seed decides before its schedule begins."""
+
+    steps: int
+    has_guests: bool
+    is_packed: bool  # else each chunk has a file, and its last copy is not synced at once
+    turns: float  # the share of calls and of threads' works that let other tasks go first; all do in a daemon
 
 
 @contextmanager
-def made_up(seed: int) -> Iterator[random.Random]:
+def made_up(seed: int, shape: Shape) -> Iterator[random.Random]:
     """Small chunks, no threads, and one order of all tasks for each seed."""
+    rng = random.Random(seed)
+
+    async def at_once(do: Callable[..., Any], *told: Any, **_: object) -> Any:
+        if rng.random() < shape.turns:
+            await trio.lowlevel.cancel_shielded_checkpoint()
+        await trio.lowlevel.checkpoint_if_cancelled()
+        return do(*told)
+
     with ExitStack() as stack:
         for module, name, value in (
             ("storage.chunks", "CHUNK_BYTES", CHUNK_BYTES),
@@ -102,12 +118,13 @@ def made_up(seed: int) -> Iterator[random.Random]:
             ("storage.objects", "INLINE_REFS_MAX", INLINE_REFS_MAX),
             ("storage.chunk_writer", "OwnThread", _ThreadAtOnce),
             ("storage.upkeep", "LOOK_EVERY_S", SWEEP_EVERY_S),  # a third of the work, and of the time
-            ("trio.to_thread", "run_sync", _at_once),
+            ("trio.to_thread", "run_sync", at_once),
+            ("storage.chunk_writer", "PACKED_BYTES_MAX", PACKED_BYTES_MAX if shape.is_packed else 0),
             ("trio._core._run", "_ALLOW_DETERMINISTIC_SCHEDULING", True),
         ):
             stack.enter_context(patch(f"{module}.{name}", value))
         trio_scheduler._r.seed(seed)
-        yield random.Random(seed)
+        yield rng
 
 
 @cache
@@ -124,23 +141,37 @@ class World:
     ledger: FakeLedger
     keys: FakeKeys
     nursery: trio.Nursery
+    shape: Shape
 
     def __post_init__(self) -> None:
         self.lost = LOST
         self.table = _table()
         self.others = tuple(Holder(node_id, "") for node_id in IDS)
         self.nodes = {node_id: FileNode(self, node_id) for node_id in IDS}
-        self.guests = {node_id: GuestNode(self, node_id) for node_id in GUESTS}
-        self.liar = GUESTS[-1] if self.rng.random() < LIARS else None
+        self.guests = {node_id: GuestNode(self, node_id) for node_id in GUESTS if self.shape.has_guests}
+        self.servers: dict[NodeId, FileNode | GuestNode] = {**self.nodes, **self.guests}
+        self.liar = GUESTS[-1] if self.guests and self.rng.random() < LIARS else None
         self.distrusted: set[NodeId] = set()
+        self._places = self._make_places()
 
     def places(self) -> Places:
-        guests = tuple(Holder(node_id, "") for node_id in GUESTS if node_id not in self.distrusted)
+        return self._places
+
+    def _make_places(self) -> Places:
+        guests = tuple(Holder(node_id, "") for node_id in self.guests if node_id not in self.distrusted)
         return Places(self.table, self.others, guests)
+
+    async def travel(self) -> None:
+        """The way of a message."""
+        if self.rng.random() < self.shape.turns:
+            await trio.sleep(self.rng.uniform(0, LATENCY_S))
+        else:
+            await trio.lowlevel.checkpoint_if_cancelled()
 
     async def distrust(self, guest: NodeId) -> None:
         await trio.sleep(self.rng.uniform(0, LATENCY_S))
         self.distrusted.add(guest)
+        self._places = self._make_places()
 
     def up(self) -> list[FileNode]:
         return [node for node in self.nodes.values() if node.life is not None]
@@ -160,7 +191,7 @@ class _Ledger:
         return False
 
     async def read_barrier(self, *, deadline: float) -> int:
-        await trio.sleep(self._world.rng.uniform(0, LATENCY_S))
+        await self._world.travel()
         return await self._world.ledger.read_barrier(deadline=deadline)
 
     async def propose(self, entry: ForPart, *, deadline: float) -> Committed:
@@ -193,20 +224,20 @@ class _Peers:
 
     async def call(self, node_id: NodeId, method: Method[Any, Any], request: Any, *, deadline: float) -> Any:
         rng = self._world.rng
-        await trio.sleep(rng.uniform(0, LATENCY_S))
-        life = (self._world.nodes | self._world.guests)[node_id].life
+        await self._world.travel()
+        life = self._world.servers[node_id].life
         if life is None or rng.random() < self._world.lost:
             raise UnreachableError(f"{node_id[0]} does not answer")
         answer = Waiting[Any]()
         life.nursery.start_soon(life.answer, method, Caller(self._me, deadline), request, answer)
-        with trio.move_on_at(deadline):
-            result = await answer.wait()
-            if isinstance(result, FreecloudError):
-                raise result
-            if rng.random() < self._world.lost:
-                raise UnreachableError("the link broke")
-            return result
-        raise DeadlineError("no answer came in time")
+        result = await answer.wait()  # one always comes, from who is killed as well
+        if trio.current_time() > deadline:
+            raise DeadlineError("no answer came in time")
+        if isinstance(result, FreecloudError):
+            raise result
+        if rng.random() < self._world.lost:
+            raise UnreachableError("the link broke")
+        return result
 
 
 class _Server:
@@ -305,6 +336,17 @@ class _Node(Generic[ServerT]):
         else:
             self._folders, self._index = self._folders.crash(self._world.rng), MemoryIndex()
 
+    def shelf(self) -> Shelf:
+        """Its disk, as a start finds it."""
+        segments = PackedSegments(
+            self._folders.folder(PACKED), segment_bytes=SEGMENT_BYTES, step_bytes=SEGMENT_BYTES // 4
+        )
+        packed_bytes_max = PACKED_BYTES_MAX if self._world.shape.is_packed else 0
+        store = ChunkStore(
+            self._folders, self._index, reserve_bytes=0, packed_bytes_max=packed_bytes_max, segments=segments
+        )
+        return _Shelf(store, self._index)
+
     def names(self) -> set[bytes]:
         """Of the chunks that are on its disk."""
         return set(self._index.entries)
@@ -315,7 +357,7 @@ class GuestNode(_Node[_Server]):
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """One life, until `kill`."""
-        shelf = _Shelf(ChunkStore(self._folders, self._index, reserve_bytes=0), self._index)
+        shelf = self.shelf()
         async with trio.open_nursery() as nursery:
             self.life = _Server(nursery)
             server: Any = self.life
@@ -329,14 +371,14 @@ class FileNode(_Node[Life]):
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """One life, until `kill`."""
-        store = ChunkStore(self._folders, self._index, reserve_bytes=0)
         async with trio.open_nursery() as nursery:
-            life = Life(self._world, self.id, _Shelf(store, self._index), nursery)
+            life = Life(self._world, self.id, self.shelf(), nursery)
             await nursery.start(life.copies.run)
             self.life = life
             task_status.started()
             await trio.sleep(self._world.rng.uniform(0, SWEEP_EVERY_S))  # not all at the same time
-            nursery.start_soon(life.guest_copies.run)
+            if self._world.guests:
+                nursery.start_soon(life.guest_copies.run)
             await life.upkeep.run()
 
 

@@ -7,9 +7,12 @@ import os
 import pytest
 
 from tests.sim.collecting import run
+from tests.sim.collecting_bugs import BUGS, catches
 from tests.sim.effects import workers
 
-SEEDS = range(int(os.environ.get("SIM_SEEDS", "50")) // 3)
+SEEDS = range(int(os.environ.get("SIM_SEEDS", "50")) * 2)
+
+CAUGHT_BY = dict(zip(BUGS, (130, 4, 3, 2, 7, 27), strict=True))
 
 
 @pytest.mark.deadline(600)
@@ -17,3 +20,11 @@ def test_what_objects_need_stays_and_all_else_is_gone_after_two_hours() -> None:
     with workers() as pool:
         wrong = {seed: told for seed, told in zip(SEEDS, pool.map(run, SEEDS, chunksize=10), strict=True) if told}
     assert not wrong
+
+
+@pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.deadline(600)
+def test_a_planted_bug_is_found(bug: str) -> None:
+    """By the seed that did so once; a change may have made another story of it, and then another one does."""
+    seed = next(seed for seed in (CAUGHT_BY[bug], *range(1000)) if catches(bug, seed))
+    assert not run(seed)

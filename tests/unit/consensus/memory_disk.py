@@ -86,7 +86,8 @@ class MemoryDisk:
         if self.fail_fsync:
             raise DiskError("cannot make a write durable", why="Input/output error")
         inode = self._open[file]
-        inode.durable = bytearray(inode.content)
+        for offset, payload in inode.unsynced:
+            _put(inode.durable, offset, payload)
         inode.unsynced.clear()
 
     def let_go(self, file: File) -> None:

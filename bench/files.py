@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Callable
@@ -27,11 +28,15 @@ KIB, MIB = 1024, 1024 * 1024
 SIZES = {"4 KiB": 4 * KIB, "1 MiB": MIB, "256 MiB": 256 * MIB}
 CLIENTS = (1, 16)
 LEAST = 0.5
+AS_FAST = 9
 """Of SeaweedFS in each row, and as much as it in at least nine of the twelve."""
 
 ROUNDS = 3
 LARGE_BYTES = 64 * MIB
 """From here on one object is enough to be got again and again."""
+
+ROOM_BYTES = 50 * 1024 * MIB
+"""Sixteen clients put 4 GiB at once, which is one round of a minute, and six copies."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,8 +50,11 @@ class Store:
 
 
 def measure(run: Run) -> None:
+    ratios: list[float] = []
     with ExitStack() as stack:
         folder = stack.enter_context(scratch())
+        if "256 MiB" in run.parts and shutil.disk_usage(folder).free < ROOM_BYTES:
+            raise NotMeasuredError(f"it takes {ROOM_BYTES >> 30} GiB of the disk")
         ours = stack.enter_context(mesh(folder, 3))
         first = ours.nodes[0]
         token = first.client.post("/v1/tokens", {"name": "bench", "scopes": ["data"], "life_ms": 86_400_000})["token"]
@@ -59,9 +67,12 @@ def measure(run: Run) -> None:
         for name, size_bytes in SIZES.items():
             if name in run.parts:
                 for clients in CLIENTS:
-                    row(run, name, size_bytes, clients, (mine, theirs))
+                    ratios += row(run, name, size_bytes, clients, (mine, theirs))
         for who, store in (("ours", mine), ("SeaweedFS", theirs)):
             run.note(f"the largest process of {who} took {max(map(peak_mib, store.pids)):.0f} MiB")
+    if len(run.parts) == len(SIZES):
+        count = sum(each >= 1 for each in ratios)
+        run.figure(Figure("as fast as SeaweedFS", count, "rows", f"of {len(ratios)}", AS_FAST, at_least=True))
 
 
 def _knows(client: object) -> bool:
@@ -69,8 +80,8 @@ def _knows(client: object) -> bool:
     return any(bucket["name"] == BUCKET for bucket in buckets)
 
 
-def row(run: Run, name: str, size_bytes: int, clients: int, stores: tuple[Store, Store]) -> None:
-    """One size with so many clients: put, and got again."""
+def row(run: Run, name: str, size_bytes: int, clients: int, stores: tuple[Store, Store]) -> list[float]:
+    """One size with so many clients: put, and got again. Returns both ratios."""
 
     def loading(method: str, store: Store) -> Callable[[], Done]:
         prefix = f"{store.prefix}{size_bytes}-"
@@ -80,16 +91,20 @@ def row(run: Run, name: str, size_bytes: int, clients: int, stores: tuple[Store,
 
     for store in stores:
         fill(store, size_bytes)
+    ratios = []
     for method in ("PUT", "GET"):
-        mine, theirs = alternate(ROUNDS, [loading(method, store) for store in stores])
+        rounds = 1 if method == "PUT" and size_bytes >= LARGE_BYTES and clients > 1 else ROUNDS
+        mine, theirs = alternate(rounds, [loading(method, store) for store in stores])
         unit, scale = ("operations/s", 1) if size_bytes < MIB else ("MiB/s", size_bytes / MIB)
         rates = [median([done.operations * scale / done.seconds for done in side]) for side in (mine, theirs)]
         who = "1 client" if clients == 1 else f"{clients} clients"
-        basis = f"median of {ROUNDS}"
+        basis = f"median of {rounds}" if rounds > 1 else "one round"
+        ratios.append(rates[0] / rates[1])
         peer = Peer("SeaweedFS", rates[1])
         run.figure(Figure(f"{method} {name}, {who}", rates[0], unit, basis, LEAST * rates[1], peer, at_least=True))
         slow = [median([done.p99_s for done in side]) for side in (mine, theirs)]
         run.figure(Figure(f"p99 of {method} {name}, {who}", slow[0], "s", basis, None, Peer("SeaweedFS", slow[1])))
+    return ratios
 
 
 def fill(store: Store, size_bytes: int) -> None:

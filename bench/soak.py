@@ -61,9 +61,11 @@ def parts(smoke: bool) -> tuple[Part, ...]:
 
     size = () if smoke else ("--full",)
     runs = ("--seeds", "4") if smoke else ("--seeds", "20000", "--keep", ".soak/sim.run")
+    of_files = ("--first", "1000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.files")))
     schedules = ("--seeds", "20") if smoke else ("--seeds", "100000", "--keep", ".soak/sim.collecting")
     return (
         sim("run", "Whole nodes under faults, every checker on.", *runs),
+        Part("sim.files", ("-m", "tests.sim.run", *of_files), "Five nodes that are asked for files alone, and killed."),
         sim("hunt", "Each planted bug, and the first seed that catches it.", *(("--budget", "2") if smoke else ())),
         sim("effects", "In how many seeds each kind of fault changes an outcome.", "--seeds", "2" if smoke else "300"),
         sim("branches", "Branches of the cores that seeds take by themselves.", "--seeds", "1" if smoke else "200"),

@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 
 from consensus.disk import NoSpace
@@ -37,6 +38,9 @@ PACKED_BYTES_MAX = 128 * 1024
 
 PACKED = "packed"
 """The folder of the segments, beside those of the files."""
+
+CLOSE_S = 3.0
+"""For chunks that are not durable yet: whoever stops a daemon does not wait long."""
 
 Opened = Callable[[bytes | bytearray], bytes]
 """Makes something of a chunk's bytes."""
@@ -299,8 +303,9 @@ class ChunkStore:
 
     def close(self) -> None:
         """Leave the index in order. Nobody may be in a call, and nobody may call any more."""
-        with suppress(DiskError):  # then the next start has to look at the folders
-            for name in self.unsynced():
+        until = time.monotonic() + CLOSE_S
+        with suppress(DiskError):  # for what is left the next start has to look at the folders
+            for name in takewhile(lambda _: time.monotonic() < until, self.unsynced()):
                 self.settle(name)
         self._packed.close()
         self._index.close(is_in_order=not self.unsynced())

@@ -158,7 +158,7 @@ class Moves:
 
     def _lacking(self, names: set[bytes]) -> list[bytes]:
         """In a thread."""
-        held = self._store.has(tuple(names))
+        held = self._store.has(tuple(names)).keys() - self._store.unsynced()
         return sorted(name for name in names if name not in held)
 
     async def _fetch_all(self, names: Sequence[bytes]) -> set[int]:

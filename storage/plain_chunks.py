@@ -232,6 +232,7 @@ def _sync(disk: Disk, file: str) -> None:
 def _finish(disk: Disk, file: str) -> None:
     """Give what was being written the name that it was to have, if all of it is there."""
     final = file.removesuffix(TEMPORARY)
+    _sync(disk, file)  # first: it may be whole in the system's memory alone, also after a sync that failed (fault D2)
     try:
         is_whole = [name_of(read_file(disk, file))] == list(generations((final,)))
     except DiskError as error:
@@ -239,7 +240,6 @@ def _finish(disk: Disk, file: str) -> None:
             raise
         is_whole = False
     if is_whole:
-        _sync(disk, file)  # after the end of a process it is whole in the system's memory alone
         _name(disk, final)
     else:
         disk.remove(file)

@@ -28,7 +28,7 @@ from storage.copies import Copies
 from storage.index_entries import WITHIN, Content
 from storage.open_chunks import OpenChunk, OpenChunks
 
-AHEAD = 4
+AHEAD = 8
 """Chunks of one object on their way at once."""
 
 TOGETHER = 32

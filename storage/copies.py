@@ -16,7 +16,8 @@ from typing import TypeVar
 
 import trio
 
-from mesh.errors import ConflictError, DiskError, FreecloudError, UnavailableError
+from mesh.dataclass import dataclass
+from mesh.errors import ConflictError, DeadlineError, DiskError, FreecloudError, UnavailableError
 from mesh.names import NodeId
 from mesh.peers import Peers
 from mesh.rpc import Caller, RpcServer
@@ -45,6 +46,7 @@ from storage.chunk_writer import ChunkWriter
 from storage.hedged_fetch import first_given
 from storage.holders import ranked
 from storage.last_copies import LastCopies
+from storage.pace import Pace
 from storage.places import Places, before, partition_of_chunk
 from storage.shelf import Shelf
 from storage.tally import Tally
@@ -54,15 +56,24 @@ ResultT = TypeVar("ResultT")
 KEEP_S = 10.0
 """For one node to take a chunk before the next one is asked in its place."""
 
-SOONER_S = 0.05
-"""For as many nodes as make a chunk safe to have taken it, before the rest is given it as well. They need half as long
-when it goes to them alone: a home's way out is narrow, and so is the disk of each."""
+QUICK_S = 0.025
+"""Who takes a copy within so long is near, and the way to it is wide enough for one more."""
 
 LATE_BYTES_MAX = 16 * 1024 * 1024
 """Of chunks that are safe and whose last copy is still on its way. One slow node must not fill this one's memory."""
 
 DISK_THREADS = 12
 """Each waits for the disk nearly all of the time, and all that wait at once are served by one sync of the journal."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Carried:
+    """One chunk on its way to all its seats."""
+
+    chunk: KeepChunk
+    stand_ins: Iterator[NodeId]
+    tally: Tally
+    deadline: float
 
 
 class Copies:
@@ -99,7 +110,7 @@ class Copies:
         self._refresh = refresh
         self._is_here = is_here
         self._check_copy = check_copy
-        self._took_s: dict[NodeId, float] = {}  # each of the others, for its last copy
+        self._pace = Pace()
         self._nursery: trio.Nursery | None = None
         self.late_bytes = 0
         """Of chunks that are safe, and whose last copy is on its way."""
@@ -172,20 +183,22 @@ class Copies:
 
     async def _carry(self, chunk: KeepChunk, seats: Sequence[NodeId | None], tally: Tally, deadline: float) -> None:
         """All copies of one chunk."""
-        late = 0
+        late, begun = 0, trio.current_time()
         try:
             with tally.scope:
                 async with trio.open_nursery() as nursery:
-                    stand_ins, sooner = self._stand_ins(tally), self._how_many_sooner(tally)
-                    order = sorted(seats, key=self._expected_s)
+                    carried = _Carried(chunk, self._stand_ins(tally), tally, deadline)
+                    order, sooner = sorted(seats, key=self._expected_s), self._how_many_sooner(tally)
                     expected_s = self._expected_s(order[:sooner][-1])
                     for seat in reversed(order[:sooner]):  # who takes longest begins first
                         if seat is not None:
-                            self._took_s[seat] = inf  # now: the next chunk may choose before that task has begun
-                        nursery.start_soon(self._fill, chunk, seat, stand_ins, tally, deadline)
+                            self._pace.begin(seat)  # now: the next chunk may choose before that task has begun
+                        nursery.start_soon(self._fill, seat, carried)
                     for seat in order[sooner:]:
-                        nursery.start_soon(self._fill_last, chunk, seat, stand_ins, tally, deadline, expected_s)
+                        nursery.start_soon(self._fill_last, seat, carried, expected_s)
                     await tally.decided.wait()
+                    if tally.is_safe:
+                        self._pace.note_safe(trio.current_time() - begun)
                     late = len(chunk.sealed)
                     self.late_bytes += late
                     if self.late_bytes > LATE_BYTES_MAX:
@@ -202,57 +215,59 @@ class Copies:
         """How long a copy for it may take."""
         if seat is None or not self._is_here(seat):
             return inf
-        return 0.0 if seat == self._me else self._took_s.get(seat, 0.0)
+        return 0.0 if seat == self._me else self._pace.expected_s(seat)
 
     def _stand_ins(self, tally: Tally) -> Iterator[NodeId]:
         """Each is asked for one seat alone. They are looked for when the first one is needed, which is rare."""
         yield from sorted(tally.places.stand_ins(tally.name), key=lambda node_id: not self._is_here(node_id))
 
-    async def _fill(
-        self, chunk: KeepChunk, seat: NodeId | None, stand_ins: Iterator[NodeId], tally: Tally, deadline: float
-    ) -> None:
+    async def _fill(self, seat: NodeId | None, carried: _Carried, *, is_doubted: bool = False) -> None:
         """One copy: by whom it is for, or by the first who takes it in his stead. Who is away is asked last."""
-        own = [] if seat is None else [seat]
-        is_here = seat is not None and self._is_here(seat)
-        for node_id in chain(own if is_here else (), stand_ins, () if is_here else own):
+        tally, own = carried.tally, [] if seat is None else [seat]
+        is_here = seat is not None and self._is_here(seat) and not is_doubted
+        for node_id in chain(own if is_here else (), carried.stand_ins, () if is_here else own):
             begun = trio.current_time()
-            self._took_s[node_id] = inf  # as long as it has not answered
+            self._pace.begin(node_id)
             try:
-                await self._peers.call(node_id, KEEP, chunk, deadline=min(deadline, begun + KEEP_S))
+                await self._peers.call(node_id, KEEP, carried.chunk, deadline=min(carried.deadline, begun + KEEP_S))
             except FreecloudError as error:
                 if error.stable_code == OUTDATED:
                     tally.give_up()
                     return
                 tally.reasons.append(str(error))
             else:
-                self._took_s[node_id] = trio.current_time() - begun
+                self._pace.end(node_id, begun, trio.current_time())
                 tally.end(seat, is_kept=True)
                 return
         tally.end(seat, is_kept=False)
 
-    async def _fill_last(
-        self,
-        chunk: KeepChunk,
-        seat: NodeId | None,
-        stand_ins: Iterator[NodeId],
-        tally: Tally,
-        deadline: float,
-        expected_s: float,
-    ) -> None:
-        """A copy that counts only if the others take longer than `SOONER_S`; they are expected to take so long."""
-        due = trio.current_time() + SOONER_S
-        may_wait = seat is not None and self._is_here(seat) and not self._writer.takes(chunk.sealed)
-        # Where they are quick they have left after a third of their time, and the rest is their disks'.
-        is_early = may_wait and expected_s < SOONER_S / 2
-        await tally.wait_until(trio.current_time() + expected_s / 3 if is_early else due)
-        if seat is not None and may_wait and (is_early or tally.is_safe):
-            with suppress(FreecloudError):  # it may be of an older version; all else is for `_fill` to meet again
-                await self._peers.call(seat, LEAVE, chunk, deadline=min(deadline, trio.current_time() + KEEP_S))
+    async def _fill_last(self, seat: NodeId | None, carried: _Carried, expected_s: float) -> None:
+        """A copy that counts only if the others take longer than they should; they are expected to take so long."""
+        tally, now, is_doubted = carried.tally, trio.current_time(), False
+        due = now + self._pace.patience_s()
+        is_large = not self._writer.takes(carried.chunk.sealed)
+        if seat is not None and is_large and self._is_here(seat) and self._pace.may_leave(seat, now):
+            # Where they are quick they have left after a third of their time, and the rest is their disks'.
+            is_early = expected_s < QUICK_S
+            await tally.wait_until(now + expected_s / 3 if is_early else due)
+            if is_early or tally.is_safe:
+                refusal = await self._leave(seat, carried)
                 await tally.wait_until(due)
-                if tally.is_safe:
+                if refusal is None and tally.is_safe:
                     return
+                is_doubted = isinstance(refusal, DeadlineError)
         await tally.wait_until(due)
-        await self._fill(chunk, seat, stand_ins, tally, deadline)
+        await self._fill(seat, carried, is_doubted=is_doubted)
+
+    async def _leave(self, seat: NodeId, carried: _Carried) -> FreecloudError | None:
+        """Why it did not take the chunk, if it did not."""
+        deadline = min(carried.deadline, trio.current_time() + KEEP_S)
+        try:
+            await self._peers.call(seat, LEAVE, carried.chunk, deadline=deadline)
+        except FreecloudError as error:
+            self._pace.refused(seat, trio.current_time())
+            return error
+        return None
 
     async def give(self, node_id: NodeId, name: bytes, sealed: bytes, *, deadline: float) -> None:
         """Have this very node keep a copy. Raises as `Peers.call`."""

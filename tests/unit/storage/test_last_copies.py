@@ -13,8 +13,7 @@ import trio
 import trio.testing
 
 from mesh.errors import DamagedError, DiskError, UnavailableError
-from storage import copies as copies_module
-from storage import last_copies, plain_chunks
+from storage import last_copies, pace, plain_chunks
 from storage.chunk_calls import LEAVE
 from storage.chunk_store import PACKED_BYTES_MAX, ChunkStore
 from storage.chunks import name_of
@@ -126,11 +125,19 @@ async def until(reached: Callable[[], bool]) -> None:
             await trio.testing.wait_all_tasks_blocked(0.01)
 
 
+async def acquaint(made: list[Keeper]) -> None:
+    """The first node learns how long each of the others takes: until then all copies are durable ones."""
+    name, sealed = large()
+    await made[0].copies.keep(name, sealed, deadline=trio.current_time() + 20)
+    await until(lambda: durable_on(made, name) == 3 and not made[0].copies.late_bytes)
+
+
 async def test_two_copies_are_durable_at_the_answer_and_the_third_one_by_itself(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(copies_module, "SOONER_S", 1000.0)
+    monkeypatch.setattr(pace, "SOONER_S", 1000.0)
     async with keepers(tmp_path, 3) as (made, _):
+        await acquaint(made)
         monkeypatch.setattr(last_copies, "UNSYNCED_S", 0.5)
         left: list[bytes] = []
         for keeper in made:
@@ -151,6 +158,7 @@ async def test_two_copies_are_durable_at_the_answer_and_the_third_one_by_itself(
 @pytest.mark.parametrize("stuck", [1, 2])
 async def test_it_is_made_durable_before_the_answer_if_another_one_does_not_come(tmp_path: Path, stuck: int) -> None:
     async with keepers(tmp_path, 3) as (made, _):
+        await acquaint(made)
         rest = threading.Event()
         made[stuck].shelf.put = lambda *told, **how: rest.wait(20)  # type: ignore[method-assign,assignment]
         try:
@@ -163,6 +171,7 @@ async def test_it_is_made_durable_before_the_answer_if_another_one_does_not_come
 
 async def test_it_does_not_make_a_chunk_safe(tmp_path: Path) -> None:
     async with keepers(tmp_path, 3) as (made, _):
+        await acquaint(made)
         for keeper in made[1:]:
 
             def put(
@@ -182,6 +191,6 @@ async def test_an_older_program_is_given_it_as_any_other(tmp_path: Path) -> None
     async with keepers(tmp_path, 3) as (made, _):
         for keeper in made:
             del keeper.node.server._methods[LEAVE.name]
-        name, sealed = large()
-        await made[0].copies.keep(name, sealed, deadline=trio.current_time() + 20)
-        await until(lambda: durable_on(made, name) == 3)
+        for _ in range(8):
+            await acquaint(made)
+        assert 1 <= sum(keeper.node.server._refused for keeper in made) <= 3, "each says so once"

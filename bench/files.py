@@ -95,14 +95,15 @@ def row(run: Run, name: str, size_bytes: int, clients: int, stores: tuple[Store,
     for method in ("PUT", "GET"):
         rounds = 1 if method == "PUT" and size_bytes >= LARGE_BYTES and clients > 1 else ROUNDS
         mine, theirs = alternate(rounds, [loading(method, store) for store in stores])
+        middle = median if rounds > 1 else max
         unit, scale = ("operations/s", 1) if size_bytes < MIB else ("MiB/s", size_bytes / MIB)
-        rates = [median([done.operations * scale / done.seconds for done in side]) for side in (mine, theirs)]
+        rates = [middle([done.operations * scale / done.seconds for done in side]) for side in (mine, theirs)]
         who = "1 client" if clients == 1 else f"{clients} clients"
         basis = f"median of {rounds}" if rounds > 1 else "one round"
         ratios.append(rates[0] / rates[1])
         peer = Peer("SeaweedFS", rates[1])
         run.figure(Figure(f"{method} {name}, {who}", rates[0], unit, basis, LEAST * rates[1], peer, at_least=True))
-        slow = [median([done.p99_s for done in side]) for side in (mine, theirs)]
+        slow = [middle([done.p99_s for done in side]) for side in (mine, theirs)]
         run.figure(Figure(f"p99 of {method} {name}, {who}", slow[0], "s", basis, None, Peer("SeaweedFS", slow[1])))
     return ratios
 

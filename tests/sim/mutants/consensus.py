@@ -8,7 +8,7 @@ lacks); and, because there is nothing to break yet: 12 (no state store beside th
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
@@ -388,11 +388,8 @@ def _plant_fsync_tried_again() -> Iterator[None]:
         yield
 
 
-def _rot_taken_for_a_torn_tail(original: Made) -> Made:
-    def refuse_rot(self: SegmentCipher, raw: bytes, hole: int) -> None:
-        return None
-
-    return refuse_rot
+def _plant_rot_taken_for_a_torn_tail() -> AbstractContextManager[object]:
+    return patch.multiple(SegmentCipher, _refuse_rot=lambda self, raw, hole: None, _mended=lambda self, raw, at: raw)
 
 
 # --- some of our own -----------------------------------------------------------------------------------------------
@@ -465,7 +462,7 @@ MUTANTS: tuple[Mutant, ...] = (
     Mutant(
         18,
         "torn-tail rule applied mid-log",
-        replacing(SegmentCipher, "_refuse_rot", _rot_taken_for_a_torn_tail),
+        _plant_rot_taken_for_a_torn_tail,
         adjust=_rot_alone,
     ),
     Mutant(

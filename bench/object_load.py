@@ -72,7 +72,10 @@ class Connection:
             if name.lower() == b"content-length":
                 left = int(value)
         while left > 0:
-            left -= len(self._answers.read(min(left, PIECE_BYTES)))
+            piece = self._answers.read(min(left, PIECE_BYTES))
+            if not piece:
+                raise ConnectionError("the answer was cut short")
+            left -= len(piece)
         return status
 
 
@@ -101,7 +104,10 @@ def run(load: Load) -> Done:
             path = f"{load.prefix}{(number + made * load.clients) % load.count if load.count else f'{number}-{made}'}"
             for start in range(0, len(body), MIB):
                 body[start : start + 8] = number.to_bytes(4, "big") + made.to_bytes(4, "big")
-            status = connection.ask(load.method, path, body)
+            try:
+                status: int | OSError = connection.ask(load.method, path, body)
+            except OSError as error:
+                status = error
             if status not in (200, 201):
                 failed.append(f"{load.method} {path}: {status}")
             took.append(time.perf_counter() - asked)

@@ -13,6 +13,7 @@ import trio
 import trio.testing
 
 from mesh.errors import DamagedError, DiskError, UnavailableError
+from storage import copies as copies_module
 from storage import last_copies, pace, plain_chunks
 from storage.chunk_calls import LEAVE
 from storage.chunk_store import PACKED_BYTES_MAX, ChunkStore
@@ -156,7 +157,11 @@ async def test_two_copies_are_durable_at_the_answer_and_the_third_one_by_itself(
 
 
 @pytest.mark.parametrize("stuck", [1, 2])
-async def test_it_is_made_durable_before_the_answer_if_another_one_does_not_come(tmp_path: Path, stuck: int) -> None:
+@pytest.mark.parametrize("quick_s", [0.0, 1000.0], ids=["held back", "sent early"])
+async def test_it_is_made_durable_before_the_answer_if_another_one_does_not_come(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stuck: int, quick_s: float
+) -> None:
+    monkeypatch.setattr(copies_module, "QUICK_S", quick_s)
     async with keepers(tmp_path, 3) as (made, _):
         await acquaint(made)
         rest = threading.Event()

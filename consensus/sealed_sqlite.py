@@ -31,8 +31,9 @@ CACHE_BYTES = 1024 * 1024
 CIPHER, OLD_CIPHER = "aegis", "chacha20"
 """As the library calls them; a file keeps the one that it was made with."""
 
-LOG_BYTES_KEPT = 4 * 1024 * 1024
-"""Of a write-ahead log that was longer, when it is begun anew."""
+LOG_BYTES_KEPT = 0
+"""Of a write-ahead log, when it is begun anew. Its frames lie across the system's pages, so to write over one that the
+system has forgotten is to read it first: the loop stood still for that, behind whatever else the disk had to do."""
 
 PATIENCE_MS = 5000
 """Connections to one file are in each other's way for moments only: while one recovers what a crash has left."""

@@ -266,6 +266,17 @@ def test_a_log_that_is_long_is_begun_anew_when_nobody_writes_for_a_moment(tmp_pa
     assert log.stat().st_size < before / 2, "it goes on where it was"
 
 
+def test_a_log_that_is_begun_anew_is_not_written_over(tmp_path: Path) -> None:
+    """What the system has forgotten of it would have to be read first, by the loop."""
+    state = opened(tmp_path / "state")
+    with state.batch():
+        put(state, 0, bytes(1_000_000))
+    state.settle()
+    Writer(state).write(1)
+    (log,) = state.folder.glob("*-wal")
+    assert log.stat().st_size < 500_000
+
+
 @pytest.mark.parametrize("is_read", [False, True])
 def test_a_writer_whom_nobody_helps_settles_now_and_then(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_read: bool

@@ -25,6 +25,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from mesh.bulk_work import bulk_turn, shared_rooms
 from mesh.errors import ProtocolError, UnreachableError
 from mesh.mux_events import MESSAGE_BYTES_MAX
 from mesh.questions import REMAINING_MS_MAX
@@ -33,8 +34,6 @@ from mesh.transports.stream import BulkStream
 
 LARGE_BYTES = 64 * 1024
 """What is smaller is sealed and opened in no time."""
-
-_TURN = trio.lowlevel.RunVar[trio.Lock]("a turn for bulk")
 
 _LENGTH = struct.Struct(">I")
 _HEAD = struct.Struct(">iB")
@@ -63,9 +62,10 @@ class BulkLine:
 
     def __init__(self, stream: BulkStream, sealing: bytes, opening: bytes) -> None:
         self._stream = stream
-        self._sealing = algorithms.AES(sealing)
+        self._sealing, self._sealing_key = AESGCM(sealing), algorithms.AES(sealing)
         self._opening = AESGCM(opening)
         self._sent = self._received = 0
+        self._rooms = shared_rooms()
 
     async def send(self, head: bytes, *parts: bytes) -> None:
         """One message, told in parts.
@@ -75,17 +75,24 @@ class BulkLine:
         """
         size = len(head) + sum(map(len, parts))
         if size < LARGE_BYTES:
-            sealed = self._sealed(size, head, *parts)
-        else:
-            async with bulk_turn():
-                sealed = self._sealed(size, head, *parts)
-        await self._stream.send_all(sealed)
+            await self._stream.send_all(self._sealed(head, *parts))
+            return
+        await bulk_turn()
+        room = self._rooms.take(_LENGTH.size + size + TAG_BYTES + _SPARE_BYTES)
+        await self._stream.send_all(self._sealed_into(room, size, head, *parts))
+        self._rooms.give_back(room)
 
-    def _sealed(self, size: int, *parts: bytes) -> memoryview:
+    def _sealed(self, *parts: bytes) -> bytes:
         self._sent += 1
-        room = memoryview(bytearray(_LENGTH.size + size + TAG_BYTES + _SPARE_BYTES))
+        message = b"".join(parts)
+        length = _LENGTH.pack(len(message))
+        return length + self._sealing.encrypt(_nonce(self._sent), message, length)
+
+    def _sealed_into(self, room: memoryview, size: int, *parts: bytes) -> memoryview:
+        """The same without a copy of the parts; to begin with it takes as long as to seal 100 KiB."""
+        self._sent += 1
         _LENGTH.pack_into(room, 0, size)
-        cipher = Cipher(self._sealing, modes.GCM(_nonce(self._sent))).encryptor()
+        cipher = Cipher(self._sealing_key, modes.GCM(_nonce(self._sent))).encryptor()
         cipher.authenticate_additional_data(room[: _LENGTH.size])
         end = _LENGTH.size
         for part in parts:
@@ -97,7 +104,7 @@ class BulkLine:
     async def next_length(self) -> int | None:
         """Wait for a message, and learn how long it is; None when there comes none."""
         length = bytearray(_LENGTH.size)
-        return int(_LENGTH.unpack(length)[0]) if await self._fill(length) else None
+        return int(_LENGTH.unpack(length)[0]) if await self._fill(memoryview(length)) else None
 
     async def message(self, length: int) -> memoryview | None:
         """The message behind its length, which the caller has found bearable; None when it was cut off.
@@ -105,31 +112,31 @@ class BulkLine:
         Raises:
             AlteredError: The peer has not sent these bytes.
         """
-        sealed = bytearray(length + TAG_BYTES)
+        if length < LARGE_BYTES:
+            sealed = memoryview(bytearray(length + TAG_BYTES))
+            return self._opened(sealed, length) if await self._fill(sealed) else None
+        sealed = self._rooms.take(length + TAG_BYTES)
         if not await self._fill(sealed):
             return None
-        if length < LARGE_BYTES:
-            return self._opened(sealed, length)
-        async with bulk_turn():
-            return self._opened(sealed, length)
+        await bulk_turn()
+        message = self._opened(sealed, length)
+        self._rooms.give_back(sealed)
+        return message
 
-    def _opened(self, sealed: bytearray, length: int) -> memoryview:
+    def _opened(self, sealed: memoryview, length: int) -> memoryview:
         self._received += 1
-        message = bytearray(length)
         try:
-            self._opening.decrypt_into(_nonce(self._received), sealed, _LENGTH.pack(length), message)
+            return memoryview(self._opening.decrypt(_nonce(self._received), sealed, _LENGTH.pack(length)))
         except InvalidTag as error:
             raise AlteredError("a message does not open") from error
-        return memoryview(message)
 
-    async def _fill(self, message: bytearray) -> bool:
-        have, size = 0, len(message)
-        with memoryview(message) as room:
-            while have < size:
-                received = await self._stream.receive_into(room[have:])
-                if not received:
-                    return False
-                have += received
+    async def _fill(self, room: memoryview) -> bool:
+        have = 0
+        while have < len(room):
+            received = await self._stream.receive_into(room[have:])
+            if not received:
+                return False
+            have += received
         return True
 
     async def aclose(self) -> None:
@@ -138,16 +145,6 @@ class BulkLine:
 
 def _nonce(number: int) -> bytes:
     return number.to_bytes(12, "big")
-
-
-def bulk_turn() -> trio.Lock:
-    """Who has it works on one message. It is handed on with a turn of trio's loop, in which all else that is ready has
-    its time: so a heartbeat waits for one of them each turn, half a millisecond, and not for one of each line."""
-    try:
-        return _TURN.get()
-    except LookupError:
-        _TURN.set(lock := trio.Lock())
-        return lock
 
 
 async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> BulkLine:

@@ -165,7 +165,8 @@ class _Line:
         """One call; None when the request has not left as a whole. A cancelled one closes the line."""
         self.scope.deadline = inf
         self._reply_bytes_max = max(method.message_bytes_max, FAILURE_BYTES_MAX)
-        self._waiting = waiting = Waiting[memoryview | FreecloudError]()
+        waiting: Waiting[memoryview | FreecloudError] = Waiting()
+        self._waiting = waiting
         try:
             await self._line.send(call_head(method.name_on_the_wire, remaining_ms(deadline)), *request)
             reply = await waiting.wait()

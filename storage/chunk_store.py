@@ -28,7 +28,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, DiskError, FreecloudError, MissingError
 from storage.chunk_folders import FOLDERS, ChunkFolders, RealFolders
 from storage.chunk_index import ChunkEntry, ChunkIndex, NewChunk
-from storage.chunks import SEALED_BYTES_MAX, misnamed
+from storage.chunks import SEALED_BYTES_MAX, Plain, misnamed
 from storage.packed_chunks import PackedChunks
 from storage.packed_segments import PackedSegments
 from storage.plain_chunks import PlainChunks
@@ -42,7 +42,7 @@ PACKED = "packed"
 CLOSE_S = 3.0
 """For chunks that are not durable yet: whoever stops a daemon does not wait long."""
 
-Opened = Callable[[bytes | bytearray], bytes]
+Opened = Callable[[bytes | bytearray], Plain]
 """Makes something of a chunk's bytes."""
 
 
@@ -182,7 +182,7 @@ class ChunkStore:
                 return self._part_with(known).get(name, known)
         return self._get_for_sure(name)
 
-    def get_opened(self, name: bytes, opened: Opened) -> bytes:
+    def get_opened(self, name: bytes, opened: Opened) -> Plain:
         """What `opened` makes of a chunk. Raises as `get`.
 
         Args:
@@ -195,11 +195,7 @@ class ChunkStore:
                 return opened(self._part_with(known).get(name, known, is_compared=False))
         return opened(self._get_for_sure(name))
 
-    def knows_at_once(self, name: bytes) -> bool:
-        """Whether it is here, as far as that can be told without waiting for another thread."""
-        return self._index.get_at_once(name) is not None
-
-    def get_opened_at_once(self, name: bytes, opened: Opened) -> bytes | None:
+    def get_opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
         """What `get_opened` returns, if neither a disk nor another thread has to be waited for; None says no more than
         that `get_opened` has to be asked."""
         known = self._index.get_at_once(name)

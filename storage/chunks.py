@@ -19,6 +19,7 @@ lies in the index, which only those see who may know every length.
 from __future__ import annotations
 
 import struct
+import threading
 from enum import IntEnum
 
 from blake3 import blake3
@@ -46,12 +47,19 @@ SEALED_BYTES_MAX = CHUNK_BYTES + OVERHEAD_BYTES
 
 _packing_room, _sealing_room = ChunkRoom(), ChunkRoom()
 
+_small = threading.local()
+"""Each thread's compressor for some KiB: to make one takes longer than to use it. One for a MiB would keep a MiB."""
+
 _LEVEL = 1
 """Of zstd. Level 3 takes five times as long for some 5 % less; here a disk waits."""
 
 _SAMPLE_BYTES = 4096
 _WORTH_IT = 15 / 16
 """What compression must come down to: below that, each reader's time to expand it costs more than the room."""
+
+
+Plain = bytes | memoryview
+"""What a chunk says, which nobody can change; to cut the header off a MiB would be to copy it."""
 
 
 class Packing(IntEnum):
@@ -128,7 +136,7 @@ class ChunkCipher:
         ciphertext = bytes(sealed)
         return SealedChunk(ChunkRef(name_of(ciphertext), tag, len(plaintext), stored_bytes), ciphertext)
 
-    def open(self, ref: ChunkRef, ciphertext: bytes | bytearray) -> bytes:
+    def open(self, ref: ChunkRef, ciphertext: bytes | bytearray) -> Plain:
         """The plaintext that `ref` stands for, and never another one.
 
         Its name is not compared: whoever fetched it did so, and GCM and the tag say more.
@@ -139,9 +147,9 @@ class ChunkCipher:
         """
         if len(ciphertext) != ref.stored_bytes or len(ciphertext) < OVERHEAD_BYTES or ref.size_bytes > CHUNK_BYTES:
             raise damaged(ref.name, f"it has {len(ciphertext)} bytes")
-        sealed, packed = memoryview(ciphertext), _packing_room.of(len(ciphertext) - _NONCE_BYTES - _GCM_TAG_BYTES)
+        sealed = memoryview(ciphertext)
         try:
-            self._cipher(ref.tag).decrypt_into(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None, packed)
+            packed = memoryview(self._cipher(ref.tag).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None))
         except InvalidTag as error:
             raise damaged(ref.name, "it does not open") from error
         packing, length = _HEADER.unpack_from(packed)
@@ -149,7 +157,7 @@ class ChunkCipher:
         if packing == Packing.PLAIN:
             if length != ref.size_bytes:
                 raise damaged(ref.name, "it holds something else")
-            return bytes(body)  # GCM has vouched for them, under a key that belongs to these bytes alone
+            return body  # GCM has vouched for them, under a key that belongs to these bytes alone
         if packing == Packing.ZSTD:
             plaintext = _expanded(ref, body)
         else:
@@ -229,13 +237,16 @@ def _compressed(plaintext: bytes) -> bytes | None:
     """A zstd frame, or None where it would not be worth it: pictures, films and archives are compressed already."""
     import zstandard  # at first need: a node without files does without it
 
-    compressor = zstandard.ZstdCompressor(level=_LEVEL, write_content_size=True)
+    if not hasattr(_small, "compressor"):
+        _small.compressor = zstandard.ZstdCompressor(level=_LEVEL, write_content_size=True)
+    compressor: zstandard.ZstdCompressor = _small.compressor
     if len(plaintext) > 4 * _SAMPLE_BYTES:
         # Some KiB from the beginning, the middle and the end tell it in a hundredth of the time.
         last = len(plaintext) - _SAMPLE_BYTES
         sample = b"".join(plaintext[start : start + _SAMPLE_BYTES] for start in (0, last // 2, last))
         if len(compressor.compress(sample)) > len(sample) * _WORTH_IT:
             return None
+        compressor = zstandard.ZstdCompressor(level=_LEVEL, write_content_size=True)
     frame = compressor.compress(plaintext)
     return frame if len(frame) <= len(plaintext) * _WORTH_IT else None
 

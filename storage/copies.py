@@ -8,7 +8,7 @@ whoever gave it.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
 from math import inf
@@ -43,6 +43,7 @@ from storage.chunk_calls import (
 )
 from storage.chunk_store import Opened
 from storage.chunk_writer import ChunkWriter
+from storage.chunks import Plain
 from storage.hedged_fetch import first_given
 from storage.holders import ranked
 from storage.last_copies import LastCopies
@@ -157,9 +158,8 @@ class Copies:
             await self._refresh(deadline)
             tally = await self._try_to_keep(name, sealed, deadline)
         if not tally.is_safe:
-            enough = tally.places.enough(name)
-            what = f"only {tally.kept} of {enough} nodes took a copy"
-            if tally.kept >= enough:
+            what = f"only {tally.kept} of {tally.enough} nodes took a copy"
+            if tally.kept >= tally.enough:
                 what = "too few of the nodes that are to hold it took a copy"
             why = "; ".join(dict.fromkeys(tally.reasons)) or "none answered in time"
             raise UnavailableError(what, why=why)
@@ -169,7 +169,7 @@ class Copies:
         assert self._nursery is not None, "`run` carries the copies"
         places = self._places()
         seats = places.seats(name)
-        tally = Tally(name, places, len(seats))
+        tally = Tally(name, places, len(seats), places.enough(name))
         if seats:
             await trio.lowlevel.checkpoint_if_cancelled()  # at the node's end nobody carries any more
             self._nursery.start_soon(self._carry, KeepChunk(name, sealed, places.version), seats, tally, deadline)
@@ -209,7 +209,7 @@ class Copies:
     def _how_many_sooner(self, tally: Tally) -> int:
         """Of all copies of a chunk. Where the last ones cannot keep up, all go at once, so that whoever sends waits."""
         is_late = self.late_bytes > LATE_BYTES_MAX // 4
-        return tally.coming if is_late or tally.places.is_moving(tally.name) else tally.places.enough(tally.name)
+        return tally.coming if is_late or tally.places.is_moving(tally.name) else tally.enough
 
     def _expected_s(self, seat: NodeId | None) -> float:
         """How long a copy for it may take."""
@@ -304,28 +304,23 @@ class Copies:
 
     # --- and back ---------------------------------------------------------------------------------------------
 
-    def opened_at_once(self, name: bytes, opened: Opened) -> bytes | None:
+    def opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
         """`opened_here` without a wait for anybody; None: that one has to be asked."""
         try:
             return self._store.get_opened_at_once(name, opened)
         except FreecloudError:
             return None
 
-    async def opened_here(self, name: bytes, opened: Opened) -> bytes | None:
-        """What `opened` makes of a chunk that is here, without another way to a thread; None: `fetch` it, and be told.
+    async def opened_here(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:
+        """What is made of those of these chunks that are here, by one way to a thread; `fetch` the others, and be told.
 
         Args:
-            opened: As for `ChunkStore.get_opened`.
+            wanted: For each name, as for `ChunkStore.get_opened`.
         """
-        found = self._store.get_at_once(name)
         try:
-            if found is not None:
-                return opened(found)
-            if self._store.knows_at_once(name):
-                return await self._on_disk(lambda: self._store.get_opened(name, opened))
+            return await self._on_disk(lambda: self._store.get_each_opened(wanted))
         except FreecloudError:
-            pass  # whatever is wrong here, others have it
-        return None
+            return {}  # whatever is wrong here, others have it
 
     async def fetch(self, name: bytes, *, deadline: float) -> bytes:
         """The sealed bytes of this name, from here or from the first who gives them whole.

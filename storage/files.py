@@ -51,7 +51,7 @@ from storage.index_objects import Page
 from storage.index_rules import PART, WEIGHT_MAX, unmet_condition, wrong_key
 from storage.index_tables import KEYS_MAX, IndexTables
 from storage.needed import NeededNames
-from storage.objects import Objects, Written, written_within
+from storage.objects import Emit, Objects, Written, written_within
 from storage.shares import is_proof, proof_of
 from storage.uploads import UPLOAD_S_MAX, Uploads
 
@@ -363,7 +363,7 @@ class Files:
         self,
         bucket_name: str,
         stored: StoredObject,
-        emit: Callable[[bytes], Awaitable[None]],
+        emit: Emit,
         *,
         first: int = 0,
         end: int | None = None,

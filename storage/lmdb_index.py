@@ -98,7 +98,8 @@ class LmdbIndex:
         self.is_current = True
 
     def get(self, name: bytes) -> ChunkEntry | None:
-        return self.get_many((name,)).get(name)
+        with self._inside(), self._environment.begin() as transaction:
+            return self._entry(name, transaction.get(name))
 
     def get_at_once(self, name: bytes) -> ChunkEntry | None:
         if not self._lock.acquire(blocking=False):

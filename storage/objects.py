@@ -1,32 +1,28 @@
 """Whole objects: a stream of bytes becomes chunks on their holders, and comes back, any part of it.
 
-Sealing, opening and hashing take milliseconds a chunk and let go of the interpreter, so they are done in threads. A few
-chunks are on their way at once: memory is theirs, whatever the object's size.
+A few chunks are on their way at once: memory is theirs, whatever the object's size.
 """
 
 from __future__ import annotations
 
 import hashlib
-import random
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import field
 from functools import partial
-from typing import TypeVar
 
 import trio
 
-from mesh.bulk_line import bulk_turn
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from mesh.failures import sole_error
-from mesh.threads import Threads
-from storage.chunk_store import PACKED_BYTES_MAX
-from storage.chunks import ChunkCipher, ChunkCutter, ChunkRef, SealedChunk
+from storage.chunk_work import ChunkWork
+from storage.chunks import ChunkCipher, ChunkCutter, ChunkRef, Plain, SealedChunk
 from storage.content import INLINE_REFS_MAX, LIST_REFS, pack_chunk, pack_refs, unpack_chunk, unpack_refs, within
 from storage.copies import Copies
 from storage.index_entries import WITHIN, Content
-from storage.open_chunks import OpenChunk, OpenChunks
+from storage.open_chunks import OpenChunk
+from storage.opening import CHUNK_S, Opener
 
 AHEAD = 8
 """Chunks of one object on their way at once."""
@@ -34,20 +30,12 @@ AHEAD = 8
 TOGETHER = 32
 """The same of all objects, as far as each can do with fewer: a hundred clients must not take all memory."""
 
-CHUNK_S = 30.0
-"""For one chunk to be kept or to come: at 50 KiB/s, with two nodes in vain before."""
-
 RESTED_S = 3600.0
 """What has to be written within hours has no more time to lose then."""
 
-WORK_THREADS = 2
-"""For sealing, opening and hashing on this node."""
 
-
-SHORT_BYTES = 32 * 1024
-"""What takes less time than the way to a thread and back (160 µs)."""
-
-ResultT = TypeVar("ResultT")
+Emit = Callable[[Plain], Awaitable[None]]
+"""Takes a piece of an object."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,12 +48,17 @@ class Written:
 
 @dataclass(slots=True)
 class _Coming:
-    """A chunk that was asked for."""
+    """A chunk that was asked for, and the part of it that is wanted."""
 
+    ref: ChunkRef
     first: int
     end: int
     is_there: trio.Event = field(default_factory=trio.Event)
     opened: OpenChunk | None = None
+
+    def give(self, opened: OpenChunk) -> None:
+        self.opened = opened
+        self.is_there.set()
 
 
 class Objects:
@@ -73,13 +66,13 @@ class Objects:
 
     def __init__(self, copies: Copies) -> None:
         self._copies = copies
-        self._work = Threads(WORK_THREADS)
+        self._work = ChunkWork()
         self._transfers = 0
-        self._open_chunks = OpenChunks(random.Random())
+        self._opener = Opener(copies, self._work)
 
     async def run(self) -> None:
         """Let go of what was read lately, until cancelled."""
-        await self._open_chunks.run()
+        await self._opener.run()
 
     async def write(self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, *, size_bytes: int = 0) -> Written:
         """Put a stream into chunks; all of it is kept when this returns.
@@ -106,9 +99,9 @@ class Objects:
         with self._transfer():
             try:
                 async with trio.open_nursery() as nursery:
-                    # Beside the sealing, which takes one processor: the copies want all that there are.
-                    nursery.start_soon(self._worked, len(chunk), partial(digest.update, chunk))
-                    sealed = await self._worked(len(chunk), lambda: cipher.seal(chunk))
+                    # Beside the sealing, or behind it where there is one thread: the copies do not wait for it.
+                    nursery.start_soon(self._work.do, len(chunk), partial(digest.update, chunk))
+                    sealed = await self._work.do(len(chunk), lambda: cipher.seal(chunk))
                     await self._keep(sealed)
             except (FreecloudError, BaseExceptionGroup) as error:
                 raise sole_error(error) from error
@@ -131,7 +124,7 @@ class Objects:
         async def sum_up() -> None:
             """While the next chunk comes: it takes longer than all else that is done with one here."""
             async for chunk in read:
-                await self._worked(len(chunk), partial(digest.update, chunk))
+                await self._work.do(len(chunk), partial(digest.update, chunk))
 
         try:
             async with trio.open_nursery() as nursery:
@@ -155,7 +148,7 @@ class Objects:
         """
         if content.depth == WITHIN:
             return written_within(_opened_within(content, old), new)
-        send, receive = trio.open_memory_channel[bytes](0)
+        send, receive = trio.open_memory_channel[Plain](0)
 
         async def read() -> None:
             async with send:
@@ -164,7 +157,7 @@ class Objects:
         async def paced() -> AsyncGenerator[bytes, None]:
             began = last = trio.current_time()
             async for piece in receive:
-                yield piece
+                yield bytes(piece)
                 now = trio.current_time()
                 if now - began < RESTED_S:
                     await trio.sleep(rest * (now - last))
@@ -199,7 +192,7 @@ class Objects:
 
         async def keep(place: int, chunk: bytes) -> None:
             try:
-                sealed = await self._worked(len(chunk), lambda: cipher.seal(chunk))
+                sealed = await self._work.do(len(chunk), lambda: cipher.seal(chunk))
                 await self._keep(sealed)
                 refs[place] = sealed.ref
             finally:
@@ -226,7 +219,7 @@ class Objects:
         self,
         content: Content,
         cipher: ChunkCipher,
-        emit: Callable[[bytes], Awaitable[None]],
+        emit: Emit,
         *,
         first: int = 0,
         end: int | None = None,
@@ -249,7 +242,7 @@ class Objects:
         self,
         content: Content,
         cipher: ChunkCipher,
-        emit: Callable[[bytes], Awaitable[None]],
+        emit: Emit,
         first: int,
         last: int,
         ahead: int,
@@ -257,29 +250,37 @@ class Objects:
         refs = unpack_refs(content.refs)
         if len(refs) == 1 and not content.depth:  # most objects: without tasks and threads it takes half the time
             if first < last:
-                opened = await self._open(refs[0], cipher, by_loop=True)
-                self._open_chunks.keep(opened)
-                await emit(_plain(opened)[first:last])
+                await emit(_plain(await self._opener.open_whole(refs[0], cipher))[first:last])
             return
-        send, receive = trio.open_memory_channel[_Coming](ahead - 1)
+        length = max(1, ahead // 2)  # one run is opened while the one before it is sent
+        send, receive = trio.open_memory_channel[list[_Coming]](ahead // length - 1)
 
-        async def fetch(ref: ChunkRef, coming: _Coming) -> None:
-            coming.opened = await self._open(ref, cipher)
-            coming.is_there.set()
+        async def fetch(coming: _Coming) -> None:
+            coming.give(await self._opener.open_elsewhere(coming.ref, cipher))
+
+        async def open_run(run: list[_Coming]) -> None:
+            here = await self._opener.open_here([coming.ref for coming in run], cipher)
+            for coming in run:
+                if coming.ref.name in here:
+                    coming.give(here[coming.ref.name])
+                else:
+                    nursery.start_soon(fetch, coming)
 
         async def ask_ahead() -> None:
-            async with send, aclosing(self._leaves(refs, content.depth, cipher, first, last)) as leaves:
-                async for ref, start, stop in leaves:
-                    coming = _Coming(start, stop)
-                    await send.send(coming)
-                    nursery.start_soon(fetch, ref, coming)
+            leaves = self._leaves(refs, content.depth, cipher, first, last)
+            async with send, aclosing(leaves), aclosing(_runs(leaves, length)) as runs:
+                async for run in runs:
+                    await send.send(run)
+                    nursery.start_soon(open_run, run)
 
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(ask_ahead)
-                async for coming in receive:
-                    await coming.is_there.wait()
-                    await emit(_plain(coming.opened)[coming.first : coming.end])
+                async for run in receive:
+                    for coming in run:
+                        if coming.opened is None:
+                            await coming.is_there.wait()
+                        await emit(_plain(coming.opened)[coming.first : coming.end])
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
 
@@ -294,10 +295,11 @@ class Objects:
         for ref in refs:
             yield ref
             if depth:
-                async for below in self._all_refs(
-                    unpack_refs(_plain(await self._open(ref, cipher))), depth - 1, cipher
-                ):
+                async for below in self._all_refs(await self._listed_in(ref, cipher), depth - 1, cipher):
                     yield below
+
+    async def _listed_in(self, ref: ChunkRef, cipher: ChunkCipher) -> Sequence[ChunkRef]:
+        return unpack_refs(bytes(_plain(await self._opener.open(ref, cipher))))
 
     async def _leaves(
         self, refs: Sequence[ChunkRef], depth: int, cipher: ChunkCipher, first: int, end: int
@@ -307,53 +309,10 @@ class Objects:
             if not depth:
                 yield ref, start, stop
                 continue
-            below = unpack_refs(_plain(await self._open(ref, cipher)))
+            below = await self._listed_in(ref, cipher)
             async with aclosing(self._leaves(below, depth - 1, cipher, start, stop)) as leaves:
                 async for leaf in leaves:
                     yield leaf
-
-    async def _open(self, ref: ChunkRef, cipher: ChunkCipher, *, by_loop: bool = False) -> OpenChunk:
-        """The chunk. Many may read one film at the same time; who comes for a piece that another one has meanwhile gets
-        that, and has caught up with him.
-
-        Args:
-            by_loop: If it takes no more than half a millisecond. In a thread, which wants Python's lock back again and
-                again, it costs twice as much; but there it is opened while the one before it is sent.
-        """
-        while (opened := self._open_chunks.get(ref.name)) is not None:
-            await opened.is_done.wait()
-            if opened.plain is not None:
-                return opened
-        opened = self._open_chunks.begin(ref.name)
-        is_quick = ref.stored_bytes > max(PACKED_BYTES_MAX, ref.size_bytes)  # nothing has to be expanded
-        try:
-            if by_loop and is_quick:
-                opened.plain = await self._open_by_loop(ref, cipher)
-            if opened.plain is None:
-                opened.plain = await self._open_anew(ref, cipher)
-        finally:
-            if opened.plain is None:
-                self._open_chunks.forget(ref.name)  # who waits tries it himself
-            opened.is_done.set()
-        return opened
-
-    async def _open_by_loop(self, ref: ChunkRef, cipher: ChunkCipher) -> bytes | None:
-        """None: it has to be waited for."""
-        if self._transfers == 1:
-            return self._copies.opened_at_once(ref.name, lambda sealed: cipher.open(ref, sealed))
-        async with bulk_turn():
-            return self._copies.opened_at_once(ref.name, lambda sealed: cipher.open(ref, sealed))
-
-    async def _open_anew(self, ref: ChunkRef, cipher: ChunkCipher) -> bytes:
-        plain = await self._copies.opened_here(ref.name, lambda sealed: cipher.open(ref, sealed))
-        if plain is not None:
-            return plain
-        sealed = await self._copies.fetch(ref.name, deadline=trio.current_time() + CHUNK_S)
-        return await self._worked(ref.size_bytes, lambda: cipher.open(ref, sealed))
-
-    async def _worked(self, size_bytes: int, act: Callable[[], ResultT]) -> ResultT:
-        """What comes of it; in a thread, if it may take long for so many bytes."""
-        return act() if size_bytes <= SHORT_BYTES else await self._work.run(act)
 
 
 def written_within(plaintext: bytes, cipher: ChunkCipher) -> Written:
@@ -363,14 +322,14 @@ def written_within(plaintext: bytes, cipher: ChunkCipher) -> Written:
     return Written(Content(len(plaintext), WITHIN, pack_chunk(sealed)), etag)
 
 
-def _plain(opened: OpenChunk | None) -> bytes:
+def _plain(opened: OpenChunk | None) -> Plain:
     assert opened is not None and opened.plain is not None, "it is there"
     return opened.plain
 
 
 def _opened_within(content: Content, cipher: ChunkCipher) -> bytes:
     sealed = unpack_chunk(content.refs)
-    return cipher.open(sealed.ref, sealed.ciphertext)
+    return bytes(cipher.open(sealed.ref, sealed.ciphertext))
 
 
 def md5() -> hashlib._Hash:
@@ -394,6 +353,19 @@ async def _cut(pieces: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
             yield chunk
     if rest := cutter.finish():
         yield rest
+
+
+async def _runs(leaves: AsyncIterator[tuple[ChunkRef, int, int]], length: int) -> AsyncGenerator[list[_Coming], None]:
+    """So many chunks at a time; the first one alone, for somebody waits for it."""
+    run: list[_Coming] = []
+    wanted = 1
+    async for leaf in leaves:
+        run.append(_Coming(*leaf))
+        if len(run) == wanted:
+            yield run
+            run, wanted = [], length
+    if run:
+        yield run
 
 
 async def _lists_of(refs: Sequence[ChunkRef]) -> AsyncGenerator[bytes, None]:

@@ -9,6 +9,8 @@ from weakref import WeakValueDictionary
 
 import trio
 
+from storage.chunks import Plain
+
 KEPT_MAX = 48
 """Of a MiB each, at most; large files are none of them."""
 
@@ -23,7 +25,7 @@ class OpenChunk:
 
     def __init__(self) -> None:
         self.is_done = trio.Event()
-        self.plain: bytes | None = None  # and stays so if nobody could open it
+        self.plain: Plain | None = None  # and stays so if nobody could open it
         self.is_kept = False
 
 

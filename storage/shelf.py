@@ -6,12 +6,13 @@ Any thread may call it, as the store itself.
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from mesh.errors import FreecloudError, MissingError
 from storage.chunk_index import NewChunk
 from storage.chunk_store import ChunkStatistics, ChunkStore, Opened
+from storage.chunks import Plain
 
 RESERVE_BYTES = 256 * 1024 * 1024
 """Of the disk, which no chunk takes: the node's own log and state come first."""
@@ -60,14 +61,12 @@ class Shelf:
             raise MissingError(f"chunk {name.hex()} is not here")
         return store.get(name)
 
-    def get_opened(self, name: bytes, opened: Opened) -> bytes:
-        return self._opened().get_opened(name, opened)
+    def get_each_opened(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:
+        """`ChunkStore.get_opened` for those of these that are here."""
+        return {name: self._opened().get_opened(name, wanted[name]) for name in self.has(list(wanted))}
 
-    def get_opened_at_once(self, name: bytes, opened: Opened) -> bytes | None:
+    def get_opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
         return None if self._store is None else self._store.get_opened_at_once(name, opened)
-
-    def knows_at_once(self, name: bytes) -> bool:
-        return self._store is not None and self._store.knows_at_once(name)
 
     def get_at_once(self, name: bytes) -> bytes | None:
         return None if self._store is None else self._store.get_at_once(name)

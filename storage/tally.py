@@ -17,21 +17,21 @@ class Tally:
     name: bytes
     places: Places
     coming: int  # seats for which a copy may still be made
+    enough: int  # copies, at the least
     kept: int = 0
+    is_safe: bool = False
     seated: set[NodeId | None] = field(default_factory=set)
     reasons: list[str] = field(default_factory=list)
     is_outdated: bool = False  # somebody knows a newer layout
     decided: trio.Event = field(default_factory=trio.Event)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)  # of all that carry it
 
-    @property
-    def is_safe(self) -> bool:
-        return self.places.is_safe(self.name, self.seated, self.kept)
-
     def end(self, seat: NodeId | None, *, is_kept: bool) -> None:
         self.coming -= 1
         self.kept += is_kept
         self.seated.add(seat)  # without a copy, if nobody was left who could take one: the copies of others have to do
+        if not self.is_safe and self.kept >= self.enough:
+            self.is_safe = self.places.is_safe(self.name, self.seated, self.kept)
         if self.is_safe or not self.coming:
             self.decided.set()
 

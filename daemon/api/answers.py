@@ -100,7 +100,7 @@ class Lines(Response, Generic[D]):
             nursery.cancel_scope.cancel()
 
 
-Give = Callable[[bytes], Awaitable[None]]
+Give = Callable[[bytes | memoryview], Awaitable[None]]
 """Sends a piece of an object."""
 
 
@@ -147,7 +147,7 @@ class Content(Response):
             begun = True
             await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
 
-        async def emit(piece: bytes) -> None:
+        async def emit(piece: bytes | memoryview) -> None:
             nonlocal left
             if self.allow is not None:
                 await self.allow()

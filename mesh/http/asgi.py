@@ -17,7 +17,7 @@ from urllib.parse import unquote
 import trio
 
 from mesh.http.exchange import Exchange, Handler
-from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
+from mesh.http.limits import DEFAULT_LIMITS, SEND_PIECE_BYTES, HttpLimits
 from mesh.http.messages import PeerGone
 from mesh.http.responses import BadAnswer
 from mesh.http.server import HttpServer, Shed
@@ -95,6 +95,11 @@ def scope_of(exchange: Exchange) -> Scope:
     }
 
 
+def _is_large_view(body: object) -> bool:
+    """Such a one is sent as it lies: the kernel has all of it before its owner goes on."""
+    return type(body) is memoryview and len(body) == body.nbytes > SEND_PIECE_BYTES and body.c_contiguous
+
+
 class _Cycle:
     """One request's receive and send."""
 
@@ -134,7 +139,7 @@ class _Cycle:
         if kind != "http.response.body" or exchange.finished or not (self._head or exchange.started):
             raise BadAnswer(f"the application sent {kind!r} where none can be")
         body, more = message.get("body", b""), message.get("more_body", False)
-        if type(body) is not bytes:
+        if type(body) is not bytes and not _is_large_view(body):
             body = bytes(body)
         try:
             if self._head is not None and not more:

@@ -236,9 +236,9 @@ class Exchange:
 
     async def finish(self, last: bytes = b"") -> None:
         """The end of the answer."""
-        framed = self._writer.data(last) + self._writer.end()
-        if framed:
-            await self._send(framed)
+        framed = self._writer.data(last), self._writer.end()
+        if any(framed):
+            await self._send(*framed)
         self.finished = True
 
     async def upgrade(self, headers: Headers) -> ByteStream:
@@ -384,7 +384,7 @@ async def send_bounded(stream: ByteStream, blocks: Sequence[bytes], limits: Http
         return
     for block in blocks if size > SEND_PIECE_BYTES else (b"".join(blocks),):
         for start in range(0, len(block), SEND_PIECE_BYTES):
-            if not await send_within(stream, block[start : start + SEND_PIECE_BYTES], limits.body_idle_s):
+            if not await send_within(stream, bytes(block[start : start + SEND_PIECE_BYTES]), limits.body_idle_s):
                 raise StoppedReading
 
 

@@ -60,7 +60,10 @@ class BulkStream(Stream, Protocol):
     async def send_all(self, payload: bytes | memoryview) -> None: ...
 
     async def receive_into(self, room: memoryview) -> int:
-        """As `receive_some`, into this room; returns how much of it is filled, 0 at the end."""
+        """As `receive_some`, into this room; returns how much of it is filled, 0 at the end.
+
+        What is there already is taken without a turn of the loop: whoever reads message after message sees to that.
+        """
 
 
 class Dialler(Protocol):

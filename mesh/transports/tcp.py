@@ -63,6 +63,7 @@ class TcpStream:
         self._closed = False
         self._rest = b""  # of what `try_send` took
         self._emptied = False  # by the last read
+        self._is_bulk = False
         with suppress(OSError):
             # Refused on sockets that are not TCP; they work without it.
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -73,12 +74,20 @@ class TcpStream:
         if self._rest:
             payload, self._rest = self._rest + payload, b""
         with memoryview(payload) as view:
-            sent = 0
+            sent = await self._send_at_once(view) if self._is_bulk else 0
             while sent < len(view):
                 try:
                     sent += await self._socket.send(view[sent:])
                 except OSError as error:
                     raise self._translated(error) from error
+
+    async def _send_at_once(self, view: memoryview) -> int:
+        """Without a turn of the loop: on a line the next message has to wait for the answer to this one."""
+        await trio.lowlevel.checkpoint_if_cancelled()
+        try:
+            return os.write(self._descriptor, view)
+        except OSError:  # full, or broken: the socket waits, or tells
+            return 0
 
     def try_send(self, payload: bytes) -> bool:
         if self._rest:
@@ -135,8 +144,6 @@ class TcpStream:
             try:
                 if self._emptied:
                     await trio.lowlevel.wait_readable(self._descriptor)
-                else:
-                    await trio.lowlevel.checkpoint()
                 count = os.readv(self._descriptor, (room,))
             except BlockingIOError:
                 self._emptied = True
@@ -160,6 +167,7 @@ class TcpStream:
         with suppress(OSError):
             self._socket.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, NOTSENT_BULK_BYTES)
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, PRIORITY_BULK)
+        self._is_bulk = True
         return self
 
     async def aclose(self) -> None:

@@ -61,6 +61,22 @@ async def test_starlette_reads_and_answers() -> None:
         assert (await wire.receive_until(b"HI")).endswith("a b é HI".encode())
 
 
+@pytest.mark.parametrize("is_told", [True, False])
+@pytest.mark.parametrize("sizes", [(200_000,), (10, 200_000), (200_000, 200_000, 10)])
+async def test_pieces_may_be_views_of_something_larger(sizes: tuple[int, ...], is_told: bool) -> None:
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        headers = [(b"content-length", b"%d" % (sum(sizes) + len(sizes)))] if is_told else []
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
+        for left, size in enumerate(sizes, 1 - len(sizes)):
+            piece = memoryview(b"#" + b"~" * size + (b"^" if left else b"$") + b"#")[1:-1]
+            await send({"type": "http.response.body", "body": piece, "more_body": left < 0})
+
+    async with wire_to(asgi_handler(app)) as wire:
+        await wire.send(GET)
+        answer = await wire.receive_until(b"$" if is_told or len(sizes) == 1 else b"$\r\n0\r\n\r\n")
+    assert (answer.count(b"~"), answer.count(b"^"), answer.count(b"#")) == (sum(sizes), len(sizes) - 1, 0)
+
+
 async def test_a_large_answer_comes_whole_and_is_told_by_its_length() -> None:
     content = bytes(range(256)) * 12_000
 

@@ -308,23 +308,23 @@ async def test_what_is_no_call_ends_the_line_and_nothing_else(tmp_path: Path, se
         assert first.peers.linked() == {second.id}
 
 
+@pytest.mark.parametrize("repeats", [1, 20_000])
 @pytest.mark.parametrize("is_said_twice", [True, False])
 async def test_what_somebody_on_the_way_has_altered_or_said_again_is_never_a_call(
-    tmp_path: Path, is_said_twice: bool
+    tmp_path: Path, is_said_twice: bool, repeats: int
 ) -> None:
     async with linked(tmp_path) as (first, second):
         line = await line_by_hand(first, second)
-        head, request = call_head(LARGE.name_on_the_wire, 5000), LARGE.codec.encode(Bytes(b"a secret"))
-        sealed = bytearray(line._sealed(len(head) + len(request), head, request))
+        head, request = call_head(LARGE.name_on_the_wire, 5000), LARGE.codec.encode(Bytes(b"a secret" * repeats))
+        sealed = bytearray(line._sealed(head, request))
         assert b"secret" not in sealed
         served = second.server.statistics().served
         if is_said_twice:
-            sealed = sealed + sealed
+            await line._stream.send_all(bytes(sealed))
+            assert await line.message(await line.next_length() or 0)
         else:
             sealed[-20] ^= 1
         await line._stream.send_all(bytes(sealed))
-        if is_said_twice:
-            assert await line.message(await line.next_length() or 0)
         await ends(line)
         assert second.server.statistics().served == served + is_said_twice
         assert second.peers.statistics().faults == (("protocol", 1),)
@@ -338,7 +338,7 @@ async def test_a_call_cut_off_in_its_middle_is_never_made(tmp_path: Path) -> Non
         served = second.server.statistics().served
         line = await line_by_hand(first, second)
         head = call_head(LARGE.name_on_the_wire, FOREVER)
-        await line._stream.send_all(line._sealed(len(head) + 5000, head, b"x" * 5000)[:200])
+        await line._stream.send_all(line._sealed(head, b"x" * 5000)[:200])
         await line.aclose()
         await until(lambda: lines_of(second) == 0)
         assert second.server.statistics().served == served

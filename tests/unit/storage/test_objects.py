@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
 import pytest
@@ -13,7 +13,8 @@ from mesh.errors import UnavailableError
 from storage import content as content_module
 from storage import objects as objects_module
 from storage import open_chunks
-from storage.chunks import CHUNK_BYTES, ChunkCipher
+from storage.chunk_store import Opened
+from storage.chunks import CHUNK_BYTES, ChunkCipher, Plain
 from storage.index_entries import Content
 from storage.objects import AHEAD, TOGETHER, Objects
 
@@ -25,6 +26,8 @@ class Kept:
 
     def __init__(self) -> None:
         self.chunks: dict[bytes, bytes] = {}
+        self.here: set[bytes] = set()
+        self.ways: list[int] = []  # to the disk, by how many chunks each was for
         self.under_way = 0
         self.came = trio.Event()
         self.go_on = trio.Event()
@@ -33,8 +36,12 @@ class Kept:
         self.chunks[name] = sealed
         await self._wait()
 
-    async def opened_here(self, name: bytes, opened: object) -> None:
+    def opened_at_once(self, name: bytes, opened: Opened) -> None:
         """Others have it."""
+
+    async def opened_here(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:
+        self.ways.append(len(wanted))
+        return {name: opened(self.chunks[name]) for name, opened in wanted.items() if name in self.here}
 
     async def fetch(self, name: bytes, *, deadline: float) -> bytes:
         await self._wait()
@@ -197,3 +204,32 @@ async def test_a_small_file_stays_open_for_who_reads_it_next_until_nobody_does(m
         await trio.sleep(open_chunks.KEPT_S + 1)
         assert await fetched(three) == 1
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("first", "end"), [(0, 60), (7, 43), (59, 60)])
+async def test_chunks_that_lie_here_are_opened_some_at_a_time_and_the_others_fetched(
+    monkeypatch: pytest.MonkeyPatch, first: int, end: int
+) -> None:
+    kept = Kept()
+    kept.go_on.set()
+    copies: Any = kept
+    objects = Objects(copies)
+    monkeypatch.setattr(objects_module, "_cut", lambda pieces: pieces)
+    monkeypatch.setattr(content_module, "CHUNK_BYTES", 5)
+    pieces = [b"%05d" % number for number in (0, 1, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10)]
+
+    async def stream() -> AsyncIterator[bytes]:
+        for piece in pieces:
+            yield piece
+
+    written = await objects.write(stream(), CIPHER)
+    kept.here = {CIPHER.seal(piece).ref.name for piece in pieces if int(piece) % 3}
+    found = bytearray()
+
+    async def emit(piece: Plain) -> None:
+        found.extend(piece)
+
+    await objects.read(written.content, CIPHER, emit, first=first, end=end)
+    assert found == b"".join(pieces)[first:end]
+    assert kept.ways[0] == 1, "the first byte waits for no other chunk"
+    assert len(kept.ways) <= 1 + (end - first + 19) // 20

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +10,8 @@ import pytest
 import trio
 
 from mesh.errors import ExhaustedError
-from storage.chunks import CHUNK_BYTES
+from storage.chunk_store import Opened
+from storage.chunks import CHUNK_BYTES, Plain
 from storage.content import unpack_refs
 from storage.index_rules import version_name
 from storage.objects import Objects
@@ -31,8 +32,11 @@ class OnlyHolder:
     async def keep(self, name: bytes, sealed: bytes, *, deadline: float) -> None:
         self._store.put(name, sealed)
 
-    async def opened_here(self, name: bytes, unseal: Callable[[bytes], bytes]) -> bytes:
+    def opened_at_once(self, name: bytes, unseal: Opened) -> Plain:
         return unseal(self._store.get(name))
+
+    async def opened_here(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:
+        return self._store.get_each_opened(wanted)
 
 
 @pytest.mark.autojump

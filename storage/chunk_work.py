@@ -1,0 +1,29 @@
+"""Sealing, opening and hashing take milliseconds a chunk and let go of the interpreter, so they are done in threads."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import TypeVar
+
+from mesh.threads import Threads
+
+WORK_THREADS_MAX = 2
+"""For all of that on this node. One processor is left to the loop: with two threads on two, sixteen uploads are a tenth
+slower."""
+
+SHORT_BYTES = 32 * 1024
+"""What takes less time than the way to a thread and back (160 µs)."""
+
+ResultT = TypeVar("ResultT")
+
+
+class ChunkWork:
+    """The threads of one node."""
+
+    def __init__(self) -> None:
+        self._threads = Threads(max(1, min(WORK_THREADS_MAX, (os.cpu_count() or 1) - 1)))
+
+    async def do(self, size_bytes: int, act: Callable[[], ResultT]) -> ResultT:
+        """What comes of it; in a thread, if it may take long for so many bytes."""
+        return act() if size_bytes <= SHORT_BYTES else await self._threads.run(act)

@@ -1,0 +1,57 @@
+"""Large messages take turns with all else, and share their memory."""
+
+from __future__ import annotations
+
+import weakref
+
+import pytest
+import trio
+import trio.testing
+
+from mesh.bulk_work import APART_S, ROOMS_MAX, Rooms, bulk_turn, shared_rooms
+
+
+@pytest.mark.autojump
+async def test_who_is_alone_with_a_large_message_waits_for_nothing() -> None:
+    for _ in range(3):
+        with trio.testing.assert_no_checkpoints():
+            await bulk_turn()
+        await trio.sleep(2 * APART_S)
+
+
+@pytest.mark.autojump
+async def test_what_is_urgent_has_its_time_between_large_messages() -> None:
+    done: list[str] = []
+
+    async def large() -> None:
+        await bulk_turn()
+        done.append("L")
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(16):
+            nursery.start_soon(large)
+        while done.count("L") < 16:
+            done.append(".")
+            await trio.lowlevel.checkpoint()
+    assert "LLL" not in "".join(done), "two may meet: at the end of one turn, and at the beginning of the next"
+
+
+def test_room_that_was_given_back_is_used_again_and_never_by_two() -> None:
+    rooms = Rooms()
+    taken = [rooms.take(100_000) for _ in range(ROOMS_MAX + 1)]
+    for room in taken:
+        rooms.give_back(room)
+    again = [rooms.take(100_001) for _ in taken]
+    assert [len(room) for room in again] == [100_001] * len(taken)
+    assert len({id(room.obj) for room in again}) == len(again)
+    assert len({id(room.obj) for room in again} & {id(room.obj) for room in taken}) == ROOMS_MAX
+    rooms.give_back(again[0])
+    assert len(rooms.take(200_000)) == 200_000
+
+
+async def test_rooms_go_with_the_last_line() -> None:
+    rooms = shared_rooms()
+    assert shared_rooms() is rooms
+    gone = weakref.ref(rooms)
+    del rooms
+    assert gone() is None

@@ -92,7 +92,8 @@ def run(load: Load) -> Done:
     took: list[float] = []
     failed: list[str] = []
     size_bytes = load.size_bytes if load.method == "PUT" else 0
-    ready = [(Connection(load), noise(size_bytes)) for _ in range(load.clients)]  # which takes long for large ones
+    bodies = [noise(size_bytes) for _ in range(load.clients)]  # first: no server waits so long for a request
+    ready = [(Connection(load), body) for body in bodies]
     began = time.perf_counter()
     until = began + load.seconds
 

@@ -3,6 +3,10 @@
 Three daemons beside a master, three volume servers and a filer with S3, three copies each, on one machine and one disk.
 The same clients put new objects and get them again over HTTP; ours wait for fsync on two nodes, theirs for none. How
 much memory the largest process took is printed as well. `--count` is the seconds of each row.
+
+Theirs are asked at the filer, ours at the node that leads when a round begins: SeaweedFS under load keeps the idle
+daemons from their processors for long enough that another one is elected. What a node that does not lead makes of the
+smaller objects is printed, too, and not counted.
 """
 
 from __future__ import annotations
@@ -14,15 +18,17 @@ import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
+
 
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
 from bench.machine import ROOT
-from bench.meshes import mesh, moment, scratch
+from bench.meshes import leader_of, mesh, moment, scratch
 from bench.object_load import Connection, Done, Load, noise
 from bench.samples import NotMeasuredError, median
 from bench.seaweed import BUCKET, SeaweedCluster
+from tests.e2e.cluster import Cluster, Daemon
 
 KIB, MIB = 1024, 1024 * 1024
 SIZES = {"4 KiB": 4 * KIB, "1 MiB": MIB, "256 MiB": 256 * MIB}
@@ -43,7 +49,7 @@ ROOM_BYTES = 50 * 1024 * MIB
 class Store:
     """Where objects are put, and how."""
 
-    address: str
+    address: Callable[[], str]
     prefix: str
     token: str
     pids: tuple[int, ...]
@@ -61,13 +67,14 @@ def measure(run: Run) -> None:
         first.client.call("PUT", f"/v1/buckets/{BUCKET}")
         moment("all nodes to know the bucket", lambda: all(_knows(node.client) for node in ours.nodes))
         pids = tuple(node.pid or 0 for node in ours.nodes)
-        mine = Store(first.addresses["http"], f"/v1/buckets/{BUCKET}/", token, pids)
+        mine = Store(lambda: leader_of(ours).addresses["http"], f"/v1/buckets/{BUCKET}/", token, pids)
+        follower = replace(mine, address=lambda: _follower(ours).addresses["http"])
         weed = stack.enter_context(SeaweedCluster(folder / "weed"))
-        theirs = Store(weed.address, f"/{BUCKET}/", "", tuple(process.pid for process in weed.processes))
+        theirs = Store(lambda: weed.address, f"/{BUCKET}/", "", tuple(process.pid for process in weed.processes))
         for name, size_bytes in SIZES.items():
             if name in run.parts:
                 for clients in CLIENTS:
-                    ratios += row(run, name, size_bytes, clients, (mine, theirs))
+                    ratios += row(run, name, size_bytes, clients, (mine, theirs, follower))
         for who, store in (("ours", mine), ("SeaweedFS", theirs)):
             run.note(f"the largest process of {who} took {max(map(peak_mib, store.pids)):.0f} MiB")
     if len(run.parts) == len(SIZES):
@@ -75,26 +82,37 @@ def measure(run: Run) -> None:
         run.figure(Figure("as fast as SeaweedFS", count, "rows", f"of {len(ratios)}", AS_FAST, at_least=True))
 
 
+def _follower(ours: Cluster) -> Daemon:
+    leader = leader_of(ours)
+    return next(node for node in ours.nodes if node is not leader)
+
+
 def _knows(client: object) -> bool:
     buckets = client.get("/v1/buckets")["buckets"]  # type: ignore[attr-defined]
     return any(bucket["name"] == BUCKET for bucket in buckets)
 
 
-def row(run: Run, name: str, size_bytes: int, clients: int, stores: tuple[Store, Store]) -> list[float]:
-    """One size with so many clients: put, and got again. Returns both ratios."""
+def row(run: Run, name: str, size_bytes: int, clients: int, stores: tuple[Store, Store, Store]) -> list[float]:
+    """One size with so many clients: put, and got again. Returns both ratios.
+
+    Args:
+        stores: Ours, theirs, and ours by a node that does not lead.
+    """
 
     def loading(method: str, store: Store) -> Callable[[], Done]:
         prefix = f"{store.prefix}{size_bytes}-"
         count = 0 if method == "PUT" else 1 if size_bytes >= LARGE_BYTES else 64
-        load = Load(store.address, method, prefix, size_bytes, clients, float(run.count), count, store.token)
-        return lambda: by_clients(load)
+        seconds = float(run.count)
+        return lambda: by_clients(
+            Load(store.address(), method, prefix, size_bytes, clients, seconds, count, store.token)
+        )
 
-    for store in stores:
+    for store in stores[:2]:
         fill(store, size_bytes)
     ratios = []
     for method in ("PUT", "GET"):
         rounds = 1 if method == "PUT" and size_bytes >= LARGE_BYTES and clients > 1 else ROUNDS
-        mine, theirs = alternate(rounds, [loading(method, store) for store in stores])
+        mine, theirs = alternate(rounds, [loading(method, store) for store in stores[:2]])
         middle = median if rounds > 1 else max
         unit, scale = ("operations/s", 1) if size_bytes < MIB else ("MiB/s", size_bytes / MIB)
         rates = [middle([done.operations * scale / done.seconds for done in side]) for side in (mine, theirs)]
@@ -105,17 +123,21 @@ def row(run: Run, name: str, size_bytes: int, clients: int, stores: tuple[Store,
         run.figure(Figure(f"{method} {name}, {who}", rates[0], unit, basis, LEAST * rates[1], peer, at_least=True))
         slow = [middle([done.p99_s for done in side]) for side in (mine, theirs)]
         run.figure(Figure(f"p99 of {method} {name}, {who}", slow[0], "s", basis, None, Peer("SeaweedFS", slow[1])))
+        if size_bytes < LARGE_BYTES:
+            done = loading(method, stores[2])()
+            rate = done.operations * scale / done.seconds
+            run.figure(Figure(f"{method} {name}, {who}, by a follower", rate, unit, "one round", None, peer))
     return ratios
 
 
 def fill(store: Store, size_bytes: int) -> None:
     """What GET asks for."""
-    load = Load(store.address, "PUT", "", 0, token=store.token)
+    load = Load(store.address(), "PUT", "", 0, token=store.token)
     connection = Connection(load)
     for number in range(1 if size_bytes >= LARGE_BYTES else 64):
         path = f"{store.prefix}{size_bytes}-{number}"
         if connection.ask("PUT", path, noise(size_bytes)) not in (200, 201):
-            raise NotMeasuredError(f"{store.address} does not take {path}")
+            raise NotMeasuredError(f"{load.address} does not take {path}")
 
 
 def by_clients(load: Load) -> Done:

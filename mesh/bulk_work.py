@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import weakref
-from math import inf
 
 import trio
 
-APART_S = 0.003
-"""Who comes so long after the one before him has not come in the same turn of the loop, or a long one anyway."""
+from mesh.clock import NodeClock
 
 ROOMS_MAX = 2
 """That are kept for the next message, of about a MiB each."""
@@ -23,7 +21,7 @@ _ROOMS = trio.lowlevel.RunVar["weakref.ref[Rooms] | None"]("rooms for bulk", Non
 class _Turns:
     def __init__(self) -> None:
         self.queue = trio.Lock()
-        self.taken_at = -inf
+        self.taken_in = -1  # which turn of the loop
 
 
 async def bulk_turn() -> None:
@@ -35,10 +33,16 @@ async def bulk_turn() -> None:
     turns = _TURNS.get()
     if turns is None:
         _TURNS.set(turns := _Turns())
-    if turns.queue.locked() or trio.current_time() < turns.taken_at + APART_S:
+    if turns.queue.locked() or _turn() == turns.taken_in:
         await turns.queue.acquire()
         turns.queue.release()
-    turns.taken_at = trio.current_time()
+    turns.taken_in = _turn()
+
+
+def _turn() -> int:
+    """With another clock than a node's it seems to be always the same one."""
+    clock = trio.lowlevel.current_clock()
+    return clock.turns if isinstance(clock, NodeClock) else -1
 
 
 class Rooms:

@@ -50,6 +50,8 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
         self.arrivals: Arrivals | None = None
         """What is read without a turn of the loop; None where that can't be."""
         self._has_looked = False  # for arrivals, since the loop turned last
+        self.turns = 0
+        """Of the loop: while this stays the same, nothing that has arrived meanwhile was looked at."""
 
     # --- what sleepers ask ------------------------------------------------------------------------------------
 
@@ -102,6 +104,7 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
 
     def after_io_wait(self, timeout: float) -> None:
         """The loop turns: let everybody get up whose time has come."""
+        self.turns += 1
         try:
             if self.arrivals is not None and self.arrivals.trio_waits_for_idleness:
                 self.arrivals.settle()

@@ -3,36 +3,43 @@
 from __future__ import annotations
 
 import weakref
+from collections.abc import Callable
 
 import pytest
 import trio
 import trio.testing
 
-from mesh.bulk_work import APART_S, ROOMS_MAX, Rooms, bulk_turn, shared_rooms
+from mesh import clock
+from mesh.bulk_work import ROOMS_MAX, Rooms, bulk_turn, shared_rooms
 
 
-@pytest.mark.autojump
-async def test_who_is_alone_with_a_large_message_waits_for_nothing() -> None:
-    for _ in range(3):
-        with trio.testing.assert_no_checkpoints():
-            await bulk_turn()
-        await trio.sleep(2 * APART_S)
+def test_who_is_alone_with_a_large_message_waits_for_nothing() -> None:
+    async def alone() -> None:
+        for _ in range(3):
+            with trio.testing.assert_no_checkpoints():
+                await bulk_turn()
+            await trio.lowlevel.checkpoint()
+
+    clock.run(alone)
 
 
-@pytest.mark.autojump
-async def test_what_is_urgent_has_its_time_between_large_messages() -> None:
+@pytest.mark.parametrize("run", [clock.run, trio.run])
+def test_what_is_urgent_has_its_time_between_large_messages(run: Callable[..., object]) -> None:
     done: list[str] = []
 
     async def large() -> None:
         await bulk_turn()
         done.append("L")
 
-    async with trio.open_nursery() as nursery:
-        for _ in range(16):
-            nursery.start_soon(large)
-        while done.count("L") < 16:
-            done.append(".")
-            await trio.lowlevel.checkpoint()
+    async def crowd() -> None:
+        async with trio.open_nursery() as nursery:
+            for _ in range(16):
+                nursery.start_soon(large)
+            while done.count("L") < 16:
+                done.append(".")
+                await trio.lowlevel.checkpoint()
+
+    run(crowd)
     assert "LLL" not in "".join(done), "two may meet: at the end of one turn, and at the beginning of the next"
 
 

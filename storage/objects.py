@@ -173,38 +173,43 @@ class Objects:
         return written
 
     @contextmanager
-    def _transfer(self) -> Iterator[int]:
-        """One more object on its way; gives how many of its chunks may be so at once."""
+    def _transfer(self) -> Iterator[None]:
+        """One more object on its way."""
         self._transfers += 1
         try:
-            yield max(1, min(AHEAD, TOGETHER // self._transfers))
+            yield
         finally:
             self._transfers -= 1
 
-    async def _keep_all(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
-        with self._transfer() as ahead:
-            return await self._keep_each(chunks, cipher, trio.Semaphore(ahead))
+    def _ahead(self) -> int:
+        """How many chunks of each of them may be on their way at once."""
+        return max(1, min(AHEAD, TOGETHER // self._transfers))
 
-    async def _keep_each(
-        self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher, room: trio.Semaphore
-    ) -> list[ChunkRef]:
+    async def _keep_all(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
+        with self._transfer():
+            return await self._keep_each(chunks, cipher)
+
+    async def _keep_each(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
         refs: list[ChunkRef | None] = []
+        room = trio.CapacityLimiter(self._ahead())
 
         async def keep(place: int, chunk: bytes) -> None:
             try:
-                sealed = await self._work.do(len(chunk), lambda: cipher.seal(chunk))
+                sealed = await self._work.do(len(chunk), partial(cipher.seal, chunk))
+                del chunk  # while the copies are awaited
                 await self._keep(sealed)
                 refs[place] = sealed.ref
             finally:
-                room.release()
+                room.total_tokens = self._ahead()  # others have come meanwhile, or gone
+                room.release_on_behalf_of(place)
 
         try:
             async with aclosing(chunks), trio.open_nursery() as nursery:
                 async for chunk in chunks:
                     try:
-                        room.acquire_nowait()  # `acquire` has the loop turn in any case
+                        room.acquire_on_behalf_of_nowait(len(refs))  # to wait has the loop turn in any case
                     except trio.WouldBlock:
-                        await room.acquire()
+                        await room.acquire_on_behalf_of(len(refs))
                     refs.append(None)
                     nursery.start_soon(keep, len(refs) - 1, chunk)
                     del chunk  # while the next one is awaited
@@ -234,9 +239,9 @@ class Objects:
             if piece := _opened_within(content, cipher)[first:end]:
                 await emit(piece)
             return
-        with self._transfer() as ahead:
+        with self._transfer():
             last = content.size_bytes if end is None else min(end, content.size_bytes)
-            await self._read(content, cipher, emit, first, last, ahead)
+            await self._read(content, cipher, emit, first, last, self._ahead())
 
     async def _read(
         self,

@@ -96,6 +96,27 @@ async def test_many_clients_get_by_with_a_chunk_each(clients: int, monkeypatch: 
         kept.go_on.set()
 
 
+async def test_who_came_first_makes_do_with_less_when_others_have_come(monkeypatch: pytest.MonkeyPatch) -> None:
+    kept = Kept()
+    copies: Any = kept
+    objects = Objects(copies)
+    monkeypatch.setattr(objects_module, "_cut", lambda pieces: pieces)
+
+    async def stream(number: int) -> AsyncIterator[bytes]:
+        for place in range(100):
+            yield b"%d %d" % (number, place)
+
+    async with trio.open_nursery() as nursery:
+        for number in range(16):
+            nursery.start_soon(objects.write, stream(number), CIPHER)
+        await kept.wait_for(TOGETHER + 1)
+        waiting, kept.go_on = kept.go_on, trio.Event()
+        waiting.set()
+        await trio.testing.wait_all_tasks_blocked(0.05)
+        assert kept.under_way == TOGETHER
+        kept.go_on.set()
+
+
 @pytest.mark.autojump
 async def test_an_object_is_written_anew_under_another_key_with_a_few_chunks_in_memory(
     monkeypatch: pytest.MonkeyPatch,

@@ -6,7 +6,8 @@ much memory the largest process took is printed as well. `--count` is the second
 
 Theirs are asked at the filer, ours at the node that leads when a round begins: SeaweedFS under load keeps the idle
 daemons from their processors for long enough that another one is elected. What a node that does not lead makes of the
-smaller objects is printed, too, and not counted.
+smaller objects is printed, too, and not counted. Both sides may serve from memory: 64 objects are got again and again,
+of which a daemon keeps 48 open, and all clients get the same large one.
 """
 
 from __future__ import annotations
@@ -20,7 +21,6 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-
 
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
 from bench.machine import ROOT
@@ -150,7 +150,7 @@ def by_clients(load: Load) -> Done:
     command = [sys.executable, "-m", "bench.object_load"]
     done = subprocess.run(command, input=json.dumps(asdict(load)), cwd=ROOT, capture_output=True, text=True)
     if done.returncode:
-        raise NotMeasuredError(f"the clients failed: {done.stderr.strip()[-300:]}")
+        raise NotMeasuredError(f"the clients failed: {done.stderr.strip()[-600:]}")
     return Done(**json.loads(done.stdout))
 
 

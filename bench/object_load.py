@@ -19,6 +19,7 @@ from bench.samples import percentile
 MIB = 1024 * 1024
 PIECE_BYTES = 256 * 1024
 ANSWER_S = 120.0
+ANSWER_BYTES = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +63,12 @@ class Connection:
             self._socket.sendall(head + body)
         else:
             self._socket.sendall(head)
-            self._socket.sendall(body)
+            try:
+                self._socket.sendall(body)
+            except ConnectionError as error:  # its answer has come before, and says why
+                raise ConnectionError(
+                    f"{error}: {self._answers.read1(ANSWER_BYTES)[-ANSWER_BYTES // 4 :]!r}"
+                ) from error
         first = self._answers.readline()
         if not first:
             raise ConnectionError("the server has hung up")

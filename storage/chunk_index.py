@@ -20,7 +20,7 @@ class NewChunk:
     name: bytes  # BLAKE3 of the ciphertext
     ciphertext: bytes
     generation: int = 0
-    is_compared: bool = False  # the name was made of these very bytes just now, on this node
+    is_compared: bool = False  # the name was made of these bytes just now: here, or where a last copy comes from
     may_wait: bool = False  # nobody counts on this copy: a large one need not be durable before it is settled
 
     def has_its_name(self) -> bool:

@@ -18,6 +18,7 @@ from storage import last_copies, pace, plain_chunks
 from storage.chunk_calls import LEAVE
 from storage.chunk_store import PACKED_BYTES_MAX, ChunkStore
 from storage.chunks import name_of
+from storage.shelf import Shelf
 from tests.unit.storage.keepers import Keeper, keepers
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 from tests.unit.storage.test_chunk_store import CHUNKS, CONTENT, NAME, NAMES, store_on
@@ -82,6 +83,23 @@ def test_bytes_of_another_name_leave_nothing(may_wait: bool) -> None:
     store.put(NAME, CONTENT)
     with pytest.raises(DamagedError, match="did not arrive"):
         store.put(NAME, CHUNKS[NAMES[1]], may_wait=may_wait)
+
+
+@pytest.mark.parametrize("is_settled", [False, True])
+def test_one_that_was_taken_on_trust_never_counts_if_it_is_wrong(tmp_path: Path, is_settled: bool) -> None:
+    shelf, right = Shelf(tmp_path), bytes(200_000)
+    name, wrong = name_of(right), b"!" + right[1:]
+    for counted_on in (shelf.get, shelf.renew, shelf.check, lambda name: shelf.put(name, wrong)):
+        shelf.put(name, wrong, is_compared=True, may_wait=True)
+        if is_settled:
+            shelf.settle(name)
+        with pytest.raises(DamagedError):
+            counted_on(name)
+        assert not shelf.has([name])
+    shelf.put(name, wrong, is_compared=True, may_wait=True)
+    shelf.put(name, right)
+    assert shelf.get(name) == right
+    shelf.close()
 
 
 def test_only_so_many_wait(monkeypatch: pytest.MonkeyPatch) -> None:

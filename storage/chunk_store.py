@@ -147,7 +147,8 @@ class ChunkStore:
         new: dict[bytes, NewChunk] = {}
         names = [chunk.name for chunk in chunks]
         with self._changing(names):
-            known = self._index.get_many(names)
+            small = [chunk.name for chunk in chunks if not self._is_large(chunk)]
+            known = self._index.get_many(small) if small else {}
             for number, chunk in enumerate(chunks):
                 if number in outcomes:
                     continue

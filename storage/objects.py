@@ -96,13 +96,20 @@ class Objects:
         digest = md5()
         if not chunk:
             return Written(Content(0, 0, b""), digest.hexdigest())
+
+        def sum_up_and_seal() -> SealedChunk:
+            digest.update(chunk)
+            return cipher.seal(chunk)
+
         with self._transfer():
             try:
-                async with trio.open_nursery() as nursery:
-                    # Beside the sealing, or behind it where there is one thread: the copies do not wait for it.
-                    nursery.start_soon(self._work.do, len(chunk), partial(digest.update, chunk))
-                    sealed = await self._work.do(len(chunk), lambda: cipher.seal(chunk))
-                    await self._keep(sealed)
+                if self._transfers > 1:  # there is other work for whoever is free, and each way to a thread costs some
+                    await self._keep(sealed := await self._work.do(len(chunk), sum_up_and_seal))
+                else:
+                    async with trio.open_nursery() as nursery:
+                        # Beside the sealing, or behind it where there is one thread: the copies do not wait for it.
+                        nursery.start_soon(self._work.do, len(chunk), partial(digest.update, chunk))
+                        await self._keep(sealed := await self._work.do(len(chunk), partial(cipher.seal, chunk)))
             except (FreecloudError, BaseExceptionGroup) as error:
                 raise sole_error(error) from error
         return Written(Content(len(chunk), 0, pack_refs([sealed.ref])), digest.hexdigest())

@@ -19,7 +19,6 @@ lies in the index, which only those see who may know every length.
 from __future__ import annotations
 
 import struct
-import threading
 from enum import IntEnum
 
 from blake3 import blake3
@@ -28,7 +27,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, UpgradeNeeded
-from storage.chunk_room import ChunkRoom
+from storage.chunk_room import ChunkRoom, SmallCompressor
 
 CHUNK_BYTES = 1024 * 1024
 """Of plaintext. Garage and Ceph's gateway cut at 1 and 4 MiB; a larger one would make a range of a file dear."""
@@ -46,9 +45,7 @@ SEALED_BYTES_MAX = CHUNK_BYTES + OVERHEAD_BYTES
 """No ciphertext is longer; it fits a bulk message between members."""
 
 _packing_room, _sealing_room = ChunkRoom(), ChunkRoom()
-
-_small = threading.local()
-"""Each thread's compressor for some KiB: to make one takes longer than to use it. One for a MiB would keep a MiB."""
+_small = SmallCompressor()
 
 _LEVEL = 1
 """Of zstd. Level 3 takes five times as long for some 5 % less; here a disk waits."""
@@ -237,9 +234,9 @@ def _compressed(plaintext: bytes) -> bytes | None:
     """A zstd frame, or None where it would not be worth it: pictures, films and archives are compressed already."""
     import zstandard  # at first need: a node without files does without it
 
-    if not hasattr(_small, "compressor"):
+    if _small.compressor is None:
         _small.compressor = zstandard.ZstdCompressor(level=_LEVEL, write_content_size=True)
-    compressor: zstandard.ZstdCompressor = _small.compressor
+    compressor = _small.compressor
     if len(plaintext) > 4 * _SAMPLE_BYTES:
         # Some KiB from the beginning, the middle and the end tell it in a hundredth of the time.
         last = len(plaintext) - _SAMPLE_BYTES

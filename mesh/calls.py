@@ -24,7 +24,7 @@ from mesh.errors import (
 )
 from mesh.lanes import Lane
 from mesh.link import Link
-from mesh.link_streams import MuxStream, StreamBroken
+from mesh.link_streams import LONG_BYTES, MuxStream, StreamBroken
 from mesh.methods import (
     ANSWER,
     FAILURE,
@@ -72,6 +72,11 @@ async def call_on(link: Link, method: Method[RequestT, ResponseT], request: Requ
             payload = b"".join(parts) if reply is None else b""
             if reply is None and len(payload) <= QUESTION_BYTES_MAX:
                 reply = await _ask(link, method, payload, deadline)
+            if reply is None and len(payload) > LONG_BYTES:
+                async with link.long_calls:
+                    if not link.open:
+                        raise LinkWentAway
+                    reply = await _ask_at_length(link, method, payload, deadline)
             if reply is None:
                 reply = await _ask_at_length(link, method, payload, deadline)
             return _answer_in(method, reply)

@@ -23,6 +23,10 @@ SPARING_QUEUE_BYTES = 0
 ASSEMBLED_BYTES_MAX = 16 * 1024 * 1024
 """Incomplete messages that a link may hold together, over all its streams."""
 
+LONG_BYTES = 256 * 1024
+LONG_CALLS_MAX = 8
+"""Requests longer than that, at once over one link: half of what its other end holds. Further ones wait here."""
+
 
 class StreamBroken(trio.BrokenResourceError):
     """The stream ended before its time: reset by the peer for a reason, or gone with its link (reason None)."""

@@ -200,6 +200,21 @@ async def test_a_peer_that_cannot_be_dialled_is_asked_over_the_link_and_not_dial
         assert dialled == [second.address]
 
 
+async def test_a_crowd_of_large_calls_without_lines_waits_and_is_not_refused(tmp_path: Path) -> None:
+    async with linked(tmp_path) as (first, second):
+
+        async def refuse(address: str) -> Stream:
+            raise UnreachableError("nobody listens there")
+
+        async def call() -> None:
+            await first.peers.call(second.id, LARGE, Bytes(bytes(1_000_000)), deadline=soon(60))
+
+        first.dial = refuse
+        async with trio.open_nursery() as nursery:
+            for _ in range(40):
+                nursery.start_soon(call)
+
+
 async def test_a_line_is_opened_to_whichever_address_answers(tmp_path: Path) -> None:
     async with linked(tmp_path) as (first, second):
         first.peers.set_addresses(second.id, ("127.0.0.1:1", second.address))

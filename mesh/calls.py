@@ -67,22 +67,22 @@ async def call_on(link: Link, method: Method[RequestT, ResponseT], request: Requ
             reply: bytes | memoryview | None = None
             if is_bulk:
                 reply = await link.lines.ask(method, parts, deadline)
-            if reply is None and not link.open:
-                raise LinkWentAway
-            payload = b"".join(parts) if reply is None else b""
-            if reply is None and len(payload) <= QUESTION_BYTES_MAX:
-                reply = await _ask(link, method, payload, deadline)
-            if reply is None and len(payload) > LONG_BYTES:
+            if reply is None and (method.answers_at_length or sum(map(len, parts)) > LONG_BYTES):
                 async with link.long_calls:
-                    if not link.open:
-                        raise LinkWentAway
-                    reply = await _ask_at_length(link, method, payload, deadline)
-            if reply is None:
-                reply = await _ask_at_length(link, method, payload, deadline)
+                    reply = await _ask_on_link(link, method, b"".join(parts), deadline)
+            elif reply is None:
+                reply = await _ask_on_link(link, method, b"".join(parts), deadline)
             return _answer_in(method, reply)
         finally:
             link.release(method.lane)
     raise DeadlineError(f"{method.name} was not answered in time")
+
+
+async def _ask_on_link(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes:
+    if not link.open:
+        raise LinkWentAway
+    reply = await _ask(link, method, payload, deadline) if len(payload) <= QUESTION_BYTES_MAX else None
+    return await _ask_at_length(link, method, payload, deadline) if reply is None else reply
 
 
 async def _ask(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes | None:

@@ -24,8 +24,9 @@ ASSEMBLED_BYTES_MAX = 16 * 1024 * 1024
 """Incomplete messages that a link may hold together, over all its streams."""
 
 LONG_BYTES = 256 * 1024
-LONG_CALLS_MAX = 8
-"""Requests longer than that, at once over one link: half of what its other end holds. Further ones wait here."""
+LONG_CALLS_MAX = 7
+"""Calls of one end whose request or answer is longer than that, at once over one link; further ones wait. An end holds
+the answers to its own and the requests of the other's, and has to have room for short ones still."""
 
 
 class StreamBroken(trio.BrokenResourceError):

@@ -5,6 +5,8 @@ from __future__ import annotations
 import struct
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -213,6 +215,30 @@ async def test_a_crowd_of_large_calls_without_lines_waits_and_is_not_refused(tmp
         async with trio.open_nursery() as nursery:
             for _ in range(40):
                 nursery.start_soon(call)
+
+
+async def test_a_crowd_of_large_answers_without_lines_waits_and_is_not_refused(tmp_path: Path) -> None:
+    """Also while the other end sends as many large requests as it may: they are held in the same place."""
+    fetch = replace(LARGE, name="test.fetch", answers_at_length=True)
+    much = Bytes(bytes(LARGE.codec.limits.bytes_max))
+
+    async def give(caller: Caller, request: Bytes) -> Bytes:
+        return much
+
+    async def refuse(address: str) -> Stream:
+        raise UnreachableError("nobody listens there")
+
+    first, second = make_nodes(tmp_path, 2)
+    first.server.register(LARGE, back)
+    second.server.register(fetch, give)
+    second.server.register(ECHO, echo)
+    async with serving([first, second]):
+        await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
+        first.dial = second.dial = refuse
+        async with trio.open_nursery() as nursery:
+            for _ in range(40):
+                nursery.start_soon(partial(first.peers.call, second.id, fetch, Bytes(b""), deadline=soon(60)))
+                nursery.start_soon(partial(second.peers.call, first.id, LARGE, much, deadline=soon(60)))
 
 
 async def test_a_line_is_opened_to_whichever_address_answers(tmp_path: Path) -> None:

@@ -23,7 +23,12 @@ class ChunkWork:
 
     def __init__(self) -> None:
         self._threads = Threads(max(1, min(WORK_THREADS_MAX, (os.cpu_count() or 1) - 1)))
+        self._spare = Threads(1)
 
     async def do(self, size_bytes: int, act: Callable[[], ResultT]) -> ResultT:
         """What comes of it; in a thread, if it may take long for so many bytes."""
         return act() if size_bytes <= SHORT_BYTES else await self._threads.run(act)
+
+    async def do_beside(self, size_bytes: int, act: Callable[[], ResultT]) -> ResultT:
+        """The same on the processor that is left to the loop, by who knows that the loop has nothing to do."""
+        return act() if size_bytes <= SHORT_BYTES else await self._spare.run(act)

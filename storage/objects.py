@@ -107,8 +107,8 @@ class Objects:
                     await self._keep(sealed := await self._work.do(len(chunk), sum_up_and_seal))
                 else:
                     async with trio.open_nursery() as nursery:
-                        # Beside the sealing, or behind it where there is one thread: the copies do not wait for it.
-                        nursery.start_soon(self._work.do, len(chunk), partial(digest.update, chunk))
+                        # While it is sealed nothing else can be done for it; afterwards its copies need all processors.
+                        nursery.start_soon(self._work.do_beside, len(chunk), partial(digest.update, chunk))
                         await self._keep(sealed := await self._work.do(len(chunk), partial(cipher.seal, chunk)))
             except (FreecloudError, BaseExceptionGroup) as error:
                 raise sole_error(error) from error

@@ -190,10 +190,12 @@ class Copies:
                     carried = _Carried(chunk, self._stand_ins(tally), tally, deadline)
                     order, sooner = sorted(seats, key=self._expected_s), self._how_many_sooner(tally)
                     expected_s = self._expected_s(order[:sooner][-1])
-                    for seat in reversed(order[:sooner]):  # who takes longest begins first
-                        if seat is not None:
-                            self._pace.begin(seat)  # now: the next chunk may choose before that task has begun
+                    for node_id in filter(None, order[:sooner]):
+                        self._pace.begin(node_id)  # now: the next chunk may choose before these tasks have begun
+                    for seat in order[:sooner]:
                         nursery.start_soon(self._fill, seat, carried)
+                        if seat == self._me and not self._writer.takes(chunk.sealed):
+                            await trio.lowlevel.checkpoint()  # this disk works while the others' are encrypted
                     for seat in order[sooner:]:
                         nursery.start_soon(self._fill_last, seat, carried, expected_s)
                     await tally.decided.wait()

@@ -131,6 +131,7 @@ class Proposals:
         self._read: dict[bytes, Proposal] = {}  # what is in them
         self._waiting: dict[NodeId, None] = {}  # who has sent them, and waits until its own copy has them
         self._finished: dict[int, Callable[[Outcome], None]] = {}
+        self._is_alone = False  # the last request found no other one waiting
         server.register_prompt(PROPOSE, self._serve)
         server.register(RELAY, self._serve_relayed)
 
@@ -150,10 +151,15 @@ class Proposals:
         """
         token = next(self._tokens)
         waiting = Waiting[Outcome]()
+        was_alone, self._is_alone = self._is_alone, not self._finished
         self._finished[token] = waiting.give
         try:
             self._proposer.submit(trio.current_time(), token, entry, deadline)
-            self._driver.wake()
+            if was_alone and self._is_alone:  # no other is to be expected in this turn, which it could travel with
+                with self._peers.batch:
+                    self._driver.look()
+            else:
+                self._driver.wake()
             return await waiting.wait()
         finally:
             del self._finished[token]

@@ -48,7 +48,7 @@ from storage.hedged_fetch import first_given
 from storage.holders import ranked
 from storage.last_copies import LastCopies
 from storage.pace import Pace
-from storage.places import Places, before, partition_of_chunk
+from storage.places import Places
 from storage.shelf import Shelf
 from storage.tally import Tally
 
@@ -183,30 +183,33 @@ class Copies:
 
     async def _carry(self, chunk: KeepChunk, seats: Sequence[NodeId | None], tally: Tally, deadline: float) -> None:
         """All copies of one chunk."""
-        late, begun = 0, trio.current_time()
+        carried = _Carried(chunk, self._stand_ins(tally), tally, deadline)
+        order, sooner = sorted(seats, key=self._expected_s), self._how_many_sooner(tally)
+        first, expected_s = order[:sooner], self._expected_s(order[:sooner][-1])
         try:
             with tally.scope:
                 async with trio.open_nursery() as nursery:
-                    carried = _Carried(chunk, self._stand_ins(tally), tally, deadline)
-                    order, sooner = sorted(seats, key=self._expected_s), self._how_many_sooner(tally)
-                    expected_s = self._expected_s(order[:sooner][-1])
-                    for node_id in filter(None, order[:sooner]):
-                        self._pace.begin(node_id)  # now: the next chunk may choose before these tasks have begun
-                    for seat in order[:sooner]:
+                    nursery.start_soon(self._note_decided, carried, trio.current_time())
+                    for seat in [seat for seat in first if seat != self._me]:
+                        if seat is not None:
+                            self._pace.begin(seat)  # now: the next chunk may choose before that task has begun
                         nursery.start_soon(self._fill, seat, carried)
-                        if seat == self._me and not self._writer.takes(chunk.sealed):
-                            await trio.lowlevel.checkpoint()  # this disk works while the others' are encrypted
                     for seat in order[sooner:]:
                         nursery.start_soon(self._fill_last, seat, carried, expected_s)
-                    await tally.decided.wait()
-                    if tally.is_safe:
-                        self._pace.note_safe(trio.current_time() - begun)
-                    late = len(chunk.sealed)
-                    self.late_bytes += late
-                    if self.late_bytes > LATE_BYTES_MAX:
-                        nursery.cancel_scope.cancel()  # what is missing is a debt now
+                    if self._me in first:  # at once: this disk works while the copies for the others are encrypted
+                        await self._fill(self._me, carried)
         finally:
-            self.late_bytes -= late
+            self.late_bytes -= tally.late_bytes
+
+    async def _note_decided(self, carried: _Carried, begun: float) -> None:
+        tally = carried.tally
+        await tally.decided.wait()
+        if tally.is_safe:
+            self._pace.note_safe(trio.current_time() - begun)
+        tally.late_bytes = len(carried.chunk.sealed)
+        self.late_bytes += tally.late_bytes
+        if self.late_bytes > LATE_BYTES_MAX:
+            tally.scope.cancel()  # what is missing is a debt now
 
     def _how_many_sooner(self, tally: Tally) -> int:
         """Of all copies of a chunk. Where the last ones cannot keep up, all go at once, so that whoever sends waits."""
@@ -401,18 +404,7 @@ class Copies:
 
     async def _serve_list(self, caller: Caller, asked: ListChunks) -> ChunkNames:
         await self._get_in_step(asked.version, caller)
-        return ChunkNames(await self._on_disk(lambda: self._names_in(asked.partitions, asked.after)))
-
-    def _names_in(self, partitions: Sequence[int], after: bytes) -> tuple[bytes, ...]:
-        """In a thread."""
-        found: list[bytes] = []
-        for partition in partitions:
-            if after and partition < partition_of_chunk(after):
-                continue
-            found += self._store.names(after=max(after, before(partition)), last=before(partition + 1))
-            if len(found) >= NAMES_MAX:
-                break
-        return tuple(found[:NAMES_MAX])
+        return ChunkNames(await self._on_disk(lambda: self._store.names_in(asked.partitions, asked.after, NAMES_MAX)))
 
     async def _get_in_step(self, version: int, caller: Caller) -> None:
         """Whoever knows a newer layout than this node knows something that was agreed on."""

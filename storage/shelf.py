@@ -13,6 +13,7 @@ from mesh.errors import FreecloudError, MissingError
 from storage.chunk_index import NewChunk
 from storage.chunk_store import ChunkStatistics, ChunkStore, Opened
 from storage.chunks import Plain
+from storage.places import before, partition_of_chunk
 
 RESERVE_BYTES = 256 * 1024 * 1024
 """Of the disk, which no chunk takes: the node's own log and state come first."""
@@ -88,6 +89,17 @@ class Shelf:
     def names(self, *, after: bytes = b"", last: bytes = b"") -> Iterator[bytes]:
         store = self._opened_if_used()
         return iter(()) if store is None else store.names(after=after, last=last)
+
+    def names_in(self, partitions: Sequence[int], after: bytes, limit: int) -> tuple[bytes, ...]:
+        """Up to so many of those in these partitions, which ascend; all behind `after`."""
+        found: list[bytes] = []
+        for partition in partitions:
+            if after and partition < partition_of_chunk(after):
+                continue
+            found += self.names(after=max(after, before(partition)), last=before(partition + 1))
+            if len(found) >= limit:
+                break
+        return tuple(found[:limit])
 
     def sparse_segments(self) -> list[int]:
         store = self._opened_if_used()

@@ -20,6 +20,7 @@ class Tally:
     enough: int  # copies, at the least
     kept: int = 0
     is_safe: bool = False
+    late_bytes: int = 0  # what it counts for, from when it is decided until the last copy has arrived
     seated: set[NodeId | None] = field(default_factory=set)
     reasons: list[str] = field(default_factory=list)
     is_outdated: bool = False  # somebody knows a newer layout

@@ -24,7 +24,7 @@ from mesh.errors import (
 )
 from mesh.lanes import Lane
 from mesh.link import Link
-from mesh.link_streams import LONG_BYTES, MuxStream, StreamBroken
+from mesh.link_streams import MuxStream, StreamBroken
 from mesh.methods import (
     ANSWER,
     FAILURE,
@@ -67,11 +67,14 @@ async def call_on(link: Link, method: Method[RequestT, ResponseT], request: Requ
             reply: bytes | memoryview | None = None
             if is_bulk:
                 reply = await link.lines.ask(method, parts, deadline)
-            if reply is None and (method.answers_at_length or sum(map(len, parts)) > LONG_BYTES):
-                async with link.long_calls:
+            if reply is None:
+                size = sum(map(len, parts))
+                place = link.long_calls.place_for(method.lane, size, answers_at_length=method.answers_at_length)
+                if place is None:
                     reply = await _ask_on_link(link, method, b"".join(parts), deadline)
-            elif reply is None:
-                reply = await _ask_on_link(link, method, b"".join(parts), deadline)
+                else:
+                    async with place:
+                        reply = await _ask_on_link(link, method, b"".join(parts), deadline)
             return _answer_in(method, reply)
         finally:
             link.release(method.lane)

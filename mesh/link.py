@@ -25,7 +25,7 @@ from mesh.hello import Greeted, Hello
 from mesh.lanes import Lane
 from mesh.last_word import LastWord, read_last_word
 from mesh.lines import Lines
-from mesh.link_streams import LONG_CALLS_MAX, MuxStream
+from mesh.link_streams import LongCalls, MuxStream
 from mesh.machine import on_beat
 from mesh.methods import Caller
 from mesh.mux import Mux
@@ -118,7 +118,7 @@ class Link:
         self.mux = Mux(config, dialled=dialled, now=self.opened_at)
         self.assembled_bytes = 0
         self._slots = {lane: trio.Semaphore(count) for lane, count in STREAMS_OF_LANE.items()}
-        self.long_calls = trio.Semaphore(LONG_CALLS_MAX)
+        self.long_calls = LongCalls()
         self._stream = stream
         self._batch = batch
         self._greeted = greeted

@@ -24,9 +24,23 @@ ASSEMBLED_BYTES_MAX = 16 * 1024 * 1024
 """Incomplete messages that a link may hold together, over all its streams."""
 
 LONG_BYTES = 256 * 1024
-LONG_CALLS_MAX = 7
-"""Calls of one end whose request or answer is longer than that, at once over one link; further ones wait. An end holds
-the answers to its own and the requests of the other's, and has to have room for short ones still."""
+
+
+class LongCalls:
+    """Places for the calls of one end whose request or answer is longer than that; further ones wait.
+
+    An end holds the answers to its own and the requests of the other's, fourteen MiB, and has room for short ones
+    still. Each kind waits for its like alone: the way out may be idle while the way in is full.
+    """
+
+    def __init__(self) -> None:
+        self._answers, self._bulk, self._urgent = trio.Semaphore(6), trio.Semaphore(6), trio.Semaphore(2)
+
+    def place_for(self, lane: Lane, request_bytes: int, *, answers_at_length: bool) -> trio.Semaphore | None:
+        """What such a call has to hold; None for a short one."""
+        if request_bytes > LONG_BYTES:
+            return self._bulk if lane is Lane.BULK else self._urgent
+        return self._answers if answers_at_length else None
 
 
 class StreamBroken(trio.BrokenResourceError):

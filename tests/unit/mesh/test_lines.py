@@ -16,6 +16,7 @@ import trio.testing
 from mesh import line_service, lines
 from mesh.bulk_line import CALL_BYTES_MAX, BulkLine, begin_line, call_head
 from mesh.errors import DeadlineError, FreecloudError, MissingError, OutcomeUnknown, RefusedError, UnreachableError
+from mesh.lanes import Lane
 from mesh.methods import ANSWER, FAILURE, FOREVER
 from mesh.rpc import Caller
 from mesh.tls import ALPN_BULK, ALPN_MESH, TlsContexts, TlsStream
@@ -239,6 +240,33 @@ async def test_a_crowd_of_large_answers_without_lines_waits_and_is_not_refused(t
             for _ in range(40):
                 nursery.start_soon(partial(first.peers.call, second.id, fetch, Bytes(b""), deadline=soon(60)))
                 nursery.start_soon(partial(second.peers.call, first.id, LARGE, much, deadline=soon(60)))
+
+
+async def test_without_lines_large_calls_wait_for_those_of_their_own_kind_alone(tmp_path: Path) -> None:
+    fetch = replace(LARGE, name="test.fetch", answers_at_length=True)
+    stuck, urgent = replace(LARGE, name="test.stuck"), replace(LARGE, name="test.urgent", lane=Lane.CONTROL)
+    begun: list[Bytes] = []
+
+    async def stay(caller: Caller, request: Bytes) -> Bytes:
+        begun.append(request)
+        await trio.sleep_forever()
+
+    async def refuse(address: str) -> Stream:
+        raise UnreachableError("nobody listens there")
+
+    first, second = make_nodes(tmp_path, 2)
+    for method, handler in ((fetch, stay), (stuck, stay), (LARGE, back), (urgent, back)):
+        second.server.register(method, handler)
+    async with serving([first, second]), trio.open_nursery() as nursery:
+        await first.peers.call(second.id, urgent, Bytes(b""), deadline=soon())
+        first.dial = refuse
+        for crowded, request, other in ((fetch, b"", LARGE), (stuck, MUCH, urgent)):
+            begun.clear()
+            for _ in range(20):
+                nursery.start_soon(partial(first.peers.call, second.id, crowded, Bytes(request), deadline=soon(60)))
+            await until(lambda: len(begun) >= 6)
+            await first.peers.call(second.id, other, Bytes(MUCH), deadline=soon())
+        nursery.cancel_scope.cancel()
 
 
 async def test_a_line_is_opened_to_whichever_address_answers(tmp_path: Path) -> None:

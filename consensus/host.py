@@ -103,7 +103,7 @@ class Host:
         self._lag_s_max = 0.0
         self._stood_still = 0
         self._slowness = Slowness()
-        self._failure: FreecloudError | None = None  # of a group, met while a message was taken
+        self._failure: Exception | None = None  # of a group, met while a message was taken
         server.register(MESSAGE, self._take_message)
         server.register(PULL_LOG, self._serve_pull)
         server.register(PULL_PIECE, self._serve_piece)
@@ -212,7 +212,7 @@ class Host:
                 elif (write := group.take_write()) is not None:
                     self._writer.want(number, write)
                     self._note_written(self._writer.begin(may_wait=True))
-        except FreecloudError as error:
+        except Exception as error:  # see `_look`
             self.end_with(error)
         else:
             self.wake()
@@ -227,7 +227,7 @@ class Host:
             return
         try:
             self._go_on()
-        except FreecloudError as error:
+        except Exception as error:  # a bug, too: whoever proposes would answer 500, and the node go on half changed
             self.end_with(error)
         else:
             self._peers.batch.last(self._mind_time)
@@ -235,7 +235,7 @@ class Host:
     def _mind_time(self) -> None:
         self._sleep.move(self._due())
 
-    def end_with(self, error: FreecloudError) -> None:
+    def end_with(self, error: Exception) -> None:
         """Have `run` raise this."""
         self._failure = error
         self._sleep.wake()

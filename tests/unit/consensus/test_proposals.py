@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -68,6 +69,28 @@ async def test_what_is_proposed_at_one_moment_travels_in_one_call(
         assert len(observer.ledger.state.tokens) == 40
         assert max(calls) > 5
         assert len(calls) < 20
+
+
+async def test_a_bug_that_is_met_in_the_task_of_who_proposes_ends_the_ledger_and_not_that_task(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    met_in: list[trio.lowlevel.Task] = []
+
+    def fail() -> None:
+        met_in.append(trio.lowlevel.current_task())
+        raise KeyError("a bug")
+
+    with pytest.RaisesGroup(KeyError, flatten_subgroups=True):
+        async with mesh_of(tmp_path, 1, voters=1) as mesh:
+            ledger = mesh.members[0].ledger
+            await propose(ledger, "the one before")
+            await trio.testing.wait_all_tasks_blocked()
+            monkeypatch.setattr(ledger._host, "_go_on", fail)
+            try:
+                await propose(ledger, "alone")
+            except KeyError:
+                pytest.fail("whoever proposes would carry on")
+    assert met_in[0] is trio.lowlevel.current_task(), "a request that is alone does not wait for the loop's turn"
 
 
 async def test_one_request_that_nobody_could_read_hurts_no_neighbour(tmp_path: Path) -> None:

@@ -71,7 +71,7 @@ class _Part:
 
     held: list[bytes] = field(default_factory=list)  # what it says it has
     given: list[bytes] = field(default_factory=list)  # what it took now
-    forgotten: int = 0  # of what it took in the round before
+    forgotten: list[bytes] = field(default_factory=list)  # of what it took in the round before
     is_refused: bool = False
 
 
@@ -121,7 +121,7 @@ class GuestCopies:
         self._jobs = jobs
         self._note = note
         self._rng = rng
-        self._taken: dict[NodeId, frozenset[bytes]] = {}  # some of what each took in the last round
+        self._taken: dict[NodeId, dict[bytes, int]] = {}  # some of what each took last, with its generation here
         self._lapses: Counter[NodeId] = Counter()  # rounds in a row after which most of that was gone
         self.held = 0
         """Of the chunks that this node sees to, those that a guest had in the last round, as far as proofs tell."""
@@ -178,13 +178,14 @@ class GuestCopies:
         """Have a guest hold these."""
         if part.is_refused:
             return
-        taken = self._taken.get(guest, frozenset())
+        taken = self._taken.get(guest, {})
         try:
             told = await self._peers.call(guest, GUEST_ASK, Named(tuple(names)), deadline=trio.current_time() + ASK_S)
             held = tuple(compress(names, told.held))
             part.held += held
             for name in sorted({*names} - {*held}):
-                part.forgotten += name in taken
+                if name in taken:
+                    part.forgotten.append(name)
                 await self._give(guest, name)
                 part.given.append(name)
         except FreecloudError:
@@ -195,15 +196,34 @@ class GuestCopies:
 
         One that throws away what it takes would be given everything anew in each round, for ever.
         """
-        if taken := self._taken.get(guest):
-            self._lapses[guest] = self._lapses[guest] + 1 if 2 * part.forgotten > len(taken) else 0
-        if not part.is_refused:
-            self._taken[guest] = frozenset(self._rng.sample(part.given, min(PROOFS, len(part.given))))
+        await self._count_lapse(guest, part)
         if self._lapses[guest] >= LIES_MAX:
             self._note("guest.lied", f"{guest} takes pieces of files, and throws them away")
             await self._distrust(guest)
             return 0
         return len(part.given) + await self._audit(guest, part.held)
+
+    async def _count_lapse(self, guest: NodeId, part: _Part) -> None:
+        """Whether it has thrown away most of what it took last; and what to look for next time.
+
+        What no object needed for a while, such as the pieces of a long upload, it was told to throw away (`clean`). So
+        a chunk counts only if it is needed, and nobody has put it here anew since; and after a lapse, only if it was
+        needed then as well.
+        """
+        taken, given, forgotten = self._taken.get(guest, {}), part.given, []
+        if 2 * len(part.forgotten) > len(taken):
+            with suppress(FreecloudError):  # without the index nobody is judged
+                needed = await self._upkeep.needed()
+                now = await trio.to_thread.run_sync(self._store.has, part.forgotten)
+                forgotten = [name for name in part.forgotten if name in needed and now.get(name) == taken[name]]
+                given = [name for name in given if name in needed]
+        if taken:
+            self._lapses[guest] = self._lapses[guest] + 1 if 2 * len(forgotten) > len(taken) else 0
+        if part.is_refused:  # the next round comes soon, and must not count the same loss once more
+            self._taken[guest] = {name: taken[name] for name in taken if name not in part.forgotten}
+        else:
+            some = self._rng.sample(given, min(PROOFS, len(given)))
+            self._taken[guest] = await trio.to_thread.run_sync(self._store.has, some) if some else {}
 
     async def _give(self, guest: NodeId, name: bytes) -> None:
         """Raises as `Peers.call`."""

@@ -136,6 +136,33 @@ async def test_what_a_guest_has_lost_it_is_given_anew(tmp_path: Path) -> None:
         assert (made.held(), made.distrusted) == (sorted(NAMES), [])
 
 
+@pytest.mark.parametrize("is_put_anew", [False, True], ids=["a long upload", "deleted and uploaded again and again"])
+async def test_a_guest_is_no_liar_for_what_it_was_told_to_throw_away(tmp_path: Path, is_put_anew: bool) -> None:
+    async with scene(tmp_path) as made:
+        made.copies._upkeep.was_needless = lambda name: False  # type: ignore[method-assign]  # no sweep has seen it
+        for _ in range(2 * LIES_MAX):
+            await made.copies.round()
+            assert made.held() == sorted(NAMES)
+            made.needed.clear()
+            await made.copies.clean()
+            assert made.held() == []
+            for name, sealed in zip(NAMES, SEALED, strict=True) if is_put_anew else ():
+                made.keeper.shelf.put(name, sealed)
+                made.needed.add(name)
+        assert made.distrusted == []
+
+
+async def test_one_loss_counts_once_however_often_the_guest_then_refuses(tmp_path: Path) -> None:
+    async with scene(tmp_path) as made:
+        made.needed.intersection_update(NAMES[:1])
+        await made.copies.round()
+        made.shelves[0].delete(NAMES[0])
+        made.shelves[0].put = lambda *told: refuse()  # type: ignore[method-assign]
+        for _ in range(2 * LIES_MAX):
+            assert not await made.copies.round()
+        assert made.distrusted == []
+
+
 def nothing_but_the_hash(sealed: bytes, asked: ProveChunk) -> bytes:
     return proof_of(asked.name, asked)
 

@@ -178,14 +178,13 @@ class GuestCopies:
         """Have a guest hold these."""
         if part.is_refused:
             return
-        taken = self._taken.get(guest, {})
         try:
             told = await self._peers.call(guest, GUEST_ASK, Named(tuple(names)), deadline=trio.current_time() + ASK_S)
             held = tuple(compress(names, told.held))
             part.held += held
-            for name in sorted({*names} - {*held}):
-                if name in taken:
-                    part.forgotten.append(name)
+            lacking = sorted({*names} - {*held})
+            part.forgotten += [name for name in lacking if name in self._taken.get(guest, ())]
+            for name in lacking:
                 await self._give(guest, name)
                 part.given.append(name)
         except FreecloudError:
@@ -196,12 +195,25 @@ class GuestCopies:
 
         One that throws away what it takes would be given everything anew in each round, for ever.
         """
+        believed = await self._audit(guest, part)
+        if believed is None:
+            await self._call_liar(guest, "says that it has a piece of a file, and cannot prove it")
+            return 0
         await self._count_lapse(guest, part)
         if self._lapses[guest] >= LIES_MAX:
-            self._note("guest.lied", f"{guest} takes pieces of files, and throws them away")
-            await self._distrust(guest)
+            await self._call_liar(guest, "takes pieces of files, and throws them away")
             return 0
-        return len(part.given) + await self._audit(guest, part.held)
+        return len(part.given) + believed
+
+    async def _call_liar(self, guest: NodeId, what: str) -> None:
+        self._note("guest.lied", f"{guest} {what}")
+        try:
+            await self._distrust(guest)
+        except FreecloudError as error:
+            self._note("guest.failed", f"the mesh was not told that {guest} lies, and will be next time: {error}")
+        else:  # whoever lets it in again gives it a new chance
+            self._lapses.pop(guest, None)
+            self._taken.pop(guest, None)
 
     async def _count_lapse(self, guest: NodeId, part: _Part) -> None:
         """Whether it has thrown away most of what it took last; and what to look for next time.
@@ -210,20 +222,22 @@ class GuestCopies:
         a chunk counts only if it is needed, and nobody has put it here anew since; and after a lapse, only if it was
         needed then as well.
         """
-        taken, given, forgotten = self._taken.get(guest, {}), part.given, []
+        taken, given = self._taken.get(guest, {}), part.given
         if 2 * len(part.forgotten) > len(taken):
-            with suppress(FreecloudError):  # without the index nobody is judged
+            try:
                 needed = await self._upkeep.needed()
-                now = await trio.to_thread.run_sync(self._store.has, part.forgotten)
-                forgotten = [name for name in part.forgotten if name in needed and now.get(name) == taken[name]]
-                given = [name for name in given if name in needed]
-        if taken:
-            self._lapses[guest] = self._lapses[guest] + 1 if 2 * len(forgotten) > len(taken) else 0
-        if part.is_refused:  # the next round comes soon, and must not count the same loss once more
-            self._taken[guest] = {name: taken[name] for name in taken if name not in part.forgotten}
-        else:
-            some = self._rng.sample(given, min(PROOFS, len(given)))
-            self._taken[guest] = await trio.to_thread.run_sync(self._store.has, some) if some else {}
+            except FreecloudError:
+                return  # without the index nobody is judged
+            now = await trio.to_thread.run_sync(self._store.has, part.forgotten)
+            count = sum(name in needed and now.get(name) == taken[name] for name in part.forgotten)
+            self._lapses[guest] = self._lapses[guest] + 1 if 2 * count > len(taken) else 0
+            given = [name for name in given if name in needed]
+        elif taken and part.is_refused and 2 * len(taken.keys() & {*part.held}) < len(taken):
+            return  # it has not said what became of them
+        elif taken:
+            self._lapses[guest] = 0
+        some = self._rng.sample(given, min(PROOFS, len(given)))
+        self._taken[guest] = await trio.to_thread.run_sync(self._store.has, some) if some else {}
 
     async def _give(self, guest: NodeId, name: bytes) -> None:
         """Raises as `Peers.call`."""
@@ -233,28 +247,30 @@ class GuestCopies:
             return  # whoever mends it sees to this, too
         await self._peers.call(guest, GUEST_KEEP, KeepForOthers(name, sealed), deadline=trio.current_time() + GIVE_S)
 
-    async def _audit(self, guest: NodeId, held: Sequence[bytes]) -> int:
-        """Have some of these proved; returns how many to believe in.
+    async def _audit(self, guest: NodeId, part: _Part) -> int | None:
+        """Have some of what it says it holds proved, and what it took last; how many to believe in, None if it lies.
 
-        What is not proved is given anew. Whoever lies is trusted with nothing more.
+        What is not proved is given anew.
         """
+        taken, held = self._taken.get(guest, {}), part.held
+        asked = {*self._rng.sample(held, min(PROOFS, len(held))), *(taken.keys() & {*held})}
         lost = 0
         try:
-            for name in self._rng.sample(held, min(PROOFS, len(held))):
+            for name in sorted(asked):
                 proved = await self._is_proved(guest, name)
                 if proved is None:
-                    self._note("guest.lied", f"{guest} says that it has a piece of a file, and cannot prove it")
-                    await self._distrust(guest)
-                    return 0
+                    return None
                 if not proved:
                     lost += 1
+                    part.forgotten += [name] if name in taken else []
                     await self._give(guest, name)
+                    part.given.append(name)
         except FreecloudError as error:
             self._note("guest.failed", f"{guest} was asked to prove that it keeps pieces of files: {error}")
             return 0
         if lost:
             self._note("guest.failed", f"{guest} had lost {lost} pieces of files, and was given them anew")
-        return len(held)
+        return len(held) * (len(asked) - lost) // max(1, len(asked))
 
     async def _is_proved(self, guest: NodeId, name: bytes) -> bool | None:
         """Whether a guest has this chunk; None: it lies.
@@ -285,10 +301,10 @@ class GuestCopies:
         mine = [guest.node_id for guest in places.guests if self._is_in_charge(places, guest.node_id)]
         if not mine:
             return
-        with suppress(FreecloudError):  # a guest that is away, or an index that is behind: another hour
+        with suppress(FreecloudError):  # an index that is behind, or a guest that is away: another hour
             needed = await self._upkeep.needed()
             for guest in mine:
-                with trio.move_on_after(CLEAN_S):
+                with trio.move_on_after(CLEAN_S), suppress(FreecloudError):
                     await self._clean(guest, needed, places)
 
     def _is_in_charge(self, places: Places, guest: NodeId) -> bool:

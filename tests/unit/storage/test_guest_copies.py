@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -154,13 +155,65 @@ async def test_a_guest_is_no_liar_for_what_it_was_told_to_throw_away(tmp_path: P
 
 async def test_one_loss_counts_once_however_often_the_guest_then_refuses(tmp_path: Path) -> None:
     async with scene(tmp_path) as made:
-        made.needed.intersection_update(NAMES[:1])
         await made.copies.round()
-        made.shelves[0].delete(NAMES[0])
-        made.shelves[0].put = lambda *told: refuse()  # type: ignore[method-assign]
-        for _ in range(2 * LIES_MAX):
-            assert not await made.copies.round()
+        for name in NAMES:
+            made.shelves[0].delete(name)
+        for room in (4, 2, 1, 0, 0, 0):
+            with room_for(room, made.shelves[0]):
+                assert not await made.copies.round()
         assert made.distrusted == []
+
+
+@contextmanager
+def room_for(count: int, shelf: Shelf) -> Iterator[None]:
+    """It takes so many more, and refuses the next."""
+    put, left = shelf.put, iter(range(count))
+    with patch.object(shelf, "put", lambda *told: refuse() if next(left, None) is None else put(*told)):
+        yield
+
+
+@pytest.mark.parametrize("trick", ["refuses the last one", "is silent in between", "says that it has them"])
+async def test_no_trick_has_a_guest_fed_for_ever_that_keeps_nothing(tmp_path: Path, trick: str) -> None:
+    async with scene(tmp_path) as made:
+        (shelf,) = made.shelves
+        if trick == "says that it has them":
+            shelf.has = lambda names: dict.fromkeys(names, 0)  # type: ignore[method-assign]
+        for _ in range(LIES_MAX + 1):
+            assert made.distrusted == []
+            if trick == "is silent in between":
+                with patch.object(shelf, "has", lambda names: refuse()):
+                    await made.copies.round()
+            with room_for(len(NAMES) - (trick == "refuses the last one"), shelf):
+                await made.copies.round()
+            for name in NAMES:
+                shelf.delete(name)
+        assert made.distrusted == [made.guests[0].id]
+        await made.copies.round()
+        assert len(made.distrusted) == 1, "who is let in again has a new chance"
+
+
+async def test_a_mesh_that_cannot_be_told_of_a_liar_now_is_told_in_the_next_round(tmp_path: Path) -> None:
+    async def no_quorum(guest: NodeId) -> None:
+        raise UnavailableError("no leader")
+
+    async with scene(tmp_path) as made:
+        made.shelves[0].put = lambda *told: None  # type: ignore[method-assign]
+        with patch.object(made.copies, "_distrust", no_quorum):
+            for _ in range(LIES_MAX + 1):
+                await made.copies.round()
+        await made.copies.round()
+        assert (made.distrusted, made.notes) == ([made.guests[0].id], ["guest.lied", "guest.failed", "guest.lied"])
+
+
+@pytest.mark.parametrize("silent", [0, 1])
+async def test_a_guest_that_does_not_answer_keeps_no_other_from_being_cleaned(tmp_path: Path, silent: int) -> None:
+    async with scene(tmp_path, 2) as made:
+        for shelf in made.shelves:
+            shelf.put(NAMES[0], SEALED[0])
+        made.needed.clear()
+        with patch.object(made.shelves[silent], "names", lambda after: refuse()):
+            await made.copies.clean()
+        assert made.held() == NAMES[:1]
 
 
 def nothing_but_the_hash(sealed: bytes, asked: ProveChunk) -> bytes:

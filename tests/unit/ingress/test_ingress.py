@@ -202,7 +202,7 @@ async def test_at_most_one_retry_a_request() -> None:
         for target in (ONE, TWO, THREE):
             await field.raw_replica(target, hang_up)
         field.ingress.set_routes(table_of(ONE, TWO, THREE))
-        async with field.ask() as response:
+        async with field.ask(body=b"x") as response:  # without one, a slow moment would have a third replica asked, too
             assert response.status == 502
         assert len(field.upstreams.opened) == 2
         assert field.ingress.reached()["ingress_retries"] == 1

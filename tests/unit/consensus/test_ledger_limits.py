@@ -79,7 +79,8 @@ def test_a_loop_that_stood_still_is_counted(tmp_path: Path) -> None:
             await trio.testing.wait_all_tasks_blocked()
             before = ledger.statistics().stood_still
             clock.jump(600)
-            await ledger.propose(Noop(), deadline=soon())
+            await ledger.propose(Noop(), deadline=soon())  # in its own task: the loop may not have had a turn yet
+            await trio.testing.wait_all_tasks_blocked()
             assert ledger.statistics().stood_still > before
 
     trio.run(stand_still, clock=clock)

@@ -179,4 +179,5 @@ class ReadIndexes:
         if index is None:
             raise NoQuorumError("this node knows no leader that could prove to lead")
         self._group.tell_soon(None)
+        self._wake()  # that may have brought its deadline forward
         return ReadIndexAnswer(index)

@@ -21,6 +21,7 @@ class RaftConfig:
         commit_wait_s: How far the log is committed is told with the next entries, or alone after this time.
         catch_up_s: While entries are committed more often than that, followers that no majority needs and at which
             nobody waits get theirs no later than this.
+        steady_wait_s, steady_catch_up_s: The same two at most, while entries come more slowly, but steadily.
         batch_entries_max, batch_bytes_max: Of one Append (etcd: by bytes alone; hashicorp: 64 entries).
         inflight_messages_max, inflight_bytes_max: Sent to one follower and not acknowledged.
         uncommitted_bytes_max: Proposals beyond this are refused until some commit; a single one always passes.
@@ -40,6 +41,8 @@ class RaftConfig:
     promise_s: float = 0.15
     commit_wait_s: float = 0.005
     catch_up_s: float = 0.025
+    steady_wait_s: float = 0.04
+    steady_catch_up_s: float = 0.1
     batch_entries_max: int = 64
     batch_bytes_max: int = 1024 * 1024
     inflight_messages_max: int = 256

@@ -15,7 +15,7 @@ from consensus.raft import quorum
 from consensus.raft.core import Core
 from consensus.raft.messages import UNASKED, Append, Appended, AppendRefused, Envelope, Heartbeat, ReplicaMark
 from consensus.raft.progress import Progress, ProgressState, Window
-from consensus.raft.thrift import Thrift
+from consensus.raft.thrift import Rhythm, Thrift
 from mesh.dataclass import dataclass
 from mesh.machine import ASLEEP
 from mesh.names import NodeId
@@ -40,10 +40,12 @@ class Replication:
         self.uncommitted_bytes = core.log.size_bytes(core.log.commit + 1, core.log.last_index)
         self.tell_at = ASLEEP  # when those hear what is new who were neither sent it nor told that it is committed
         self._tell_by = ASLEEP  # how long that may be put off
-        self._commit_then = 0  # when it was set
+        self._waiting_since = ASLEEP  # when it was set
+        self._commit_then = 0  # at that time
         self._flushed_to = core.log.last_index
         self._observers: dict[NodeId, int] = {}  # the last entry that each waits for, at some follower
         self._thrift = Thrift(core)
+        self._rhythm = Rhythm(core.config.steady_wait_s)
         self._batch: _Batch | None = None  # the last one of this flush
         self.sync_peers()
 
@@ -73,6 +75,7 @@ class Replication:
         log = self._core.log
         if self._flushed_to <= log.commit and self._flushed_to < log.last_index:
             self._put_off_telling(log.commit)  # new entries, and those before them were committed in time
+            self._wait_no_longer()
         self._flushed_to = log.last_index
         is_telling, self._batch = self.is_telling, None
         is_waiting = False
@@ -114,7 +117,21 @@ class Replication:
         if self.tell_at == ASLEEP:
             self.tell_at = self._core.now + self._core.config.commit_wait_s
             self._tell_by = self._core.now + self._core.config.catch_up_s
-            self._commit_then = self._core.log.commit
+            self._waiting_since, self._commit_then = self._core.now, self._core.log.commit
+
+    def _wait_for_next(self, wait_s: float) -> None:
+        """A commit of a slow and steady stream: the next entries will tell it, and nobody is woken in between."""
+        core = self._core
+        is_idle = core.log.commit == core.log.last_index and not self._observers
+        if wait_s > core.config.commit_wait_s and is_idle and self.peers:
+            self._tell_later()
+            self._tell_by = self._waiting_since + core.config.steady_catch_up_s
+            self.tell_at = min(core.now + wait_s, self._tell_by)
+
+    def _wait_no_longer(self) -> None:
+        """No longer than after a single entry: those who wait may be needed now."""
+        if self.tell_at < ASLEEP:
+            self.tell_at = min(self.tell_at, self._core.now + self._core.config.commit_wait_s)
 
     def _put_off_telling(self, commit_before: int) -> None:
         """Something follows on a commit while the others wait: those who are fed at once do, and more will come.
@@ -292,6 +309,8 @@ class Replication:
         For an observer that proposes see `_put_off_telling`. None: one reads, and nobody is put off any further.
         """
         if node_id is None:
+            self._rhythm.forget()
+            self._wait_no_longer()
             self._tell_by = self.tell_at
         elif (peer := self.peers.get(node_id)) is None:
             self._observers[node_id] = self._core.log.last_index
@@ -319,6 +338,7 @@ class Replication:
         core.log.commit_to(index)
         self.uncommitted_bytes -= core.log.size_bytes(before + 1, index)
         self._put_off_telling(before)
+        self._wait_for_next(self._rhythm.note_commit(core.now))
         return True
 
     # --- who lives --------------------------------------------------------------------------------------------

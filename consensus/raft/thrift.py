@@ -13,6 +13,8 @@ Source: the "thrifty" replicas of EPaxos (Moraru, Andersen, Kaminsky, SOSP 2013,
 
 from __future__ import annotations
 
+from math import inf
+
 from consensus.raft.core import Core
 from consensus.raft.progress import Progress
 
@@ -20,6 +22,31 @@ LACKING_MAX = 256
 """Entries; and what is long on its way should begin with it:"""
 
 LACKING_BYTES_MAX = 64 * 1024
+
+STEADY = 8
+"""So many commits in a row are a stream that will go on. Fewer are the steps of one change, which somebody watches."""
+
+
+class Rhythm:
+    """When the next commit is to be expected.
+
+    Args:
+        pause_s_max: Between two commits of one stream.
+    """
+
+    def __init__(self, pause_s_max: float) -> None:
+        self._pause_s_max = pause_s_max
+        self._last = -inf
+        self._in_a_row = 0
+
+    def note_commit(self, now: float) -> float:
+        """Returns how long it is worth to wait for the next one; 0 if they do not come steadily."""
+        pause_s, self._last = now - self._last, now
+        self._in_a_row = self._in_a_row + 1 if pause_s <= self._pause_s_max else 0
+        return min(2 * pause_s, self._pause_s_max) if self._in_a_row >= STEADY else 0.0
+
+    def forget(self) -> None:
+        self._in_a_row = 0
 
 
 class Thrift:

@@ -82,6 +82,7 @@ class Dialogue:
         self.now = 0.0
         configuration = configuration or configuration_of(names(*voters), names(*learners))
         config = config or RaftConfig()
+        self._election_max_s = config.election_max_s
         self.reached: Counter[str] = Counter()
         self.raft = Raft(
             config,
@@ -174,7 +175,7 @@ class Dialogue:
 
     def win_pre_vote(self) -> None:
         """No leader for a timeout; enough others would vote for it."""
-        self.pass_time(1.01)
+        self.pass_time(1.01 * self._election_max_s)
         assert self.status.role is not RaftRole.LEADER
         for to, body, _ in list(self.said):
             if isinstance(body, PreVoteRequest) and self.status.role is RaftRole.PRE_CANDIDATE:

@@ -30,6 +30,7 @@ TIMEOUT = "SET statement_timeout = '2s'"
 
 STATEMENTS: Mapping[str, tuple[str, frozenset[str]]] = {
     "update": (f"UPDATE {TABLE} SET v = v + 1", frozenset(("00000", "40001"))),
+    "block": (f"BEGIN; UPDATE {TABLE} SET v = v + 1; COMMIT", frozenset(("00000",))),
     "pattern": (
         f"SELECT count(*) FROM {TABLE} WHERE repeat(name, 40) ~ '^(([0-9a-z])+.)+[A-Z]([0-9a-z])+$'",
         frozenset(("57014",)),

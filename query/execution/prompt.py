@@ -8,15 +8,19 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 
 import apsw
 import trio
 
 from mesh.errors import FreecloudError
 from query.backend import Row
+from query.catalog import Catalog
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
+from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Outcome
+from query.execution.holders import Holder
 from query.execution.locked_rows import RowTaken
 from query.execution.locks import Keys, RowsTaken
 from query.execution.own_rows import Changed as Own
@@ -26,7 +30,7 @@ from query.execution.sequences import NoValueLeft
 from query.execution.settling import Changed, strength_of
 from query.execution.short_reads import ShortRead
 from query.execution.small_changes import SmallChange
-from query.execution.transaction import Transaction
+from query.execution.transaction import FEW_ROWS, Transaction
 from query.settings import Moment
 from query.store.entries import CATALOG, SQL, Commit, TableRead
 from query.types import Value
@@ -150,6 +154,38 @@ class PromptTransaction(Transaction):
         """Others have agreed, or not."""
         self._holder.has_committed = is_committed
         self.end()
+
+    @property
+    def holder(self) -> Holder:
+        """What others wait for."""
+        return self._holder
+
+    async def take_over(self, oid: int, entry: int, rows: Sequence[ChangedRow], newest: Catalog) -> None:
+        """Have rows that the worker has found for it, and whose locks it has.
+
+        Args:
+            oid, entry: Their table, and that its definition is from.
+
+        Raises:
+            SqlError: 40001, the table is another one by now; 57014, somebody has cancelled this.
+        """
+        self.know(newest)
+        if self.stored.entry_of(oid) != entry:
+            raise SqlError("40001", "could not serialize access due to concurrent update")
+
+        def take() -> None:
+            self._write(self.catalog.table(oid), rows)
+            self.tools.locks.spell_out(self._holder, {row.number for row in rows})
+
+        if len(rows) <= FEW_ROWS:
+            take()
+            return
+        runner = self.tools.runner
+        limit_s, runner.limit_s = runner.limit_s, inf  # it is not the time of the statement that follows
+        try:
+            await runner.run(take, is_long=True)
+        finally:
+            runner.limit_s = limit_s
 
     def rows_now(self, read: ShortRead, inputs: Sequence[Value]) -> Sequence[Row] | None:
         """All rows of a query, with what the transaction has changed. None: it takes longer, or fails."""

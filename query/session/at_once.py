@@ -199,7 +199,7 @@ def _ended_now(state: SessionState, prepared: PreparedStatement, statement: Stat
         return None
     if transactions.has_set(state) or state.cursors or state.tools.temporary:
         return None
-    if not isinstance(transaction, PromptTransaction):
+    if not isinstance(transaction, PromptTransaction) or state.held is not None:
         return None
     state.statement, state.statement_us = prepared.text, now_us()
     told = _committed_soon(state, transaction, "COMMIT", tell, is_alone=False)
@@ -262,7 +262,7 @@ def _begun_now(
     """The transaction block, in which this statement begins. None: there is none, the plan is for another catalog
     or place than these, or something is in the way."""
     transaction = state.transaction
-    if state.standing is not Standing.OPEN or not isinstance(transaction, PromptTransaction):
+    if state.standing is not Standing.OPEN or not isinstance(transaction, PromptTransaction) or state.held is not None:
         return None
     is_reading = state.reading is not None and not state.reading.is_over
     if is_reading or transaction.isolation != READ_COMMITTED or state.bearings.read_level == QUORUM:

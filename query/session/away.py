@@ -10,9 +10,11 @@ from query.backend import Execution, Standing
 from query.errors import SqlError
 from query.execution.plans import PLAN_TEXT_MAX, Plan, PreparedStatement, are_alike
 from query.execution.portals import FIRST_ROWS, carried_out
+from query.execution.prompt import PromptTransaction
 from query.execution.transaction import READ_COMMITTED
 from query.types import Value
-from query.worker.leaving import may_leave
+from query.worker.holding import HeldChange
+from query.worker.leaving import may_be_held, may_leave
 from query.worker.messages import Asker, Execute, Found, Stays, Understand, Understood, packed
 from query.worker.reading import WorkerReading
 
@@ -37,16 +39,26 @@ def _reads_as_others(state: SessionState) -> bool:
     return not state.has_own and transaction.isolation == READ_COMMITTED
 
 
-def may_go(state: SessionState, prepared: PreparedStatement, *, is_alone: bool) -> bool:
+def _changes_as_others(state: SessionState) -> bool:
+    """Whether it is in a transaction block of the usual kind, as one is that the worker begins for this session."""
+    transaction, bearings = state.transaction, state.bearings
+    if transaction is None or state.standing is not Standing.OPEN:
+        return False
+    return transaction.isolation == bearings.isolation == READ_COMMITTED and not bearings.is_read_only
+
+
+def may_go(state: SessionState, prepared: PreparedStatement, *, is_alone: bool, had_own: bool) -> bool:
     """Whether the worker can execute a statement that was understood here.
 
     Args:
         is_alone: It is a transaction by itself.
+        had_own: `SessionState.has_own` before it began.
     """
     plan = prepared.plan
     if prepared.stays or not _has_nothing(state):
         return False
-    if not (is_alone or (plan.only_reads and _reads_as_others(state))):
+    is_held = not had_own and may_be_held(plan) and _changes_as_others(state)
+    if not (is_alone or is_held or (plan.only_reads and _reads_as_others(state))):
         return False
     if plan.change is not None and plan.change.concerns_others and state.tools.locks.have_keys:
         return False
@@ -99,9 +111,9 @@ async def understood(state: SessionState, text: str, types: Sequence[int]) -> Pr
     return prepared
 
 
-def _begin_away(state: SessionState) -> Statement | None:
+def _begin_away(state: SessionState, block: PromptTransaction | None = None) -> Statement | None:
     assert state.shared.worker is not None, "else nothing leaves"
-    state.away = state.shared.worker.statement(state.tools.runner)
+    state.away = state.shared.worker.statement(state.tools.runner, None if block is None else block.holder)
     return state.away
 
 
@@ -109,11 +121,13 @@ async def executed(
     state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value], *, has_looked: bool
 ) -> Execution | None:
     """A statement, executed by the worker; None: it has to be executed here."""
-    if (statement := _begin_away(state)) is None:
+    block = None if prepared.plan.change is None else state.transaction
+    assert block is None or isinstance(block, PromptTransaction), "sessions have no others"
+    if (statement := _begin_away(state, block)) is None:
         return None
     sent = packed([tuple(inputs)])
     asker, text = _as_asker(state, has_looked=has_looked), prepared.text.encode()
-    question = Execute(statement.number, asker, text, prepared.types, sent, FIRST_ROWS)
+    question = Execute(statement.number, asker, text, prepared.types, sent, FIRST_ROWS, is_held=block is not None)
     found = await statement.ask(question)
     if isinstance(found, Stays):
         return None
@@ -122,9 +136,19 @@ async def executed(
         statement.close()
         raise SqlError("0A000", "cached plan must not change result type")
     state.notices += found.notices
+    if found.is_held:
+        assert block is not None, "it was asked to"
+        state.held = HeldChange(statement, block)
     rows = WorkerReading(state.tools.runner, statement, found)
     if found.tag.startswith("SELECT") or not found.tag:
         state.reading = rows
         return rows
     await rows.keep()
     return carried_out(found.tag, found.columns, await rows.fetch(sys.maxsize))
+
+
+async def fetch_held(state: SessionState) -> None:
+    """A statement follows that has to see what the worker holds for the transaction; raises as `HeldChange.fetch`."""
+    assert state.held is not None, "there is something"
+    await state.held.fetch(state.stored_catalog())
+    state.held = None

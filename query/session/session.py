@@ -221,6 +221,8 @@ class SqlSession:
             raise aborted()
         if plan.failure is not None:
             raise plan.failure.again()
+        if state.held is not None and not isinstance(plan.statement, commands.ENDS):
+            await away.fetch_held(state)
         is_alone = is_last and state.standing is Standing.IDLE and state.transaction is None
         if prepared.is_away:
             if (given := await away.execute_text(state, prepared, parameters, is_alone=is_alone)) is not None:
@@ -228,7 +230,7 @@ class SqlSession:
             plan = prepared.plan
         if plan.read is None and plan.change is None:
             return await self._command(prepared, Arguments(prepared.parameter_types, parameters, is_alone))
-        state.tools.runner.may_leave = partial(away.may_go, state, prepared, is_alone=is_alone)
+        state.tools.runner.may_leave = partial(away.may_go, state, prepared, is_alone=is_alone, had_own=state.has_own)
         if is_last and state.transaction is None and plan.is_simple_read:
             return await self._read(prepared, parameters)
         return await self._execute_within(prepared, parameters, state.own_transaction(), is_alone=is_alone)

@@ -38,6 +38,7 @@ from query.types import Value
 if TYPE_CHECKING:
     from query.sessions import Sessions
     from query.worker.asking import Statement
+    from query.worker.holding import HeldChange
 
 EPOCH_US = 946_684_800_000_000
 """The year 2000, where stored times begin, in the microseconds of Unix."""
@@ -110,6 +111,8 @@ class SessionState:
         """The last query, whose rows may still be found."""
         self.away: Statement | None = None
         """What the worker was asked for last; it may be over."""
+        self.held: HeldChange | None = None
+        """What the transaction has changed, as long as the worker has it: nothing is executed here meanwhile."""
         self.committing: PromptTransaction | None = None
         """Others are about to agree to it, and the client waits for that."""
         self.waits: tuple[Tell, PromptTransaction] | None = None

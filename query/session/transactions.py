@@ -143,6 +143,7 @@ def savepoint(state: SessionState, statement: commands.Savepoint | commands.Rele
             transaction.release(statement.name)
             return Said("RELEASE")
         case commands.RollbackTo():
+            _drop_held(state)
             state.set(transaction.roll_back_to(statement.name))
             cursors.end_behind(state, transaction.savepoints[-1])
             state.standing = Standing.OPEN
@@ -162,8 +163,9 @@ async def finish(state: SessionState) -> None:
         transaction, state.transaction = state.transaction, None
         if state.reading is not None:
             await state.reading.keep()
+        held, state.held = state.held, None
         try:
-            await transaction.commit()
+            await (held or transaction).commit()
         except SqlError as error:
             name_table(error, transaction.catalog, state.database)
             raise
@@ -180,6 +182,7 @@ def fail(state: SessionState) -> None:
         _end_alone(state, is_kept=False)
     else:
         state.standing = Standing.FAILED
+        _drop_held(state)
         if state.transaction is not None:
             state.transaction.let_go()
 
@@ -187,12 +190,20 @@ def fail(state: SessionState) -> None:
 def abandon(state: SessionState) -> None:
     """Nothing that the transaction has done is left."""
     cursors.end(state)
+    _drop_held(state)
     if state.reading is not None:
         state.reading.close()
         state.reading = None
     if state.transaction is not None:
         state.transaction.end()
         state.transaction = None
+
+
+def _drop_held(state: SessionState) -> None:
+    """No savepoint is younger than a change that the worker holds, so it goes with whatever is rolled back."""
+    if state.held is not None:
+        state.held.close()
+        state.held = None
 
 
 def _end_alone(state: SessionState, *, is_kept: bool) -> None:

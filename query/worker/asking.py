@@ -33,13 +33,13 @@ from query.worker.messages import (
     Claim,
     Claimed,
     End,
+    Finish,
     Found,
     Ping,
     Question,
     Refusal,
-    Stays,
-    Understood,
     WorkLine,
+    is_last,
 )
 
 logger = logging.getLogger(__name__)
@@ -59,12 +59,13 @@ class Statement:
         number: Of this statement alone.
         runner: Of the session.
         life: Of the worker.
+        block: The transaction that has its locks, and lets go of them; None: it is one by itself.
     """
 
-    def __init__(self, number: int, runner: Runner, life: Life) -> None:
+    def __init__(self, number: int, runner: Runner, life: Life, block: Holder | None) -> None:
         self.number = number
         self.runner = runner
-        self.holder = Holder()
+        self.holder, self.is_alone = block or Holder(), block is None
         self.waiting = trio.CancelScope()
         """Of what waits for others' rows in its name."""
         self.may_commit = False
@@ -80,13 +81,15 @@ class Statement:
             SqlError: What it has refused it with; or it has ended, and nothing has happened.
             OutcomeUnknown: It has ended, and may have committed what it was about to change.
         """
-        self._heard = trio.Event()
-        self._life.line.say(question)
-        try:
-            await self._heard.wait()
-        except trio.Cancelled:
-            self.close()
-            raise
+        if self._life.has(self):  # else the worker has ended since the last answer
+            self.may_commit |= isinstance(question, Finish)
+            self._heard = trio.Event()
+            self._life.line.say(question)
+            try:
+                await self._heard.wait()
+            except trio.Cancelled:
+                self.close()
+                raise
         told, self._told = self._told, None
         if isinstance(told, Refusal):
             raise told.error()
@@ -136,9 +139,9 @@ class Life:
         self._statements: dict[int, Statement] = {}
         self._unanswered = 0
 
-    def add(self, number: int, runner: Runner) -> Statement:
+    def add(self, number: int, runner: Runner, block: Holder | None) -> Statement:
         """A statement that it is to execute."""
-        statement = self._statements[number] = Statement(number, runner, self)
+        statement = self._statements[number] = Statement(number, runner, self, block)
         return statement
 
     def has(self, statement: Statement) -> bool:
@@ -148,7 +151,8 @@ class Life:
     def forget(self, statement: Statement) -> bool:
         """It is done with, and nobody has to wait for its rows any more; returns whether the worker had it still."""
         statement.waiting.cancel()
-        self._locks.release(statement.holder)
+        if statement.is_alone:
+            self._locks.release(statement.holder)
         return self._statements.pop(statement.number, None) is not None
 
     async def run(self, access: NodeAccess, retire: Callable[[], None]) -> None:
@@ -180,26 +184,28 @@ class Life:
             if isinstance(message, Awake):
                 self._unanswered = 0
                 continue
-            assert isinstance(message, Understood | Found | Refusal | Stays | Claim), "the worker says nothing else"
+            assert isinstance(message, Answer | Claim), "the worker says nothing else"
             statement = self._statements.get(message.number)
             if statement is None:
                 continue  # nobody waits for it any more
             if isinstance(message, Claim):
                 nursery.start_soon(self._claim, statement, message)
                 continue
-            if not isinstance(message, Found) or message.is_over:
-                statement.holder.has_committed = isinstance(message, Found)
+            if is_last(message):
+                statement.holder.has_committed = statement.is_alone and isinstance(message, Found)
                 self.forget(statement)
             statement.tell(message)
 
     async def _claim(self, statement: Statement, claim: Claim) -> None:
         """Have the sessions here wait for these rows, or wait for them."""
+        if not self.has(statement):
+            return  # it has ended since it asked, and nobody would let go of them
         locks, holder = self._locks, statement.holder
         rows = {claim.table: RowNumbers(dict(claim.pages))}
         other = locks.take_table(holder, claim.table, WRITING) if locks.tables else None
         other = other or locks.take(holder, rows, claim.strength)
         if other is None:
-            statement.may_commit = True
+            statement.may_commit = statement.is_alone
             self.line.say(Claimed(claim.number, is_granted=True))
             return
         locks.release(holder)
@@ -259,8 +265,8 @@ class Worker:
         if self._life is life:
             self._life = None
 
-    def statement(self, runner: Runner) -> Statement | None:
-        """One that it is to execute for the session that has this runner; None: there can be no worker any more."""
+    def statement(self, runner: Runner, block: Holder | None = None) -> Statement | None:
+        """One that it is to execute, see `Statement`; None: there can be no worker any more."""
         if self._life is None and not self._is_alone:
             try:
                 self._life = Life(self._forks, self._begin, self.locks)
@@ -268,4 +274,4 @@ class Worker:
                 logger.warning("long statements are executed beside the others from now on: %s", error)
                 self._is_alone = True
             self._wanted.set()
-        return None if self._life is None else self._life.add(next(self._numbers), runner)
+        return None if self._life is None else self._life.add(next(self._numbers), runner, block)

@@ -25,7 +25,7 @@ from query.execution.plans import LONG_PLANS, PreparedStatement
 from query.execution.row_numbers import RowNumbers
 from query.sessions import Sessions
 from query.worker import messages
-from query.worker.leaving import may_leave
+from query.worker.leaving import may_be_held, may_leave
 from query.worker.messages import Execute, Found, More, Stays, Understand, Understood, WorkLine, packed, unpacked
 from query.worker.session import WorkerSession
 
@@ -115,7 +115,7 @@ class Executing:
         job = self._jobs.get(question.number)
         try:
             if job is None:
-                assert not isinstance(question, More), "its number is forgotten behind the last rows"
+                assert isinstance(question, Understand | Execute), "it is forgotten behind its last answer"
                 job = self._begin(question)
             job.is_busy = True
             told = await self._done(question, job)
@@ -123,7 +123,7 @@ class Executing:
             told = messages.refusal_of(question.number, told_of(error))
         if job is not None:
             job.is_busy = False
-            if job.is_ended or not isinstance(told, Found) or told.is_over:
+            if job.is_ended or messages.is_last(told):
                 await self._end(job)
         self._line.say(told)
 
@@ -133,16 +133,22 @@ class Executing:
         else:
             session = WorkerSession(self._sessions, Connection(self._sessions.access.connect()), question.asker)
         job = self._jobs[question.number] = Job(question.number, session, self._line)
+        session.holds = isinstance(question, Execute) and question.is_held
         session.state.act_for(question.asker, job.claim)
         return job
 
     async def _done(self, question: messages.Question, job: Job) -> messages.Answer:
         if isinstance(question, More):
             return await self._found(job, question.rows_max)
+        if isinstance(question, messages.HandOver):
+            return job.session.handed(question)
+        if isinstance(question, messages.Finish):
+            await job.session.commit_held()
+            return Found(job.number, None, packed(()), "COMMIT", is_over=True, notices=())
         session, text = job.session, question.text.decode()
         prepared = await session.prepare(text, question.types)
         assert isinstance(prepared, PreparedStatement), "sessions have no others"
-        if not may_leave(prepared.plan, prepared.catalog):
+        if not may_leave(prepared.plan, prepared.catalog) or (session.holds and not may_be_held(prepared.plan)):
             return Stays(question.number)
         notices = tuple(session.take_notices())  # who has it executed has heard them
         if isinstance(question, Understand):
@@ -167,7 +173,8 @@ class Executing:
         if is_over and failure is None:
             await session.finish()
         notices = tuple(session.take_notices())
-        return Found(job.number, execution.columns, packed(rows), execution.tag, is_over, notices, failure)
+        is_held = failure is None and session.held is not None
+        return Found(job.number, execution.columns, packed(rows), execution.tag, is_over, notices, failure, is_held)
 
     async def _end(self, job: Job) -> None:
         """Have its session free for the next one."""

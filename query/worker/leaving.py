@@ -28,3 +28,9 @@ def may_leave(plan: Plan, catalog: Catalog) -> bool:
     if not OF_THE_SESSION.isdisjoint(written.functions) or not TABLES_OF_THE_SESSION.isdisjoint(written.system):
         return False
     return plan.change is None or is_plain(plan.change, catalog.table(plan.change.table), catalog)
+
+
+def may_be_held(plan: Plan) -> bool:
+    """Whether the worker can keep what it changes until the transaction ends: no rule between rows speaks of it, which
+    would have to be judged at once, and it brings no new rows, which only their transaction can number."""
+    return plan.change is not None and plan.change.kind != "insert" and not plan.change.concerns_others

@@ -1,8 +1,8 @@
 """What the process that has the sessions and its worker say about statements; about the node see `channel.messages`.
 
-The worker is asked something about a statement of some number (`Understand`, `Execute`, `More`), and answers before it
-is asked the next thing about that one. Meanwhile it may want rows for it (`Claim`), and hear that its client does not
-wait any longer (`Cancel`). With `End` the number is forgotten.
+The worker is asked something about a statement of some number (`Understand`, `Execute`, `More`; of a change that it
+holds `Finish` or `HandOver`), and answers before it is asked the next thing about that one. Meanwhile it may want rows
+for it (`Claim`), and hear that its client does not wait any longer (`Cancel`). With `End` the number is forgotten.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from mesh.versioned import Codec, Limits
 from query.backend import Notice, ResultColumn, Row
 from query.channel.line import AnyLine
 from query.errors import SqlError
+from query.execution.changed_rows import ChangedRow
 
 BYTES_MAX = 1024 * 1024 * 1024
 """PostgreSQL's values are no larger; who sends one has had the memory for it."""
@@ -64,6 +65,7 @@ class Execute:
     types: tuple[int, ...]
     inputs: bytes  # packed
     rows_max: int
+    is_held: bool  # a change within a transaction block: it is not committed yet
 
 
 @WORK.message("more")
@@ -73,6 +75,36 @@ class More:
 
     number: int
     rows_max: int
+
+
+@WORK.message("finish")
+@dataclass(frozen=True, slots=True)
+class Finish:
+    """Commit the change that is held; the answer is `Found`."""
+
+    number: int
+
+
+@WORK.message("hand-over")
+@dataclass(frozen=True, slots=True)
+class HandOver:
+    """Some rows of the change that is held; the answer is `Handed`."""
+
+    number: int
+    first: int
+    rows_max: int
+
+
+@WORK.message("handed")
+@dataclass(frozen=True, slots=True)
+class Handed:
+    """Rows as they are to be."""
+
+    number: int
+    table: int
+    entry: int  # that its definition is from
+    rows: bytes  # see `packed_changes`
+    is_over: bool
 
 
 @WORK.message("cancel")
@@ -136,7 +168,7 @@ class Refusal:
 @WORK.message("found")
 @dataclass(frozen=True, slots=True)
 class Found:
-    """Rows; behind the last ones the statement is done, and committed."""
+    """Rows; behind the last ones the statement is done, and committed unless it is held."""
 
     number: int
     columns: tuple[ResultColumn, ...] | None
@@ -145,6 +177,7 @@ class Found:
     is_over: bool
     notices: tuple[Notice, ...]
     failure: Refusal | None = None  # of the row behind these
+    is_held: bool = False  # it has changed rows, and the worker keeps them
 
 
 @WORK.message("stays")
@@ -187,9 +220,16 @@ class Awake:
     """It can hear."""
 
 
-Question = Understand | Execute | More
-Answer = Understood | Found | Refusal | Stays
+Question = Understand | Execute | More | Finish | HandOver
+Answer = Understood | Found | Handed | Refusal | Stays
 Message = Question | Cancel | End | Claimed | Ping | Answer | Claim | Awake
+
+
+def is_last(answer: Answer) -> bool:
+    """Whether the worker has forgotten the statement behind this."""
+    if isinstance(answer, Found):
+        return answer.is_over and not answer.is_held
+    return not isinstance(answer, Handed)
 
 
 class WorkLine(AnyLine[Message]):
@@ -208,6 +248,17 @@ def unpacked(sent: bytes) -> Sequence[Row]:
     """What was packed."""
     rows: Sequence[Row] = msgpack.unpackb(sent, use_list=False)
     return rows
+
+
+def packed_changes(rows: Sequence[ChangedRow]) -> bytes:
+    """Changed rows, as they are sent."""
+    sent: bytes = msgpack.packb([(row.number, row.stamp, row.values) for row in rows])
+    return sent
+
+
+def unpacked_changes(sent: bytes) -> list[ChangedRow]:
+    """What was packed so."""
+    return [ChangedRow(*each) for each in msgpack.unpackb(sent, use_list=False)]
 
 
 def refusal_of(number: int, error: FreecloudError) -> Refusal:

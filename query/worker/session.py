@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from query.catalog import Catalog
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
+from query.execution.plans import Plan, PreparedStatement
 from query.execution.prompt import PromptTransaction
 from query.execution.row_numbers import RowNumbers
 from query.execution.settling import Changed, Settling, strength_of
@@ -16,7 +17,8 @@ from query.execution.transaction import FEW_ROWS
 from query.parameters import NOTHING_SET
 from query.session.session import SqlSession
 from query.session.state import SessionState
-from query.worker.messages import Asker
+from query.worker.leaving import may_be_held, may_leave
+from query.worker.messages import Asker, Handed, HandOver, packed_changes
 
 if TYPE_CHECKING:
     from query.execution.connection import Connection
@@ -32,6 +34,11 @@ class ClaimingTransaction(PromptTransaction):
 
     __slots__ = ("claim",)
     claim: ClaimRows
+
+    @property
+    def direct(self) -> Changed | None:
+        """What its only statement has changed, if anything."""
+        return self._direct
 
     async def _changed(
         self, changes: Sequence[WrittenChange], job: Callable[[Settling], list[Changed]], *, is_last: bool
@@ -101,3 +108,38 @@ class WorkerSession(SqlSession):
 
     def __init__(self, sessions: Sessions, connection: Connection, asker: Asker) -> None:
         super().__init__(ActingState(sessions, connection, asker))
+        self.holds = False
+        """What the statement changes is not committed behind it."""
+
+    @property
+    def held(self) -> Changed | None:
+        """What it has changed, and is not committed."""
+        transaction = self.state.transaction
+        return transaction.direct if self.holds and isinstance(transaction, ClaimingTransaction) else None
+
+    async def finish(self) -> None:
+        if not self.holds:
+            await super().finish()
+        elif isinstance(transaction := self.state.transaction, ClaimingTransaction):
+            # Others wait in the first process, where it has claimed them: there it is seen who waits for whom.
+            self.state.tools.locks.release(transaction.holder)
+
+    async def _plan(self, prepared: PreparedStatement, catalog: Catalog) -> Plan:
+        plan = await super()._plan(prepared, catalog)
+        if self.holds and not (may_leave(plan, catalog) and may_be_held(plan)):  # it was when it was understood
+            raise SqlError("40001", "could not serialize access due to concurrent update")
+        return plan
+
+    async def commit_held(self) -> None:
+        """Raises as `finish`."""
+        self.holds = False
+        self.state.tools.runner.begin_statement()
+        await self.finish()
+
+    def handed(self, asked: HandOver) -> Handed:
+        """Some of the rows that are held."""
+        held, end = self.held, asked.first + asked.rows_max
+        assert held is not None, "else the statement was forgotten"
+        rows, oid = held.outcome.rows, held.table.oid
+        entry = self.state.catalog.entry_of(oid)
+        return Handed(asked.number, oid, entry, packed_changes(rows[asked.first : end]), end >= len(rows))

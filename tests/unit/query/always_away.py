@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 
 from query.access import Access
+from query.execution.prompt import PromptTransaction
 from query.execution.turns import Turns
 from query.pgwire.server import MakeSession
 from query.process import main
@@ -21,6 +22,10 @@ class NoTurns(Turns):
         return False
 
 
+def not_at_once(*_: object, **__: object) -> None:
+    return None
+
+
 def sessions_of(access: Access, worker: Worker) -> MakeSession:
     sessions = Sessions(access, worker)
     sessions.turns = NoTurns()
@@ -28,5 +33,6 @@ def sessions_of(access: Access, worker: Worker) -> MakeSession:
 
 
 if __name__ == "__main__":
+    PromptTransaction.own_few = PromptTransaction.change_now = not_at_once  # type: ignore[method-assign]
     asking.PING_EVERY_S, asking.IDLE_S = 0.5, 2.0
     sys.exit(main(sys.argv[1:], sessions_of))

@@ -44,9 +44,10 @@ def empty(node: Served) -> None:
         connection.execute(b"CREATE SCHEMA public")
 
 
-async def test_clients_hear_the_same_whoever_executes_their_statements(tmp_path: Path) -> None:
-    """Those who wait for others' rows are the most demanding."""
-    script = SCRIPTS["waiting"]
+@pytest.mark.parametrize("name", ["waiting", "first_change"])
+async def test_clients_hear_the_same_whoever_executes_their_statements(tmp_path: Path, name: str) -> None:
+    """Those who wait for others' rows are the most demanding, and those whose rows it holds."""
+    script = SCRIPTS[name]
     async with served(tmp_path, program=ALWAYS_AWAY) as node:
         server = Server(tmp_path / ".s.PGSQL.6754", OWNER.name, DATABASE.name)
         for conversation in script.conversations:
@@ -78,6 +79,25 @@ async def test_a_worker_that_dies_costs_the_statements_that_it_had(tmp_path: Pat
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.to_thread.run_sync, kill)
             assert await trio.to_thread.run_sync(ask) == "58000"
+
+
+@pytest.mark.parametrize("following", ["COMMIT", "SELECT n FROM t"])
+async def test_a_worker_that_dies_costs_the_transactions_whose_change_it_held(tmp_path: Path, following: str) -> None:
+    async with served(tmp_path, program=ALWAYS_AWAY) as node:
+
+        def ask() -> None:
+            with node.connect() as connection, node.connect() as other:
+                connection.execute(b"CREATE TABLE t AS SELECT 1 AS n")
+                connection.execute(b"BEGIN")
+                connection.execute(b"UPDATE t SET n = 2")
+                os.kill(wait_until("the worker to be there", lambda: worker_of(node)), signal.SIGKILL)
+                wait_until("the worker to be gone", lambda: worker_of(node) is None)
+                with pytest.raises(psycopg.Error) as refused:
+                    connection.execute(following.encode())
+                assert refused.value.sqlstate in ("58000", "08007"), "its end may not have been noticed yet"
+                assert other.execute(b"UPDATE t SET n = n + 10 RETURNING n").fetchall() == [(11,)]
+
+        await trio.to_thread.run_sync(ask)
 
 
 async def test_the_worker_ends_when_nobody_needs_it(tmp_path: Path) -> None:

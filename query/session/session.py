@@ -240,8 +240,12 @@ class SqlSession:
         asks = state.bearings.read_level in NEWEST and isinstance(statement, AboutTables | Copy)
         if asks or isinstance(statement, Definition):
             await self._see_newest()
-        state.has_own |= not isinstance(statement, commands.CHANGE_NOTHING)
-        return await commands.carry_out(self, statement, given)
+        changes = not isinstance(statement, commands.CHANGE_NOTHING)
+        state.has_own |= changes
+        try:
+            return await commands.carry_out(self, statement, given)
+        finally:
+            state.has_own |= changes  # it may have begun the transaction, which a BEGIN can still make a block of
 
     async def _read(self, prepared: PreparedStatement, parameters: Sequence[Value]) -> Execution:
         """The rows of a query that is alone: it needs no transaction around it."""

@@ -88,18 +88,19 @@ def done_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
     small = _small_change(state, prepared, plan.change)
     if small is not None and not small.read.tables and not state.is_leased():
         return None
-    state.has_own = True
     moment = partial(state.moment, state.statement_us)
     if small is not None and (own := transaction.own_few(small)) is not None:
         count = transaction.change_few(small, tuple(parameters), own, moment)
         if isinstance(count, RowsTaken):
             return _when_free(state, transaction, count, partial(done_now, state, prepared, parameters, tell), tell)
+        state.has_own |= count is not None
         return None if count is None else plan.tag(count)
     if not state.is_leased():
         return None
     require_all(transaction.catalog, prepared.place.role, plan.privileges)
     state.tools.connection.begin(moment)
     outcome = transaction.change_now(plan.change, tuple(parameters))
+    state.has_own |= outcome is not None or any(transaction.holder.layers)  # else it may still go to the worker
     return None if outcome is None else plan.tag(outcome.count)
 
 

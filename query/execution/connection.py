@@ -65,6 +65,11 @@ class Connection:
         self.show(text)
         return self.sqlite.execute(text, inputs)
 
+    def changed_by(self, table: int) -> int:
+        """The last entry that has changed rows of this table; 0: none."""
+        row = self.sqlite.execute("SELECT entry FROM changed WHERE oid = ?", (table,)).fetchone()
+        return int(row[0]) if row is not None and isinstance(row[0], int) else 0
+
     def provide(self, functions: Functions, system: Iterable[str]) -> None:
         """Have these functions, and these system tables, on the connection."""
         for name in system:

@@ -35,7 +35,7 @@ class RowNumbers(AbstractSet[int]):
 
     @classmethod
     def _from_iterable(cls, it: Iterable[S]) -> AbstractSet[S]:
-        return frozenset(it)  # `|` and its like make a plain one
+        return frozenset(it)  # `&` and its like make a plain one
 
     def __contains__(self, number: object) -> bool:
         assert isinstance(number, int), "rows have nothing else"
@@ -49,6 +49,15 @@ class RowNumbers(AbstractSet[int]):
 
     def __len__(self) -> int:
         return sum(int.from_bytes(page, "little").bit_count() for page in self.pages.values())
+
+    def __or__(self, other: AbstractSet[S]) -> AbstractSet[int | S]:
+        if not isinstance(other, RowNumbers):
+            return super().__or__(other)
+        pages = dict(self.pages)
+        for place, page in other.pages.items():
+            bits = int.from_bytes(page, "little") | int.from_bytes(pages.get(place, b""), "little")
+            pages[place] = bits.to_bytes(PAGE // 8, "little")
+        return RowNumbers(pages)
 
     def isdisjoint(self, other: Iterable[int]) -> bool:
         """Whether they have no number in common."""

@@ -150,8 +150,7 @@ class Transaction:
         """The transaction can only be committed if nobody else changes these from now on."""
         for oid in tables:
             if oid not in self._reads and isinstance(self.stored.find(oid), Table):
-                row = self.tools.connection.sqlite.execute("SELECT entry FROM changed WHERE oid = ?", (oid,)).fetchone()
-                self._reads[oid] = int(row[0]) if row is not None and isinstance(row[0], int) else 0
+                self._reads[oid] = self.tools.connection.changed_by(oid)
 
     def lock_row(self, table: int, row: int, stamp: int, strength: int, wait: str) -> bool:
         """See `LockedRows.take`; nobody else has rows that are new, or the session's own."""
@@ -293,12 +292,15 @@ class Transaction:
                     other = self.tools.locks.take(self._holder, rows, strength_of(each.written, each.table))
             if other is None and settling.keys:
                 other = self.tools.locks.take_keys(self._holder, settling.keys, is_last=is_last)
-            every = (each for change in found for each in change.rows)
-            if other is None and not self.locked.are_old(every, self.tools.runner, is_snapshot=self.has_snapshot):
+            if other is None and not self._are_old(found):
                 return found
             self._again(version)
             if other is not None and other is not self._holder:
                 await self.wait_for(other)
+
+    def _are_old(self, found: Several[Changed]) -> bool:
+        every = (each for change in found for each in change.rows)
+        return self.locked.are_old(every, self.tools.runner, is_snapshot=self.has_snapshot)
 
     async def lock_table(self, table: int, mode: str, *, wait: bool = True) -> None:
         """LOCK TABLE, for sessions of this process. Raises 55P03 if somebody has it, and this one does not wait."""
@@ -328,11 +330,7 @@ class Transaction:
         changing = Changing(self.tools.connection, self.tools.overlay)
         job = partial(changing.find, written, table, (), lambda row: None)
         outcome = await self.tools.runner.run(job)
-
-        def write() -> None:
-            self._write(into, outcome.rows)
-
-        return write
+        return partial(self._write, into, outcome.rows)
 
     def empty(self, table: Table) -> None:
         """TRUNCATE."""

@@ -10,6 +10,7 @@ import logging
 import os
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import count
 
 import trio
@@ -197,21 +198,24 @@ class Life:
             statement.tell(message)
 
     async def _claim(self, statement: Statement, claim: Claim) -> None:
-        """Have the sessions here wait for these rows, or wait for them."""
-        if not self.has(statement):
-            return  # it has ended since it asked, and nobody would let go of them
-        locks, holder = self._locks, statement.holder
+        """Have the sessions here wait for these rows, as soon as nobody has one of them.
+
+        It has none while it waits, so it is in no deadlock: one that seems to be is of a waiter who is about to go on.
+        """
+        locks, holder, has_waited = self._locks, statement.holder, False
         rows = {claim.table: RowNumbers(dict(claim.pages))}
-        other = locks.take_table(holder, claim.table, WRITING) if locks.tables else None
-        other = other or locks.take(holder, rows, claim.strength)
-        if other is None:
-            statement.may_commit = statement.is_alone
-            self.line.say(Claimed(claim.number, is_granted=True))
-            return
-        locks.release(holder)
-        with statement.waiting, statement.runner.waiting("transactionid"):
-            await locks.wait(holder, other)
-            self.line.say(Claimed(claim.number, is_granted=False))
+        while self.has(statement):  # else nobody would let go of them
+            other = locks.take_table(holder, claim.table, WRITING) if locks.tables else None
+            other = other or locks.take(holder, rows, claim.strength)
+            if other is None:
+                statement.may_commit |= statement.is_alone and not has_waited
+                self.line.say(Claimed(claim.number, has_waited))
+                return
+            locks.release(holder)
+            has_waited, statement.waiting = True, trio.CancelScope()
+            with statement.waiting, statement.runner.waiting("transactionid"), suppress(SqlError):
+                await locks.wait(holder, other)
+            await trio.lowlevel.checkpoint()
 
     async def _relay(self, access: NodeAccess, nursery: trio.Nursery) -> None:
         async def relay(call: Call) -> None:

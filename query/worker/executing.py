@@ -47,21 +47,21 @@ class Job:
         self.session = session
         self.execution: Execution | None = None
         self.is_busy = False
-        self.is_ended = False
+        self.is_ended = self.is_cancelled = False
         self._line = line
         self._answered = trio.Event()
-        self._is_granted = False
+        self._has_waited = False
 
     async def claim(self, table: int, strength: int, rows: RowNumbers) -> bool:
         """See `query.worker.session.ClaimRows`."""
         self._answered = trio.Event()
         self._line.say(messages.Claim(self.number, table, strength, tuple(rows.pages.items())))
         await self._answered.wait()
-        return self._is_granted
+        return not self._has_waited
 
     def hear(self, claimed: messages.Claimed) -> None:
         """What has become of its claim."""
-        self._is_granted = claimed.is_granted
+        self._has_waited = claimed.has_waited
         self._answered.set()
 
 
@@ -85,7 +85,7 @@ class Executing:
         async with trio.open_nursery() as nursery:
             async for message in self._line.heard():
                 if isinstance(message, messages.Question):
-                    nursery.start_soon(self._answer, message)
+                    await nursery.start(self._answer, message)  # what follows may be about it
                 elif isinstance(message, messages.Ping):
                     self._line.say(messages.Awake())
                     now = trio.current_time()
@@ -106,13 +106,15 @@ class Executing:
             return
         job.is_ended = isinstance(message, messages.End)
         if job.is_busy:
+            job.is_cancelled = True
             job.session.cancel()
         elif job.is_ended:
             await self._end(job)
 
-    async def _answer(self, question: messages.Question) -> None:
+    async def _answer(self, question: messages.Question, *, task_status: trio.TaskStatus[None]) -> None:
         told: messages.Answer
         job = self._jobs.get(question.number)
+        task_status.started()
         try:
             if job is None:
                 assert isinstance(question, Understand | Execute), "it is forgotten behind its last answer"
@@ -156,6 +158,8 @@ class Executing:
             return Understood(question.number, types, columns, only_reads, notices)
         self._sessions.turns.was_long(hash(text))  # or it would not be here
         (inputs,) = unpacked(question.inputs)
+        if job.is_cancelled:  # before the session could know what is meant
+            raise SqlError("57014", "canceling statement due to user request")
         job.execution = await session.execute(prepared, inputs, is_last=True)
         return await self._found(job, question.rows_max)
 

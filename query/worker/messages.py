@@ -202,10 +202,10 @@ class Claim:
 @WORK.message("claimed")
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """Others wait for it now; or it has waited for another one, and has to be computed anew."""
+    """Others wait for it now."""
 
     number: int
-    is_granted: bool
+    has_waited: bool  # for another one: it has to be computed anew
 
 
 @WORK.message("ping")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import psycopg
@@ -23,7 +25,13 @@ from tests.unit.query.clients import say, sessions_at
 from tests.unit.query.conversing import Server, held
 from tests.unit.query.test_conversations import SCRIPTS
 
+AS_IT_IS = (sys.executable, "-m", "query.process")
 ALWAYS_AWAY = (sys.executable, "-m", "tests.unit.query.always_away")
+
+CHANGE = b"UPDATE t SET n = n + 1"
+
+ROWS = 5000
+"""More than are changed within a turn, or looked at again by a session itself."""
 
 BUSY = "SELECT count(*) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b WHERE md5(a::text) = b::text"
 
@@ -88,16 +96,48 @@ async def test_a_worker_that_dies_costs_the_transactions_whose_change_it_held(tm
         def ask() -> None:
             with node.connect() as connection, node.connect() as other:
                 connection.execute(b"CREATE TABLE t AS SELECT 1 AS n")
-                connection.execute(b"BEGIN")
-                connection.execute(b"UPDATE t SET n = 2")
+                for text in (b"BEGIN", CHANGE, b"COMMIT", b"BEGIN", CHANGE):  # what is prepared takes a shorter way
+                    connection.execute(text, prepare=text == CHANGE)
                 os.kill(wait_until("the worker to be there", lambda: worker_of(node)), signal.SIGKILL)
                 wait_until("the worker to be gone", lambda: worker_of(node) is None)
                 with pytest.raises(psycopg.Error) as refused:
                     connection.execute(following.encode())
                 assert refused.value.sqlstate in ("58000", "08007"), "its end may not have been noticed yet"
-                assert other.execute(b"UPDATE t SET n = n + 10 RETURNING n").fetchall() == [(11,)]
+                assert other.execute(b"UPDATE t SET n = n + 10 RETURNING n").fetchall() == [(12,)]
 
         await trio.to_thread.run_sync(ask)
+
+
+@pytest.mark.parametrize("text", ["BEGIN; UPDATE t SET n = n + 1; COMMIT", "UPDATE t SET n = n + 1"])
+@pytest.mark.parametrize("busy", [1, ROWS])
+async def test_a_row_that_is_changed_all_the_time_keeps_no_large_change_from_its_end(
+    tmp_path: Path, text: str, busy: int
+) -> None:
+    async with served(tmp_path, program=AS_IT_IS) as node:
+        is_over, changes = threading.Event(), list[int]()
+
+        def change_one() -> None:
+            with node.connect() as connection:
+                while not is_over.is_set():
+                    connection.execute(b"UPDATE t SET n = n + 1 WHERE id = %s", (busy,))
+                    changes.append(busy)
+
+        def change_all() -> None:
+            with node.connect() as connection, ThreadPoolExecutor(1) as beside:
+                connection.execute(b"CREATE TABLE t (id int PRIMARY KEY, n int)")
+                connection.execute(b"INSERT INTO t SELECT i, 0 FROM generate_series(1, %s) i", (ROWS,))
+                other = beside.submit(change_one)
+                try:
+                    wait_until("the other one to be at work", lambda: changes or None)
+                    for _ in range(3):
+                        connection.execute(text.encode())
+                finally:
+                    is_over.set()
+                other.result()
+                assert worker_of(node) is not None
+                assert connection.execute(b"SELECT sum(n) FROM t").fetchone() == (3 * ROWS + len(changes),)
+
+        await trio.to_thread.run_sync(change_all)
 
 
 async def test_the_worker_ends_when_nobody_needs_it(tmp_path: Path) -> None:
@@ -143,5 +183,6 @@ def test_numbers_are_the_same_set_as_bits(some: set[int], others: set[int]) -> N
     packed = RowNumbers.of(some)
     assert sorted(packed) == sorted(some)
     assert len(packed) == len(some)
+    assert set(packed | RowNumbers.of(others)) == set(packed | others) == some | others
     assert packed.isdisjoint(others) == packed.isdisjoint(RowNumbers.of(others)) == some.isdisjoint(others)
     assert all(number in packed for number in some)

@@ -140,6 +140,33 @@ async def test_a_row_that_is_changed_all_the_time_keeps_no_large_change_from_its
         await trio.to_thread.run_sync(change_all)
 
 
+async def test_what_is_prepared_takes_a_shorter_way_and_comes_to_the_same(tmp_path: Path) -> None:
+    """On that way a session answers at once, and must not overlook what the worker holds, nor what it has itself."""
+    small, read = b"UPDATE t SET n = n + 1 WHERE id = 1", b"SELECT n FROM t WHERE id = 1"
+    async with served(tmp_path, program=AS_IT_IS) as node:
+
+        def ask() -> None:
+            with node.connect() as connection:
+                connection.execute(b"CREATE TABLE t (id int PRIMARY KEY, n int)")
+                connection.execute(b"INSERT INTO t SELECT i, 0 FROM generate_series(1, %s) i", (ROWS,))
+                said: list[bytes] = []
+                for texts in 2 * [(CHANGE,), (small, CHANGE), (CHANGE, small, read), (small, read)]:
+                    for text in (b"BEGIN", *texts, b"COMMIT"):
+                        answer = connection.execute(text, prepare=True)
+                        said.append(text)
+                        assert text != read or answer.fetchone() == (said.count(CHANGE) + said.count(small),)
+                    wanted = ROWS * said.count(CHANGE) + said.count(small)
+                    assert connection.execute(b"SELECT sum(n) FROM t").fetchone() == (wanted,)
+                connection.execute(b"BEGIN", prepare=True)
+                connection.execute(CHANGE, prepare=True)
+                os.kill(wait_until("the worker to be there", lambda: worker_of(node)), signal.SIGKILL)
+                wait_until("the worker to be gone", lambda: worker_of(node) is None)
+                with pytest.raises(psycopg.Error, match="has ended"):  # so it had held that one, too
+                    connection.execute(b"COMMIT", prepare=True)
+
+        await trio.to_thread.run_sync(ask)
+
+
 async def test_the_worker_ends_when_nobody_needs_it(tmp_path: Path) -> None:
     async with served(tmp_path, program=ALWAYS_AWAY) as node:
 

@@ -18,7 +18,6 @@ from query.errors import SqlError
 from query.execution.holders import Holder
 from query.execution.locks import RowLocks
 from query.execution.pieces import ChangedRows
-from query.execution.runner import Runner
 from query.execution.short_reads import ShortReads
 
 LOOKED_UP_MAX = 1000
@@ -105,25 +104,6 @@ class LockedRows:
             self._stamps.setdefault(table, {})[row] = stamp
         self._last.clear()
         return True
-
-    def are_old(self, found: Iterable[tuple[int, int, int]], runner: Runner, *, is_snapshot: bool) -> bool:
-        """Whether one of the rows that a statement changes is another one by now, so that it has to begin anew.
-
-        Somebody had it while the statement was computed in a thread, and let go of it before it was locked.
-
-        Raises:
-            SqlError: 40001: the transaction would find the same again.
-        """
-        if is_snapshot:
-            self.refuse_old(found)
-        elif runner.was_aside:
-            for each in islice((each for each in found if each[1] > 0), LOOKED_UP_MAX):
-                if self._now.stamp(each[0], each[1]) != each[2]:
-                    if each in self._outdated:
-                        raise SqlError("40001", "could not serialize access due to concurrent update")
-                    self._outdated.add(each)
-                    return True
-        return False
 
     def refuse_old(self, found: Iterable[tuple[int, int, int]]) -> None:
         """See that rows of a transaction that sees an old state are still as they were. If there are many, the last

@@ -7,7 +7,7 @@ entry; else they lie in the overlay, where later statements find them.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from collections.abc import Sequence as Several
 from contextlib import contextmanager
 from dataclasses import field
@@ -27,6 +27,7 @@ from query.execution.own_sequences import OwnSequences
 from query.execution.pieces import ChangedRows
 from query.execution.plans import OldPlan, Plan
 from query.execution.proposing import changed_rows, propose
+from query.execution.races import Races
 from query.execution.rules import is_plain
 from query.execution.savepoints import Savepoint, place_of
 from query.execution.sequences import NoValueLeft
@@ -262,11 +263,12 @@ class Transaction:
         for written in changes:
             if self.is_read_only and not self._is_temporary(written.table):
                 raise SqlError("25006", f"cannot execute {written.kind.upper()} in a read-only transaction")
-        version = self.tools.overlay.version
+        version, races = self.tools.overlay.version, Races(self.tools, (each.table for each in changes))
         while True:
             for written in changes if self.tools.locks.tables else ():
                 await self.lock_table(written.table, WRITING)
             settling = self._settling()
+            races.begin()
             try:
                 self.locked.begin_statement()
                 find, error = partial(self._checked, partial(job, settling)), None
@@ -292,15 +294,16 @@ class Transaction:
                     other = self.tools.locks.take(self._holder, rows, strength_of(each.written, each.table))
             if other is None and settling.keys:
                 other = self.tools.locks.take_keys(self._holder, settling.keys, is_last=is_last)
-            if other is None and not self._are_old(found):
+            if other is None and not await self._are_old(found, races):
                 return found
             self._again(version)
             if other is not None and other is not self._holder:
                 await self.wait_for(other)
 
-    def _are_old(self, found: Several[Changed]) -> bool:
-        every = (each for change in found for each in change.rows)
-        return self.locked.are_old(every, self.tools.runner, is_snapshot=self.has_snapshot)
+    async def _are_old(self, found: Several[Changed], races: Races) -> bool:
+        if self.has_snapshot:  # it would find the same again
+            self.locked.refuse_old(each for change in found for each in change.rows)
+        return not self.has_snapshot and await races.is_lost(found)
 
     async def lock_table(self, table: int, mode: str, *, wait: bool = True) -> None:
         """LOCK TABLE, for sessions of this process. Raises 55P03 if somebody has it, and this one does not wait."""
@@ -343,8 +346,11 @@ class Transaction:
         """Have other definitions from now on."""
         self.catalog = self.catalog.with_changes(changes)
         self._objects.update(changes)
-        for oid, now in changes:
-            if isinstance(now, Table):
+        self._show(oid for oid, _ in changes)
+
+    def _show(self, changed: Iterable[int]) -> None:
+        for oid in changed:
+            if isinstance(now := self.catalog.find(oid), Table):
                 stored = self.stored.find(oid)
                 self.tools.overlay.show(now, stored if isinstance(stored, Table) else None)
 
@@ -368,14 +374,10 @@ class Transaction:
         del self.savepoints[place + 1 :]
         self.tools.overlay.undo(found.version)
         self.tools.locks.release(self._holder, kept=found.locks)
-        changed = self._objects.keys()
-        self._objects, self.restarts = dict(found.objects), dict(found.restarts)
+        changed, self._objects, self.restarts = self._objects, dict(found.objects), dict(found.restarts)
         is_old = found.catalog.version != self.stored.version
         self.catalog = self._with_own(self.tools.temporary.over(self.stored)) if is_old else found.catalog
-        for oid in changed:
-            if isinstance(now := self.catalog.find(oid), Table):
-                stored = self.stored.find(oid)
-                self.tools.overlay.show(now, stored if isinstance(stored, Table) else None)
+        self._show(changed)
         return found.parameters
 
     async def commit(self) -> None:

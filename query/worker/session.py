@@ -11,6 +11,7 @@ from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.plans import Plan, PreparedStatement
 from query.execution.prompt import PromptTransaction
+from query.execution.races import Races
 from query.execution.row_numbers import RowNumbers
 from query.execution.settling import Changed, Settling, strength_of
 from query.execution.transaction import FEW_ROWS
@@ -28,9 +29,6 @@ ClaimRows = Callable[[int, int, RowNumbers], Awaitable[bool]]
 """Has the sessions of the first process wait for rows of a table, by the strength of the lock. False: one of them had
 such a row until now: look again."""
 
-RACES_MAX = 3
-"""So often a statement is computed anew for rows that are changed through other nodes; then its commit is refused."""
-
 
 class ClaimingTransaction(PromptTransaction):
     """A transaction whose rows others may have who are not of this process."""
@@ -46,32 +44,18 @@ class ClaimingTransaction(PromptTransaction):
     async def _changed(
         self, changes: Sequence[WrittenChange], job: Callable[[Settling], list[Changed]], *, is_last: bool
     ) -> list[Changed]:
-        races, connection = 0, self.tools.connection
+        races = Races(self.tools, (each.table for each in changes))
         while True:
             version = self.tools.overlay.version
-            entries = [connection.changed_by(each.table) for each in changes]
+            races.begin()
             found = await super()._changed(changes, job, is_last=is_last)
-            if await self._claim(found):
-                is_quiet = entries == [connection.changed_by(each.table) for each in changes]
-                if is_quiet or races == RACES_MAX or await self._are_as_found(found):
-                    return found
-                races += 1
+            if await self._claim(found) and not await races.is_lost_to_any(found):
+                return found
             self._again(version)
 
-    def _are_old(self, found: Sequence[Changed]) -> bool:
+    async def _are_old(self, found: Sequence[Changed], races: Races) -> bool:
         """Not before they are claimed: one that others change all the time would be old each time."""
-        return self.has_snapshot and super()._are_old(found)
-
-    async def _are_as_found(self, changes: Sequence[Changed]) -> bool:
-        """Whether nobody has changed one of the rows before it was claimed."""
-
-        def is_as_found(change: Changed) -> bool:
-            stamps = [(row.number, row.stamp) for row in change.outcome.rows if row.number > 0]
-            text = f"SELECT 1 FROM main.t{change.table.oid} WHERE _id = ? AND _stamp = ?"
-            return not stamps or sum(1 for _ in self.tools.connection.sqlite.executemany(text, stamps)) == len(stamps)
-
-        with self.planned():
-            return await self.tools.runner.run(lambda: all(map(is_as_found, changes)), is_long=True)
+        return self.has_snapshot and await super()._are_old(found, races)
 
     async def _claim(self, changes: Sequence[Changed]) -> bool:
         runner = self.tools.runner

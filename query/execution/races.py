@@ -1,0 +1,82 @@
+"""Rows that somebody has changed between the moments at which a statement found them and locked them.
+
+At READ COMMITTED such a statement begins anew, as PostgreSQL looks at the row again; else its commit would be refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import apsw
+
+from query.errors import SqlError
+from query.execution.locked_rows import LOOKED_UP_MAX
+from query.execution.settling import Changed
+from query.execution.tools import Tools
+
+RACES_MAX = 3
+"""So often a statement is computed anew for rows that are changed through other nodes; then its commit is refused."""
+
+
+class Races:
+    """Those of one statement.
+
+    Args:
+        tools: Of its session.
+        tables: That it changes.
+    """
+
+    def __init__(self, tools: Tools, tables: Iterable[int]) -> None:
+        self._tools = tools
+        self._tables = tuple(tables)
+        self._entries: list[int] = []
+        self._lost = 0
+        self._outdated: set[tuple[int, int, int]] = set()
+
+    def begin(self) -> None:
+        """The statement is about to look for its rows."""
+        self._entries = self._last_entries()
+
+    async def is_lost(self, changes: Sequence[Changed]) -> bool:
+        """Whether it has to begin anew, now that it has the locks of what it has found: another session of this
+        process had a row while the statement was computed in a thread, and let go of it before it was locked.
+
+        Raises:
+            SqlError: 40001, the row is as its own transaction has changed it, and would be found again; as
+                `is_lost_to_any`.
+        """
+        if not self._tools.runner.was_aside:
+            return False
+        if sum(len(change.numbers) for change in changes) > LOOKED_UP_MAX:
+            return await self.is_lost_to_any(changes)
+        for each in (each for change in changes for each in change.rows if each[1] > 0):
+            if self._tools.short_reads.stamp(each[0], each[1]) != each[2]:
+                if each in self._outdated:
+                    raise SqlError("40001", "could not serialize access due to concurrent update")
+                self._outdated.add(each)
+                return True
+        return False
+
+    async def is_lost_to_any(self, changes: Sequence[Changed]) -> bool:
+        """The same for any number of rows, and whichever process has had them.
+
+        Raises:
+            SqlError: 57014, it was cancelled, or has taken too long.
+        """
+        if self._lost == RACES_MAX or self._entries == self._last_entries():
+            return False
+        if await self._tools.runner.run(lambda: all(map(self._is_as_found, changes)), is_long=True):
+            return False
+        self._lost += 1
+        return True
+
+    def _last_entries(self) -> list[int]:
+        return [self._tools.connection.changed_by(table) for table in self._tables]
+
+    def _is_as_found(self, change: Changed) -> bool:
+        stamps = [(row.number, row.stamp) for row in change.outcome.rows if row.number > 0]
+        text = f"SELECT 1 FROM main.t{change.table.oid} WHERE _id = ? AND _stamp = ?"
+        try:
+            return not stamps or sum(1 for _ in self._tools.connection.sqlite.executemany(text, stamps)) == len(stamps)
+        except apsw.SQLError:  # the table is gone, which the statement is told when it begins anew
+            return False

@@ -81,6 +81,8 @@ class Alone:
 
     def _run(self, entry: bytes, context: Context) -> Result:
         while True:
+            if self.part.is_overdue:  # in a node a thread sees to that
+                self.part.settle()
             with suppress(Unfinished):
                 return self.part.run(entry, context)
 

@@ -24,7 +24,8 @@ from tests.conformance.shares import Share
 
 DATA = Path(__file__).parents[3] / "shared/data/sqllogictest"
 
-QUERIES_A_SHARE = 1000
+QUERIES_A_SHARE = 10_000
+"""For each share all statements of its file are executed, which takes as long as some thousand queries."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -200,6 +200,9 @@ class Session(Protocol):
     def idle_s_max(self) -> float:
         """How long a client may say nothing, as the session stands now; inf: for ever."""
 
+    def statement_s_max(self) -> float:
+        """How long one message may be answered with rows; inf: for ever."""
+
     def take_notices(self) -> Sequence[Notice]:
         """What is to be told since the last call."""
 

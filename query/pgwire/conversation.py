@@ -19,7 +19,7 @@ from query.errors import SqlError, aborted, told_of, unsupported
 from query.pgwire import messages, replies, requests
 from query.pgwire.client_line import ClientGone, Line, TooQuiet
 from query.pgwire.framing import FatalError
-from query.pgwire.limits import WireLimits
+from query.pgwire.limits import Streaming, WireLimits
 from query.pgwire.portals import Portals
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.row_codecs import RowsWriter
@@ -243,7 +243,7 @@ class Conversation:
 
     async def _give_rows(self, execution: Execution, write: RowsWriter | None, limit: int) -> tuple[int, bool]:
         """Send rows, at most so many (0: all); returns how many there were, and whether there are no more."""
-        given, wanted = 0, ROWS_FIRST
+        given, wanted, streaming = 0, ROWS_FIRST, Streaming(self._session.statement_s_max)
         while True:
             asked = min(wanted, limit - given) if limit else wanted
             try:
@@ -265,6 +265,7 @@ class Conversation:
                 return given, True
             if given == limit:
                 return given, False
+            streaming.check()
 
     # --- COPY ---------------------------------------------------------------------------------------------------------
 
@@ -276,7 +277,9 @@ class Conversation:
 
     async def _copy_out(self, copy: CopyOut) -> None:
         self._say(replies.copy_response(b"H", copy.columns, copy.binary))
+        streaming = Streaming(self._session.statement_s_max)
         while rows := await copy.read():
+            streaming.check()
             self._say(replies.copy_rows(rows))
             await self._send()
         self._say(replies.COPY_DONE)

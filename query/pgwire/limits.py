@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+import trio
+
 from mesh.dataclass import dataclass
+from query.errors import SqlError
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,3 +28,22 @@ class WireLimits:
 
 
 DEFAULT_LIMITS = WireLimits()
+
+
+class Streaming:
+    """Rows that go out block by block: each is found in time, and `statement_timeout` is for all of them.
+
+    Args:
+        limit_s: Tells it; counted from the first block on, so that a short answer looks at no clock.
+    """
+
+    def __init__(self, limit_s: Callable[[], float]) -> None:
+        self._limit_s = limit_s
+        self._ends: float | None = None
+
+    def check(self) -> None:
+        """A block was sent, and there are more. Raises 57014 if the time is over."""
+        if self._ends is None:
+            self._ends = trio.current_time() + self._limit_s()
+        elif trio.current_time() >= self._ends:
+            raise SqlError("57014", "canceling statement due to statement timeout")

@@ -358,6 +358,9 @@ class SqlSession:
     def fail(self) -> None:
         transactions.fail(self.state)
 
+    def statement_s_max(self) -> float:
+        return self.state.bearings.limit_s
+
     def idle_s_max(self) -> float:
         state = self.state
         if state.standing is Standing.IDLE:

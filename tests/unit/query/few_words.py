@@ -103,6 +103,9 @@ class FewWords:
     def take_notices(self) -> Sequence[Notice]:
         return ()
 
+    def statement_s_max(self) -> float:
+        return inf
+
     def idle_s_max(self) -> float:
         return inf
 

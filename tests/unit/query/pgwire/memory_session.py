@@ -328,6 +328,9 @@ class MemorySession:
         notices, self.notices = self.notices, []
         return notices
 
+    def statement_s_max(self) -> float:
+        return inf
+
     def idle_s_max(self) -> float:
         return inf
 

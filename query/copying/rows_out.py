@@ -25,6 +25,8 @@ def line_writer(
     delimiter = options.delimiter
 
     def write(rows: Sequence[Row]) -> list[bytes]:
+        if not writers:  # SQLite knows no such rows, and gives a NULL for each
+            return [b"\n"] * len(rows)
         return [
             (delimiter.join([cell(value) for cell, value in zip(writers, row, strict=True)]) + "\n").encode()
             for row in rows

@@ -58,7 +58,9 @@ def rows_writer(columns: Sequence[ResultColumn], formats: Sequence[int], setting
     count = len(writers)
 
     def write(rows: Sequence[Row]) -> bytes:
-        if len(rows) > FEW and count:
+        if not count:  # SQLite knows no such rows, and gives a NULL for each
+            return ROW(b"D", 6, 0) * len(rows)
+        if len(rows) > FEW:
             columns = zip(*rows, strict=True)
             written = [_cells(write_cell, column) for write_cell, column in zip(writers, columns, strict=True)]
             bodies = map(b"".join, zip(*written, strict=True))

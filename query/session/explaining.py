@@ -13,6 +13,7 @@ from query.definitions import Table
 from query.errors import SqlError, unsupported
 from query.execution.plans import make_plan
 from query.execution.portals import Given
+from query.execution.sqlite_errors import translated
 from query.execution.transaction import Transaction
 from query.parse import command_tree as commands
 from query.parse import tree
@@ -80,7 +81,8 @@ def _steps(
     depths = {0: -1}
     steps = []
     inputs = (None,) * found.inputs
-    for number, parent, _, detail in connection.sqlite.execute(f"EXPLAIN QUERY PLAN {found.text}", inputs):
+    rows = translated(lambda: list(connection.sqlite.execute(f"EXPLAIN QUERY PLAN {found.text}", inputs)))
+    for number, parent, _, detail in rows:
         assert isinstance(number, int) and isinstance(parent, int), "they are numbers"
         depth = depths[number] = depths.get(parent, -1) + 1
         text = _NUMBERED.sub(lambda known: _name(state, transaction, int(known[1]), known[0]), str(detail))

@@ -357,16 +357,16 @@ class ChangeBinder(ThroughViews):
         if not written.columns:
             self._immediate(table, [key.oid for key in table.keys])
             return ()
-        names = [each.parts[-1] if isinstance(each, tree.Name) else as_text(each) for each in written.columns]
-        wanted = {column.number for column in _live(table) if column.name in names}
+        wanted = {each.parts[-1] if isinstance(each, tree.Name) else as_text(each) for each in written.columns}
+        names = {column.number: column.name for column in table.columns}  # each index has its own for an expression
         for each in written.columns:
             if isinstance(each, tree.Name) and not any(column.name == each.parts[-1] for column in _visible(table)):
                 raise SqlError("42703", f'column "{each.parts[-1]}" does not exist', position=written.columns_at + 1)
-        found = [key.oid for key in table.keys if set(key.columns) == wanted]
+        found = [key.oid for key in table.keys if {names[number] for number in key.columns} == wanted]
         condition = "" if written.where is None else as_text(written.where)
         for index in self.context.catalog.indexes(table.oid):
             is_meant = not index.where or as_text(parse_expression(index.where)) == condition
-            if index.unique and is_meant and {part.column for part in index.parts} == wanted:
+            if index.unique and is_meant and {names.get(part.column) for part in index.parts} == wanted:
                 found.append(index.oid)
         if not found:
             what = "there is no unique or exclusion constraint matching the ON CONFLICT specification"

@@ -28,6 +28,7 @@ from query.bound import (
     FrameLimit,
     Grouped,
     Input,
+    Relabel,
     RowOf,
     Sorting,
     Windowed,
@@ -201,7 +202,8 @@ class Calls(Expressions):
         self, function: Function, arguments: tuple[Bound, ...], call: tree.Call, scope: Scope, clause: Clause
     ) -> Bound:
         order = self.sorting(call.order, scope)
-        if call.distinct and any(key.expression not in arguments for key in order):
+        written = (*arguments, *(each.operand for each in arguments if isinstance(each, Relabel)))  # varchar as text
+        if call.distinct and any(key.expression not in written for key in order):
             what = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list"
             raise SqlError("42P10", what, position=call.at + 1)
         filtered = None

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from query.bind.array_casts import with_cast_items
 from query.bind.coercions import Coercions, common_typmod, located
 from query.bind.folding import folded
 from query.bind.guesses import missing_column, missing_relation
@@ -356,7 +357,7 @@ class Expressions(Coercions):
         type_, typmod = self.type_named(found.type)
         if isinstance(found.operand, tree.Array) and found.operand.items == ():
             return ArrayOfItems(type_, (), nested=False)
-        operand = self.bind(found.operand, scope)
+        operand = self.bind(with_cast_items(found) if type_of(type_).element else found.operand, scope)
         # What a literal cannot be is the literal's fault.
         with located(found.operand.at if isinstance(found.operand, tree.Literal) else found.at):
             cast = self.cast(operand, type_, Occasion.EXPLICIT, typmod=typmod)

@@ -53,12 +53,16 @@ class Grouping(Expressions):
         """The expressions that rows are grouped by, and the sets of them if there are several groupings."""
         scope.clause = Clause("GROUP BY")
         found: list[Bound] = []
+        numbered: dict[int, Bound] = {}
         has_sets = any(isinstance(item, tree.GroupingSets) for item in written.group_by)
 
         def place(each: tree.Expression) -> int:
-            expression = self._group_expression(each, targets, outputs, scope)
+            number = self._result_named(each, outputs, scope)
+            expression = self._groupable(targets[number - 1], each.at) if number else self.known(self.bind(each, scope))
             if isinstance(expression, Constant) and has_sets:
                 expression = _apart(expression, targets)
+            elif has_sets and number:
+                expression = _apart_from_earlier(number, targets, numbered)
             if expression not in found:
                 found.append(expression)
             return found.index(expression)
@@ -74,22 +78,18 @@ class Grouping(Expressions):
             sets = [places for number, places in enumerate(sets) if set(places) not in map(set, sets[:number])]
         return found, tuple(sets)
 
-    def _group_expression(
-        self, written: tree.Expression, targets: Sequence[Bound], outputs: Sequence[Output], scope: Scope
-    ) -> Bound:
-        """A column of FROM before one of the result, unlike in ORDER BY; a number is one of the result's."""
+    def _result_named(self, written: tree.Expression, outputs: Sequence[Output], scope: Scope) -> int:
+        """Which column of the result this means, from 1; 0: none. One of FROM comes first, unlike in ORDER BY."""
         if isinstance(written, tree.Literal) and written.kind == "integer":
             place = int(written.text)
-            if not 0 < place <= len(targets):
+            if not 0 < place <= len(outputs):
                 raise SqlError("42P10", f"GROUP BY position {place} is not in select list", position=written.at + 1)
-            return self._groupable(targets[place - 1], written.at)
+            return place
         if isinstance(written, tree.Name) and len(written.parts) == 1:
             name = written.parts[0]
             if not any(column.name == name for column in scope.namespace.columns):
-                named = [target for target, output in zip(targets, outputs, strict=True) if output.name == name]
-                if named:
-                    return self._groupable(named[0], written.at)
-        return self.known(self.bind(written, scope))
+                return next((place for place, output in enumerate(outputs, 1) if output.name == name), 0)
+        return 0
 
     def _groupable(self, value: Bound, at: int) -> Bound:
         if isinstance(value, Aggregated):
@@ -193,6 +193,20 @@ def _apart(constant: Constant, targets: list[Bound]) -> Bound:
     marked = Relabel(constant.type, constant, constant.typmod)
     targets[:] = [marked if target is constant else target for target in targets]
     return marked
+
+
+def _apart_from_earlier(number: int, targets: list[Bound], numbered: dict[int, Bound]) -> Bound:
+    """The column of the result that has this number; of two equal ones a set may have one alone.
+
+    Args:
+        numbered: Those that rows are grouped by so far, which this one joins.
+    """
+    if number not in numbered:
+        value = targets[number - 1]
+        while value in numbered.values():
+            value = Relabel(value.type, value, value.typmod)
+        numbered[number] = targets[number - 1] = value
+    return numbered[number]
 
 
 def _joined(*sets: Places) -> Places:

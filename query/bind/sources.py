@@ -26,6 +26,7 @@ from query.bound import (
     SystemScan,
     TableScan,
 )
+from query.bound_parts import rewritten
 from query.definitions import Index, Table, View
 from query.definitions import Sequence as SequenceOf
 from query.errors import SqlError
@@ -170,6 +171,8 @@ class Sources(FunctionSources):
         left, before = self._source(written.left, scope)
         beside = replace_namespace(scope, scope.namespace.around(before))
         right, behind = self._source(written.right, beside)
+        if written.kind in ("right", "full"):
+            _refuse_lateral(right, before, written.at)
         names = written.using
         if written.natural:
             others = {column.name for column in behind.columns}
@@ -211,6 +214,20 @@ class Sources(FunctionSources):
         rest = tuple(column for column in (*before.columns, *behind.columns) if column.name not in names)
         condition = conditions[0] if len(conditions) == 1 else Logic("and", tuple(conditions))
         return condition, Namespace(before.relations + behind.relations, (*merged, *rest))
+
+
+def _refuse_lateral(right: BoundSource, left: Namespace, at: int) -> None:
+    """Rows that are made for each row beside them cannot be there without one."""
+    columns = ((column.value, each.name) for each in left.relations for column in each.columns)
+    names = {value: name for value, name in columns if isinstance(value, ColumnOf)}
+
+    def look(part: object) -> None:
+        if isinstance(part, ColumnOf) and part in names:
+            what = f'invalid reference to FROM-clause entry for table "{names[part]}"'
+            detail = "The combining JOIN type must be INNER or LEFT for a LATERAL reference."
+            raise SqlError("42P10", what, detail=detail, position=at + 1)
+
+    rewritten(right, look)
 
 
 def replace_namespace(scope: Scope, namespace: Namespace) -> Scope:

@@ -177,7 +177,7 @@ def minus(value: bytes, steps: int) -> bytes:
 @LIBRARY.scalar("inetmi")
 def distance(first: bytes, second: bytes) -> int:
     one, other = _pair(first, second, "subtract")
-    steps = one.number - other.number
+    steps = (one.number - other.number + 2**127) % 2**128 - 2**127  # in IPv6 the last address is next to the first
     if not -(2**63) <= steps < 2**63:
         raise SqlError("22003", "result is out of range")
     return steps

@@ -79,7 +79,11 @@ def _logarithm_place(number: Decimal) -> int:
         # ln(1 + x) is nearly x.
         rest = EXACT.subtract(number, ONE)
         return rest.adjusted() if rest else 0
-    return int(math.log10(abs(float(_digits(8).ln(number)))))
+    # By two digits to the base 10,000, as `estimate_ln_dweight`: near a power of ten a better guess is another one.
+    weight = number.adjusted() // 4 * 4
+    if (first := number.scaleb(-weight, EXACT)) != int(first):
+        first, weight = first.scaleb(4, EXACT), weight - 4
+    return int(math.log10(abs(math.log(int(first)) + weight * math.log(10))))
 
 
 def _check_logarithm(*numbers: Decimal) -> None:

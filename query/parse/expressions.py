@@ -73,8 +73,8 @@ class Expressions(Calls):
                 strength = STRENGTH.get(token.text, OTHER)
                 if strength < least or (strength == COMPARISON and compared):
                     return left if strength < least else self.refuse()
-                compared = strength == COMPARISON
                 left = self._operation(left, self.advance(), strength)
+                compared = strength == COMPARISON and not isinstance(left, Quantified)  # its bracket has ended it
             elif token.kind is Kind.WORD and (strength := self._strength_of_word(token)) >= least:
                 left = self._with_word(left, strength)
             else:

@@ -404,5 +404,16 @@ select exists (select 1) and not exists (select where false), (select true) is t
 select 1 from (select 1) x group by ()
 select count(*) from (values (1),(2)) v(x) group by x > 1, x > 1
 select x from (values (1),(2)) v(x) group by 1 having 1 = 1 order by 1 desc
+select x, x::int, count(*) from (values (1),(2)) v(x) group by cube(1, 2)
+select x, x, x, grouping(x) from (values (1),(2)) v(x) group by rollup(1, 2), 1
+select log(exp(100.0))::text, ln(exp(10.0))::text, ln(exp(-10.0))::text, ln(1e40)::text, log(2, 0.00002)::text
+select inet '::1' - ~ inet '::1', ~ inet '::1' - inet '::1', inet '0.0.0.1' - inet '255.255.255.255'
+select x as p, x as q from (values (1),(2)) v(x) group by p, rollup(q)
+select string_agg(distinct x, ',' order by x desc) from (values ('a'::varchar(3)), ('b'), ('a')) v(x)
+select array[1, 'NaN', null]::float8[], array[1, 'a', true]::text[], array[[1.5, 'NaN'], [2, 3]]::numeric(3,0)[]
+select array[x, 1]::text[], array[array[x], '{3}']::int8[], array['{1}'::int[], null]::text[] from (values (2)) v(x)
+select * from (values (1)) v(x) right join lateral generate_series(0, x) g on true
+select * from (values (1)) v(x) full join lateral (select v.x + 1) w on true
+select 1 = all (array[1, 2]) <= true, 1 < any (array[1, 2]) = true
 select $$a$$ || $q$b$q$, e'\t' = chr(9), u&'\00e4' = 'ä', 'a'
 'b'

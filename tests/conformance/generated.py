@@ -8,14 +8,14 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import starmap
 from random import Random
 
 from query import types
 from tests.conformance import shares
 from tests.conformance.generated_expressions import LITERALS, NAMES, Expressions, Forms
-from tests.conformance.mirrored import Asked, Mirror
+from tests.conformance.mirrored import Answer, Asked, Mirror
 from tests.conformance.shares import Share
 
 TABLES = ("g1", "g2")
@@ -43,6 +43,9 @@ QUERIES_A_SEED = 5000
 """Then there are other rows."""
 
 REFUSED_SHARE_MAX = 0.05
+
+ONE_FOR_ALL = re.compile(r"\b(distinct|group by|union|intersect|except)\b")
+"""In queries where one of several equal values stands for the others."""
 
 AGGREGATES = {
     "count(*)": 0, "count({})": types.TEXT, "sum({})": types.INT4, "avg({})": types.INT4, "min({})": types.TEXT,
@@ -255,12 +258,32 @@ def compare(mirror: Mirror, random: Random, count: int) -> Iterator[Asked]:
     queries = Queries(random, Forms())
     while count:
         texts = [queries.query() for _ in range(min(count, QUERIES_AT_ONCE))]
+        unsure: list[tuple[str, Answer, Answer, Sequence[int] | None]] = []
         for text, right in zip(texts, mirror.judge_all(texts), strict=True):
             if right.sqlstate.startswith("42"):
                 continue
             count -= 1
             ordered: Sequence[int] | None = range(len(right.types)) if " order by 1" in text else None
-            yield Asked(text, mirror.ask(text).in_one_form().difference(right.in_one_form(), sorted_by=ordered))
+            ours, right = mirror.ask(text).in_one_form(), right.in_one_form()
+            cause = ours.difference(right, sorted_by=ordered)
+            if cause == "another order" or (cause == "other rows" and ONE_FOR_ALL.search(text)):
+                unsure.append((text, ours, right, ordered))
+            else:
+                yield Asked(text, cause)
+        for text, ours, right, ordered in unsure:
+            yield Asked(text, _by_equality(mirror, ours).difference(_by_equality(mirror, right), sorted_by=ordered))
+
+
+def _by_equality(mirror: Mirror, answer: Answer) -> Answer:
+    """With one text for values that PostgreSQL finds equal: 0 and -0, `1 day` and `24:00:00`. SQL leaves open which of
+    them is sorted first, and which stands for both."""
+
+    def form(value: str | None, type_: int) -> str | None:
+        if value is not None and type_ == types.INTERVAL:
+            return mirror.judge(f"select interval_hash_extended('{value}', 0)").rows[0][0]
+        return "0" if value == "-0" and type_ in (types.FLOAT4, types.FLOAT8) else value
+
+    return replace(answer, rows=tuple(tuple(map(form, row, answer.types)) for row in answer.rows))
 
 
 def is_wrong(cause: str) -> bool:

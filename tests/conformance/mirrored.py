@@ -204,7 +204,7 @@ class Mirror:
 
     def judge(self, query: str) -> Answer:
         """What the real server answers."""
-        return _answer(self.server.pgconn.exec_(query.encode()))
+        return answer_of(self.server.pgconn.exec_(query.encode()))
 
     def judge_all(self, statements: Iterable[str]) -> Iterator[Answer]:
         """What the real server answers to each; it goes on with the next ones while an answer is looked at."""
@@ -226,7 +226,7 @@ class Mirror:
             while (rest := connection.get_result()) is None or rest.status != ExecStatus.PIPELINE_SYNC:
                 pass
             waiting -= 1
-            yield _answer(result)
+            yield answer_of(result)
             if waiting <= STATEMENTS_AT_ONCE // 2:
                 waiting += send(STATEMENTS_AT_ONCE // 2)
         connection.exit_pipeline_mode()
@@ -363,7 +363,8 @@ class Mirror:
         self._store.apply(SQL.encode(Commit(tuple(objects), tuple(tables))))
 
 
-def _answer(result: psycopg.pq.abc.PGresult) -> Answer:
+def answer_of(result: psycopg.pq.abc.PGresult) -> Answer:
+    """As libpq has it."""
     if sqlstate := _sqlstate(result):
         primary = result.error_field(psycopg.pq.DiagnosticField.MESSAGE_PRIMARY) or b""
         return Answer(sqlstate, primary.decode())

@@ -56,7 +56,7 @@ def compare(mirror: Mirror, name: str) -> Iterator[Asked]:
                 continue
             if not _is_query(text) or mirror.has_failed:
                 mirror.run(text, step.get("copy_in") or "")
-                is_fresh = is_fresh and _code(text).startswith(WITHOUT_EFFECT)
+                is_fresh = is_fresh and code_of(text).startswith(WITHOUT_EFFECT)
                 continue
             if not is_fresh:
                 mirror.refresh()
@@ -76,10 +76,12 @@ def _difference(mirror: Mirror, text: str) -> str:
 
 def _is_query(text: str) -> bool:
     """Whether it only reads."""
-    return _code(text).startswith(WORDS_OF_QUERIES) and not (_code(text).startswith("with") and CHANGES.search(text))
+    return code_of(text).startswith(WORDS_OF_QUERIES) and not (
+        code_of(text).startswith("with") and CHANGES.search(text)
+    )
 
 
-def _code(text: str) -> str:
+def code_of(text: str) -> str:
     """Without the comments that it begins with."""
     lines = [line for line in text.splitlines() if line.strip() and not line.lstrip().startswith("--")]
     return " ".join(lines).strip().lower()

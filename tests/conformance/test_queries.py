@@ -11,7 +11,7 @@ from random import Random
 import psycopg
 import pytest
 
-from tests.conformance import counts, data_sets, generated, regression, sqllogictest
+from tests.conformance import counts, data_sets, generated, regression, regression_statements, sqllogictest
 from tests.conformance.mirrored import Mirror
 from tests.postgres import Postgres
 
@@ -63,6 +63,14 @@ def test_no_query_of_postgresqls_regression_files_is_answered_worse_than_before(
     asked = list(regression.compare(mirror, name))
     right = sum(not each.cause for each in asked)
     assert right >= counts.known()[f"regression/{name}"][0], [each for each in asked if each.cause]
+
+
+@pytest.mark.parametrize("name", ["errors", "update"])
+def test_no_statement_of_postgresqls_regression_files_is_done_worse_than_before(postgres: Postgres, name: str) -> None:
+    outside("postgres-regress")
+    asked = regression_statements.compare(postgres, name)
+    assert not [each for each in asked if each.cause.startswith("XX")]
+    assert sum(not each.cause for each in asked) >= counts.known()[f"statements/{name}"][0]
 
 
 @pytest.mark.parametrize("name", FOLDERS)

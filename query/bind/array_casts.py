@@ -11,20 +11,22 @@ from query.parse import tree
 
 
 def with_cast_items(cast: tree.Cast) -> tree.Expression:
-    """The operand of a cast to an array; if it lists constants, at any depth, those are cast before.
+    """The operand of a cast to an array; if it lists nothing but constants, at any depth, those are cast before.
 
-    Of other items nobody knows yet whether they are arrays themselves.
+    Of other items nobody knows yet whether they are arrays themselves, nor of texts and NULLs alone.
     """
     operand = cast.operand
     if not isinstance(operand, tree.Array) or not isinstance(operand.items, tuple) or not cast.type.dimensions:
         return operand
-    if not any(isinstance(item, tree.Array) or _is_single(item) for item in operand.items):
+    if all(isinstance(item, tree.Array) for item in operand.items):
+        type_ = cast.type
+    elif _are_single(operand.items):
+        type_ = replace(cast.type, dimensions=0)
+    else:
         return operand
-    is_nested = any(isinstance(item, tree.Array) for item in operand.items)
-    type_ = cast.type if is_nested else replace(cast.type, dimensions=0)
     return replace(operand, items=tuple(replace(cast, operand=item, type=type_) for item in operand.items))
 
 
-def _is_single(item: tree.Expression) -> bool:
-    """Whether it is certainly no array: a text or NULL may stand for one."""
-    return isinstance(item, tree.Literal) and item.kind not in ("string", "null")
+def _are_single(items: tuple[tree.Expression, ...]) -> bool:
+    kinds = [item.kind for item in items if isinstance(item, tree.Literal)]
+    return len(kinds) == len(items) and not {"string", "null"}.issuperset(kinds)

@@ -414,6 +414,7 @@ select array[1, 'NaN', null]::float8[], array[1, 'a', true]::text[], array[[1.5,
 select array[x, 1]::text[], array[array[x], '{3}']::int8[], array['{1}'::int[], null]::text[] from (values (2)) v(x)
 select * from (values (1)) v(x) right join lateral generate_series(0, x) g on true
 select * from (values (1)) v(x) full join lateral (select v.x + 1) w on true
+select array[-1, 'NaN']::float8[], array[[], []]::int[]
 select 1 = all (array[1, 2]) <= true, 1 < any (array[1, 2]) = true
 select $$a$$ || $q$b$q$, e'\t' = chr(9), u&'\00e4' = 'ä', 'a'
 'b'

@@ -201,7 +201,8 @@ class Session(Protocol):
         """How long a client may say nothing, as the session stands now; inf: for ever."""
 
     def statement_s_max(self) -> float:
-        """How long one message may be answered with rows; inf: for ever."""
+        """How long one message may be answered with rows that are still being found; inf: for ever, as for those of a
+        change, which may be committed by now."""
 
     def take_notices(self) -> Sequence[Notice]:
         """What is to be told since the last call."""

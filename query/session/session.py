@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, MutableMapping, Sequence
 from functools import partial
 from itertools import count
+from math import inf
 
 import trio
 
@@ -359,7 +360,8 @@ class SqlSession:
         transactions.fail(self.state)
 
     def statement_s_max(self) -> float:
-        return self.state.bearings.limit_s
+        reading = self.state.reading
+        return inf if reading is None or reading.is_over else self.state.bearings.limit_s
 
     def idle_s_max(self) -> float:
         state = self.state

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
-
-import trio
 
 from mesh.dataclass import dataclass
 from query.errors import SqlError
@@ -44,6 +43,6 @@ class Streaming:
     def check(self) -> None:
         """A block was sent, and there are more. Raises 57014 if the time is over."""
         if self._ends is None:
-            self._ends = trio.current_time() + self._limit_s()
-        elif trio.current_time() >= self._ends:
+            self._ends = time.monotonic() + self._limit_s()
+        elif time.monotonic() >= self._ends:
             raise SqlError("57014", "canceling statement due to statement timeout")

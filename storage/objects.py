@@ -27,6 +27,12 @@ from storage.opening import CHUNK_S, Opener
 AHEAD = 8
 """Chunks of one object on their way at once."""
 
+RUN = 4
+"""Chunks that are read in one way to a thread."""
+
+READ_AHEAD = 3 * RUN
+"""With two runs one processor waits now and then, and a download takes a twentieth longer."""
+
 TOGETHER = 32
 """The same of all objects, as far as each can do with fewer: a hundred clients must not take all memory."""
 
@@ -188,9 +194,9 @@ class Objects:
         finally:
             self._transfers -= 1
 
-    def _ahead(self) -> int:
+    def _ahead(self, most: int = AHEAD) -> int:
         """How many chunks of each of them may be on their way at once."""
-        return max(1, min(AHEAD, TOGETHER // self._transfers))
+        return max(1, min(most, TOGETHER // self._transfers))
 
     async def _keep_all(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
         with self._transfer():
@@ -248,23 +254,16 @@ class Objects:
             return
         with self._transfer():
             last = content.size_bytes if end is None else min(end, content.size_bytes)
-            await self._read(content, cipher, emit, first, last, self._ahead())
+            await self._read(content, cipher, emit, first, last)
 
-    async def _read(
-        self,
-        content: Content,
-        cipher: ChunkCipher,
-        emit: Emit,
-        first: int,
-        last: int,
-        ahead: int,
-    ) -> None:
+    async def _read(self, content: Content, cipher: ChunkCipher, emit: Emit, first: int, last: int) -> None:
         refs = unpack_refs(content.refs)
         if len(refs) == 1 and not content.depth:  # most objects: without tasks and threads it takes half the time
             if first < last:
                 await emit(_plain(await self._opener.open_whole(refs[0], cipher))[first:last])
             return
-        length = max(1, ahead // 2)  # one run is opened while the one before it is sent
+        ahead = self._ahead(READ_AHEAD)
+        length = max(1, min(RUN, ahead // 2))  # one run is opened while the one before it is sent
         send, receive = trio.open_memory_channel[list[_Coming]](ahead // length - 1)
 
         async def fetch(coming: _Coming) -> None:
@@ -286,13 +285,15 @@ class Objects:
                     nursery.start_soon(open_run, run)
 
         try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(ask_ahead)
-                async for run in receive:
-                    for coming in run:
-                        if coming.opened is None:
-                            await coming.is_there.wait()
-                        await emit(_plain(coming.opened)[coming.first : coming.end])
+            with self._opener.reading(content.refs) as come_to:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(ask_ahead)
+                    async for run in receive:
+                        for coming in run:
+                            while coming.opened is None:
+                                await coming.is_there.wait()
+                            come_to(coming.opened)
+                            await emit(_plain(coming.opened)[coming.first : coming.end])
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
 

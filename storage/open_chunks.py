@@ -4,6 +4,9 @@ files that are asked for are asked for again, and to open a MiB takes longer tha
 from __future__ import annotations
 
 import random
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from math import inf
 from weakref import WeakValueDictionary
 
@@ -13,6 +16,10 @@ from storage.chunks import Plain
 
 KEPT_MAX = 48
 """Of a MiB each, at most; large files are none of them."""
+
+TRAIL_MAX = 32
+"""Of large files that several read at the same time. Who is no further behind than this finds them open, so he is
+quicker than who goes first, and stays with him."""
 
 KEPT_S = 10.0
 """After the last of them was read."""
@@ -42,6 +49,8 @@ class OpenChunks:
         self._kept: list[OpenChunk] = []
         self._read_at = -inf
         self._has_some = trio.Event()
+        self._readers: Counter[bytes] = Counter()  # of each large file
+        self._trail: dict[OpenChunk, None] = {}  # the oldest first
 
     def get(self, name: bytes) -> OpenChunk | None:
         """One that somebody reads, or is about to open."""
@@ -69,6 +78,30 @@ class OpenChunks:
         place = self._rng.randrange(KEPT_MAX)
         self._kept[place].is_kept = False
         self._kept[place] = chunk
+
+    @contextmanager
+    def reading(self, file: bytes) -> Iterator[Callable[[OpenChunk], None]]:
+        """One more reader of a large file; he tells what he gets of each chunk that he comes to.
+
+        Args:
+            file: Anything that is the same for all its readers.
+        """
+
+        def come_to(chunk: OpenChunk) -> None:
+            if self._readers[file] > 1:
+                self._trail[chunk] = None
+                if len(self._trail) > TRAIL_MAX:
+                    del self._trail[next(iter(self._trail))]
+
+        self._readers[file] += 1
+        try:
+            yield come_to
+        finally:
+            self._readers[file] -= 1
+            if not self._readers[file]:
+                del self._readers[file]
+            if not self._readers:
+                self._trail.clear()
 
     async def run(self) -> None:
         """Let go of what nobody reads any more, until cancelled."""

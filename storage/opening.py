@@ -7,8 +7,8 @@ up with him.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
 import trio
@@ -35,6 +35,10 @@ class Opener:
     async def run(self) -> None:
         """Let go of what was read lately, until cancelled."""
         await self._open_chunks.run()
+
+    def reading(self, refs: bytes) -> AbstractContextManager[Callable[[OpenChunk], None]]:
+        """For as long as somebody reads the object of these chunks; see `OpenChunks.reading`."""
+        return self._open_chunks.reading(refs)
 
     async def open(self, ref: ChunkRef, cipher: ChunkCipher) -> OpenChunk:
         """One chunk, wherever it is."""

@@ -16,7 +16,7 @@ from storage import open_chunks
 from storage.chunk_store import Opened
 from storage.chunks import CHUNK_BYTES, ChunkCipher, Plain
 from storage.index_entries import Content
-from storage.objects import AHEAD, TOGETHER, Objects
+from storage.objects import AHEAD, READ_AHEAD, TOGETHER, Objects
 
 CIPHER = ChunkCipher(b"k" * 32)
 
@@ -92,7 +92,7 @@ async def test_many_clients_get_by_with_a_chunk_each(clients: int, monkeypatch: 
         for each in written:
             nursery.start_soon(objects.read, each.content, CIPHER, ignore)
         await kept.wait_for(clients)
-        assert clients <= kept.under_way <= most + clients
+        assert clients <= kept.under_way <= (READ_AHEAD if clients == 1 else most + clients)
         kept.go_on.set()
 
 
@@ -144,7 +144,7 @@ async def test_an_object_is_written_anew_under_another_key_with_a_few_chunks_in_
     monkeypatch.setattr(kept, "fetch", count)
     again = await objects.rewrite(written.content, CIPHER, other, rest=1.0)
     assert (again.etag, again.content.size_bytes) == (written.etag, written.content.size_bytes)
-    assert len(kept.chunks) == 40 and most <= 2 * AHEAD + 2
+    assert len(kept.chunks) == 40 and most <= READ_AHEAD + AHEAD + 2
     came = bytearray()
 
     async def emit(piece: bytes) -> None:
@@ -192,6 +192,40 @@ async def test_a_chunk_that_many_read_at_the_same_time_is_fetched_and_opened_onc
         assert kept.under_way == 3
         kept.go_on.set()
     assert found == [b"firstotherthird"] * 5
+
+
+@pytest.mark.parametrize(("behind", "is_spared"), [(open_chunks.TRAIL_MAX, True), (open_chunks.TRAIL_MAX + 20, False)])
+async def test_who_is_a_little_behind_another_reader_of_a_large_file_finds_its_chunks_open(
+    monkeypatch: pytest.MonkeyPatch, behind: int, *, is_spared: bool
+) -> None:
+    kept = Kept()
+    kept.go_on.set()
+    copies: Any = kept
+    objects = Objects(copies)
+    monkeypatch.setattr(objects_module, "_cut", lambda pieces: pieces)
+    monkeypatch.setattr(content_module, "CHUNK_BYTES", 5)
+    pieces = [b"%05d" % number for number in range(behind)]
+
+    async def stream() -> AsyncIterator[bytes]:
+        for piece in pieces:
+            yield piece
+
+    content = (await objects.write(stream(), CIPHER)).content
+    kept.here = set(kept.chunks)
+    found = bytearray()
+
+    async def slowly(piece: Plain) -> None:
+        if not found:
+            await objects.read(content, CIPHER, ignore)  # another one overtakes him, and is gone
+        found.extend(piece)
+
+    await objects.read(content, CIPHER, slowly)
+    assert found == b"".join(pieces)
+    assert (sum(kept.ways) == behind) is is_spared
+    for _ in range(2):
+        kept.ways.clear()
+        await objects.read(content, CIPHER, ignore)
+        assert sum(kept.ways) == behind, "nothing stays open for who reads alone"
 
 
 @pytest.mark.autojump

@@ -18,6 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NewType, Protocol
 
+from mesh.allocator import unfilled
 from mesh.errors import DiskError, ExhaustedError, MissingError
 
 AFTER_A_FAILURE = "the node stopped and lost nothing that it promised: look after this disk, then start it again"
@@ -164,7 +165,7 @@ class RealDisk:
     def read_at_once(self, file: File, offset: int, size_bytes: int) -> bytes | bytearray | None:
         if AT_ONCE is None:
             return None
-        found = bytearray(size_bytes)
+        found = unfilled(size_bytes)
         try:
             is_whole = os.preadv(file, (found,), offset, AT_ONCE) == size_bytes
         except OSError:  # it would wait, the file system knows no such read, or the next one says what is wrong

@@ -34,6 +34,20 @@ BUSY_S = 60.0
 between what is used would add up to megabytes."""
 
 
+_new_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t)(
+    ("PyByteArray_FromStringAndSize", ctypes.pythonapi)
+)
+
+
+def unfilled(size_bytes: int) -> bytearray:
+    """So much memory with anything in it, secrets included: for who fills all of it, or shows it to nobody.
+
+    To clear a MiB that no cache holds takes a third as long as to decrypt it, and nobody else has Python's lock then.
+    """
+    made: bytearray = _new_bytearray(None, size_bytes)
+    return made
+
+
 def use_one_arena() -> None:
     """Threads that hold Python's lock one after the other need no heap for each; to be called before there are any."""
     if (adjust := _function("mallopt")) is not None:

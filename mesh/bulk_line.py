@@ -25,6 +25,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from mesh.allocator import unfilled
 from mesh.bulk_work import bulk_turn, shared_rooms
 from mesh.errors import ProtocolError, UnreachableError
 from mesh.mux_events import MESSAGE_BYTES_MAX
@@ -125,10 +126,12 @@ class BulkLine:
 
     def _opened(self, sealed: memoryview, length: int) -> memoryview:
         self._received += 1
+        message = unfilled(length)
         try:
-            return memoryview(self._opening.decrypt(_nonce(self._received), sealed, _LENGTH.pack(length)))
+            self._opening.decrypt_into(_nonce(self._received), sealed, _LENGTH.pack(length), message)
         except InvalidTag as error:
             raise AlteredError("a message does not open") from error
+        return memoryview(message).toreadonly()
 
     async def _fill(self, room: memoryview) -> bool:
         have = 0

@@ -6,6 +6,7 @@ import weakref
 
 import trio
 
+from mesh.allocator import unfilled
 from mesh.clock import NodeClock
 
 ROOMS_MAX = 2
@@ -56,7 +57,7 @@ class Rooms:
         while self._free:
             if len(room := self._free.pop()) >= size_bytes:
                 return room[:size_bytes]
-        return memoryview(bytearray(size_bytes + -size_bytes % ROOM_STEP_BYTES))[:size_bytes]
+        return memoryview(unfilled(size_bytes + -size_bytes % ROOM_STEP_BYTES))[:size_bytes]
 
     def give_back(self, room: memoryview) -> None:
         """What `take` gave, and nobody looks at any more. Who fails need not."""

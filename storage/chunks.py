@@ -25,6 +25,7 @@ from blake3 import blake3
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from mesh.allocator import unfilled
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, UpgradeNeeded
 from storage.chunk_room import ChunkRoom, SmallCompressor
@@ -145,10 +146,12 @@ class ChunkCipher:
         if len(ciphertext) != ref.stored_bytes or len(ciphertext) < OVERHEAD_BYTES or ref.size_bytes > CHUNK_BYTES:
             raise damaged(ref.name, f"it has {len(ciphertext)} bytes")
         sealed = memoryview(ciphertext)
+        room = unfilled(len(sealed) - _NONCE_BYTES - _GCM_TAG_BYTES)
         try:
-            packed = memoryview(self._cipher(ref.tag).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None))
+            self._cipher(ref.tag).decrypt_into(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None, room)
         except InvalidTag as error:
             raise damaged(ref.name, "it does not open") from error
+        packed = memoryview(room).toreadonly()
         packing, length = _HEADER.unpack_from(packed)
         body = packed[_HEADER.size : _HEADER.size + length]
         if packing == Packing.PLAIN:

@@ -89,7 +89,9 @@ class PlainChunks:
         file = disk.open(self._file(name, known.generation))
         try:
             # One byte more than any chunk has: whatever length a damaged inode claims, no memory is taken for it.
-            ciphertext = disk.read(file, 0, min(disk.size(file), SEALED_BYTES_MAX + 1))
+            # Who opens it finds out whether the index was right, and spares a call for each MiB.
+            size_bytes = disk.size(file) if is_compared else known.stored_bytes
+            ciphertext = disk.read(file, 0, min(size_bytes, SEALED_BYTES_MAX + 1))
         except DiskError as error:
             if is_unreadable(error):
                 raise damaged(name, "the disk cannot read it") from error

@@ -5,7 +5,9 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from mesh.allocator import GROWN_BYTES, Tidier
+import pytest
+
+from mesh.allocator import GROWN_BYTES, Tidier, unfilled
 
 MIB = 1 << 20
 LOOK_S = 10.0
@@ -71,3 +73,11 @@ print(before - memory_in_use())
 """
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     assert int(done.stdout) > 20 * MIB
+
+
+@pytest.mark.parametrize("size_bytes", [0, 1, 1 << 20])
+def test_unfilled_memory_is_a_bytearray_like_any_other_and_nobody_elses(size_bytes: int) -> None:
+    room, ordinary = unfilled(size_bytes), bytearray(b"x" * size_bytes)
+    memoryview(room)[:] = ordinary
+    assert type(room) is bytearray and room == ordinary
+    assert sys.getrefcount(room) == sys.getrefcount(ordinary)

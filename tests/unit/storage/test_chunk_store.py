@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from consensus.disk import NoSpace
 from mesh.errors import DamagedError, DiskError, MissingError
 from storage.chunk_folders import FOLDERS, RealFolders
+from storage.chunk_index import ChunkEntry
 from storage.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
 from storage.chunks import name_of
 from storage.packed_segments import PackedSegments
@@ -194,6 +195,21 @@ def test_what_is_opened_is_compared_with_its_name_when_it_does_not_open(tmp_path
     assert store.has([NAME]) == {}, "it was found to be damaged"
     with pytest.raises(MissingError):
         store.get_opened(NAME, opened)
+
+
+def test_a_chunk_whose_length_the_index_has_wrong_is_opened_all_the_same() -> None:
+    index = MemoryIndex()
+    store = store_on(MemoryFolders(), index, is_packed=False)
+    store.put(NAME, CONTENT)
+    index.change({NAME: ChunkEntry(len(CONTENT) - 1, 0, 0)})
+
+    def opened(sealed: bytes | bytearray) -> bytes:
+        if sealed != CONTENT:
+            raise DamagedError("it does not open")
+        return b"plain"
+
+    assert store.get_opened(NAME, opened) == b"plain"
+    assert store.statistics().damaged == 0
 
 
 # --- crashes ---------------------------------------------------------------------------------------------------

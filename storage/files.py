@@ -6,7 +6,6 @@ quorum they are answered from this node's copy, and the caller is told its age a
 
 from __future__ import annotations
 
-import random
 import secrets
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
@@ -29,8 +28,7 @@ from mesh.errors import (
     UsageError,
 )
 from storage.bucket_keys import BucketKey, BucketKeys, Keyring
-from storage.chunks import CHUNK_BYTES
-from storage.content import WITHIN_BYTES_MAX, unpack_refs
+from storage.content import WITHIN_BYTES_MAX
 from storage.incoming import Upload, beginning, error_of, within_quota
 from storage.index_buckets import BucketFacts
 from storage.index_entries import (
@@ -50,7 +48,7 @@ from storage.index_entries import (
 from storage.index_objects import Page
 from storage.index_rules import PART, WEIGHT_MAX, unmet_condition, wrong_key
 from storage.index_tables import KEYS_MAX, IndexTables
-from storage.needed import NeededNames
+from storage.needed import NeededNames, needed_by
 from storage.objects import Emit, Objects, Written, written_within
 from storage.shares import is_proof, proof_of
 from storage.uploads import UPLOAD_S_MAX, Uploads
@@ -76,9 +74,6 @@ FRESH_S_MAX = 8.0
 
 OLD_KEY = "key.old"
 """The ledger's word for what was sealed under a key that a removed node may know (`ForPart`)."""
-
-OBJECTS_AT_ONCE = 200
-"""Are looked at in one turn of the loop."""
 
 
 class Files:
@@ -407,27 +402,7 @@ class Files:
         Raises:
             FreecloudError: A list of chunks could not be read.
         """
-        buckets = self.buckets()
-        about = sum(each.objects + each.old_versions + each.size_bytes // CHUNK_BYTES for each in buckets)
-        needed = NeededNames(about, random.Random())
-        after = "", "", 0
-        while True:
-            await trio.lowlevel.checkpoint()  # there may be millions
-            with self.index() as index:
-                versions = index.all_versions(after=after, limit=OBJECTS_AT_ONCE)
-            if not versions:
-                return needed
-            after = versions[-1][0].name, versions[-1][1].past.key, versions[-1][1].number
-            for bucket, version in versions:
-                if not isinstance(version.past, StoredObject):
-                    continue
-                content = version.past.content
-                if content.depth > 0:
-                    async for name in self._listed_chunks(bucket, content):
-                        needed.add(name)
-                elif content.depth == 0:
-                    for ref in unpack_refs(content.refs):
-                        needed.add(ref.name)
+        return await needed_by(self.buckets(), self.index, self._listed_chunks)
 
     async def _listed_chunks(self, bucket: BucketFacts, content: Content) -> AsyncIterator[bytes]:
         """The names of all chunks of one object, those included that list others."""

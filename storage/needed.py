@@ -10,6 +10,19 @@ from __future__ import annotations
 
 import random
 import struct
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractContextManager
+
+import trio
+
+from storage.chunks import CHUNK_BYTES
+from storage.content import unpack_refs
+from storage.index_buckets import BucketFacts
+from storage.index_entries import Content, StoredObject
+from storage.index_tables import IndexTables
+
+OBJECTS_AT_ONCE = 200
+"""Are looked at in one turn of the loop."""
 
 _WORDS = struct.Struct("<8I")  # a name is a hash: its parts are as good as hashes of it
 _BITS_EACH = 16
@@ -45,3 +58,37 @@ class NeededNames:
             if not bits[place >> 3] >> (place & 7) & 1:
                 return False
         return True
+
+
+async def needed_by(
+    buckets: Sequence[BucketFacts],
+    opened: Callable[[], AbstractContextManager[IndexTables]],
+    listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]],
+) -> NeededNames:
+    """The names of all chunks that any version of an object needs; raises what `listed` raises.
+
+    Args:
+        buckets: All of them, to know about how many there are.
+        opened: The index, for a moment.
+        listed: The names of the chunks of an object that has too many to name them in the index.
+    """
+    about = sum(each.objects + each.old_versions + each.size_bytes // CHUNK_BYTES for each in buckets)
+    needed = NeededNames(about, random.Random())
+    after = "", "", 0
+    while True:
+        await trio.lowlevel.checkpoint()  # there may be millions
+        with opened() as index:
+            versions = index.all_versions(after=after, limit=OBJECTS_AT_ONCE)
+        if not versions:
+            return needed
+        after = versions[-1][0].name, versions[-1][1].past.key, versions[-1][1].number
+        for bucket, version in versions:
+            if not isinstance(version.past, StoredObject):
+                continue
+            content = version.past.content
+            if content.depth > 0:
+                async for name in listed(bucket, content):
+                    needed.add(name)
+            elif content.depth == 0:
+                for ref in unpack_refs(content.refs):
+                    needed.add(ref.name)

@@ -28,8 +28,9 @@ from mesh.errors import (
     UsageError,
 )
 from storage.bucket_keys import BucketKey, BucketKeys, Keyring
+from storage.chunks import CHUNK_BYTES
 from storage.content import WITHIN_BYTES_MAX
-from storage.incoming import Upload, beginning, error_of, within_quota
+from storage.incoming import Upload, beginning, error_of, streamed, within_quota
 from storage.index_buckets import BucketFacts
 from storage.index_entries import (
     FILES,
@@ -210,8 +211,29 @@ class Files:
                     return await self._put_within(bucket_name, key, first, upload, change_s)
                 await self.refresh()
                 return await self._put_within(bucket_name, key, first, upload, change_s)
+        elif (bucket := self._certain_to_take(bucket_name, upload)) is not None:
+            whole = b"".join([piece async for piece in pieces])
+            with suppress(MissingError):  # else this copy knew the bucket before the one that has its name now
+                return await self._put_chunks(bucket, key, streamed(whole), upload, change_s)
+            pieces = streamed(whole)
         await self.refresh()
-        bucket = self.bucket(bucket_name)
+        return await self._put_chunks(self.bucket(bucket_name), key, pieces, upload, change_s)
+
+    def _certain_to_take(self, bucket_name: str, upload: Upload) -> BucketFacts | None:
+        """The bucket, if the leader need not be asked first: this copy has nothing to refuse it for,
+        and it is one chunk, which can be held for a second try."""
+        if not 0 < upload.size_bytes <= CHUNK_BYTES or upload.if_match or upload.if_none_match:
+            return None
+        if self._part().wanted is not None or self._ledger.age() > FRESH_S:  # it may not know who holds chunks now
+            return None
+        with self.index() as index:
+            bucket = index.bucket(bucket_name)
+        return None if bucket is None or bucket.quota_bytes else bucket
+
+    async def _put_chunks(
+        self, bucket: BucketFacts, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
+    ) -> StoredObject:
+        """The bytes go to their holders, and then the index is told."""
         known = self._known(bucket, key)
         if unmet := unmet_condition(known, upload.if_match, upload.if_none_match):
             # It may be met once all has come; whoever asks for this wants to know before he sends it.

@@ -41,6 +41,11 @@ async def _resumed(first: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[by
         yield piece
 
 
+async def streamed(whole: bytes) -> AsyncIterator[bytes]:
+    """A stream of one piece."""
+    yield whole
+
+
 async def within_quota(
     pieces: AsyncIterable[bytes], bucket: BucketFacts, gone: StoredObject | None, announced_bytes: int
 ) -> AsyncIterator[bytes]:

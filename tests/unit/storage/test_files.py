@@ -15,11 +15,13 @@ from mesh.errors import (
     ConflictError,
     DeadlineError,
     ExhaustedError,
+    FailedError,
     NoQuorumError,
     OutcomeUnknown,
     RefusedError,
     UnavailableError,
 )
+from storage.chunks import CHUNK_BYTES
 from storage.files import UPLOAD_S_MAX, Files
 from storage.incoming import Upload
 from storage.index_entries import FILES, DeleteObject
@@ -175,6 +177,48 @@ async def test_links_end_when_a_node_is_removed_for_it_could_make_itself_some(tm
     with pytest.raises(RefusedError):
         files.check_share("photos", "a", 1000, proof)
     files.check_share("photos", "a", 1000, files.share("photos", "a", 1000))
+
+
+async def test_who_puts_one_chunk_asks_nobody_before_unless_it_might_be_refused(tmp_path: Path) -> None:
+    files, ledger, _ = fake_files(tmp_path)
+    await files.make_bucket("photos", deadline=1)
+    await files.make_bucket("scarce", 10, deadline=1)
+    ledger.stale = FailedError("the leader was asked")
+    three = replace(PLAIN, size_bytes=3)
+    await files.put("photos", "a", stream(b"one"), three, change_s=1)
+    assert await contents(files, "a") == b"one"
+    for bucket, upload in (
+        ("scarce", three),
+        ("unknown", three),
+        ("photos", PLAIN),
+        ("photos", replace(PLAIN, size_bytes=CHUNK_BYTES + 1)),
+        ("photos", replace(three, if_none_match=("*",))),
+        ("photos", replace(three, if_match=("tag1",))),
+    ):
+        with pytest.raises(FailedError, match="was asked"):
+            await files.put(bucket, "a", stream(b"two"), upload, change_s=1)
+    ledger.age = lambda: 60.0  # type: ignore[method-assign]
+    with pytest.raises(FailedError, match="was asked"):
+        await files.put("photos", "a", stream(b"two"), three, change_s=1)
+
+
+async def test_one_chunk_comes_into_the_bucket_that_has_the_name_now_though_this_copy_knew_another(
+    tmp_path: Path,
+) -> None:
+    files, ledger, keys = fake_files(tmp_path)
+    await files.make_bucket("photos", deadline=1)
+    old_files, old_ledger, old_keys = fake_files(tmp_path / "behind")
+    await old_files.make_bucket("photos", deadline=1)
+    keys.known |= old_keys.known
+    newest, barrier = ledger.state.part, ledger.read_barrier
+
+    async def catch_up(*, deadline: float) -> int:
+        ledger.state.part = newest
+        return await barrier(deadline=deadline)
+
+    ledger.state.part, ledger.read_barrier = old_ledger.state.part, catch_up  # type: ignore[method-assign]
+    await files.put("photos", "a", stream(b"one"), replace(PLAIN, size_bytes=3), change_s=1)
+    assert await contents(files, "a") == b"one"
 
 
 async def test_nobody_sends_on_what_is_too_much_for_a_bucket(tmp_path: Path) -> None:

@@ -211,10 +211,11 @@ class Files:
                     return await self._put_within(bucket_name, key, first, upload, change_s)
                 await self.refresh()
                 return await self._put_within(bucket_name, key, first, upload, change_s)
-        elif (bucket := self._certain_to_take(bucket_name, upload)) is not None:
+        elif self._certain_to_take(bucket_name, upload) is not None:
             whole = b"".join([piece async for piece in pieces])
-            with suppress(MissingError):  # else this copy knew the bucket before the one that has its name now
-                return await self._put_chunks(bucket, key, streamed(whole), upload, change_s)
+            if (bucket := self._certain_to_take(bucket_name, upload)) is not None:  # it may have taken long
+                with suppress(MissingError):  # else this copy knew the bucket before the one that has its name now
+                    return await self._put_chunks(bucket, key, streamed(whole), upload, change_s)
             pieces = streamed(whole)
         await self.refresh()
         return await self._put_chunks(self.bucket(bucket_name), key, pieces, upload, change_s)

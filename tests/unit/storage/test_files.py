@@ -16,6 +16,7 @@ from mesh.errors import (
     DeadlineError,
     ExhaustedError,
     FailedError,
+    MissingError,
     NoQuorumError,
     OutcomeUnknown,
     RefusedError,
@@ -219,6 +220,18 @@ async def test_one_chunk_comes_into_the_bucket_that_has_the_name_now_though_this
     ledger.state.part, ledger.read_barrier = old_ledger.state.part, catch_up  # type: ignore[method-assign]
     await files.put("photos", "a", stream(b"one"), replace(PLAIN, size_bytes=3), change_s=1)
     assert await contents(files, "a") == b"one"
+
+
+async def test_a_bucket_that_was_removed_while_one_chunk_came_is_told_to_be_missing(tmp_path: Path) -> None:
+    files, _, _ = fake_files(tmp_path)
+    await files.make_bucket("photos", deadline=1)
+
+    async def slowly() -> AsyncIterator[bytes]:
+        await files.remove_bucket("photos", deadline=1)
+        yield b"one"
+
+    with pytest.raises(MissingError):
+        await files.put("photos", "a", slowly(), replace(PLAIN, size_bytes=3), change_s=1)
 
 
 async def test_nobody_sends_on_what_is_too_much_for_a_bucket(tmp_path: Path) -> None:

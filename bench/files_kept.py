@@ -1,8 +1,10 @@
 """Claim: whoever is killed while people put, change and remove files, nothing that was answered is lost or changed.
 
-Five daemons; four clients with keys of their own go through any of them, and keep books. One daemon after the other is
-killed with -9 at a random moment and started again, and in the end every node has to give every object as the books
-have it. `--count` is the number of kills. There is no peer: promises are counted.
+Five daemons that throw away within seconds what nothing refers to. Two clients with keys of their own go through any
+of them, and keep books; three more put the same few objects, also on conditions, and remove, read and list them. One
+daemon after the other is killed with -9 at a random moment and started again. In the end every node has to give every
+object as the books have it, and all that the three were told must be linearizable. `--count` is the number of kills.
+There is no peer: promises are counted.
 """
 
 from __future__ import annotations
@@ -12,21 +14,28 @@ import sys
 from contextlib import ExitStack
 
 from bench.harness import Claim, Figure, Run, main
-from bench.meshes import mesh, moment, scratch, unmeasured
+from bench.meshes import moment, scratch, unmeasured
+from tests.e2e import rivals
+from tests.e2e.cluster import cluster
 from tests.e2e.cuts import agree
 from tests.e2e.filer import BUCKET, Filer, kill_in_the_middle
 
-NODES, FILERS = 5, 4
+NODES, FILERS, RIVALS = 5, 2, 3
 SEED = 67
 TELL_EVERY = 10
 
 
 def measure(run: Run) -> None:
     rng = random.Random(SEED)
-    with scratch() as folder, mesh(folder, NODES) as ours:
-        nodes = ours.nodes
-        nodes[0].client.call("PUT", f"/v1/buckets/{BUCKET}")
-        with ExitStack() as stack, unmeasured():
+    books = rivals.Books()
+    with scratch() as folder, unmeasured(), cluster(folder / "mesh") as ours:
+        ours.environment = rivals.HASTY
+        nodes = ours.start(NODES)
+        for bucket in (BUCKET, rivals.BUCKET):
+            nodes[0].client.call("PUT", f"/v1/buckets/{bucket}")
+        with ExitStack() as stack:
+            for number in range(RIVALS):
+                stack.enter_context(rivals.Rival(number, nodes, books))
             filers = [stack.enter_context(Filer(number, nodes)) for number in range(FILERS)]
             for number in range(1, run.count + 1):
                 kill_in_the_middle(rng.choice(nodes), filers)
@@ -34,11 +43,19 @@ def measure(run: Run) -> None:
                     run.note(f"{number} kills, {sum(filer.changes for filer in filers)} changes answered")
         moment("all to agree", lambda: agree(nodes))  # type: ignore[arg-type]  # each is asked by its API alone
         wrong = [what for filer in filers for what in filer.wrong(nodes)]
-    for each in wrong:
+        strange, collected = books.wrong(nodes), rivals.collected(nodes)
+    for each in (*wrong, *strange):
         run.note(each)
     basis = f"{run.count} kills"
     run.figure(Figure("objects that are not what was answered", len(wrong), "", basis, target=1, counted=True))
-    run.figure(Figure("changes answered", sum(filer.changes for filer in filers), "", basis))
+    run.figure(Figure("keys whose history is not linearizable", len(strange), "", basis, target=1, counted=True))
+    for what, count in {
+        "changes answered": sum(filer.changes for filer in filers) + books.answered("write"),
+        "of these on a condition": books.answered("write", on_condition=True),
+        "listings": books.listings,
+        "pieces thrown away": collected,
+    }.items():
+        run.figure(Figure(what, count, "", basis))
 
 
 CLAIM = Claim("files_kept", __doc__ or "", measure, smoke=3, full=200, realtime=False)

@@ -9,7 +9,7 @@ import random
 import shutil
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -18,8 +18,6 @@ from mesh.errors import DamagedError
 from storage.content import unpack_refs
 from tests.acceptance.test_secrets_stay_secret import forms, found_in_files
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
-from tests.e2e.cuts import agree
-from tests.e2e.filer import BUCKET, Filer, kill_in_the_middle
 from tests.e2e.opened_home import OpenedHome
 
 SETTINGS = "[limits]\nfiles_moved_after_s = 2\n"
@@ -241,17 +239,3 @@ def test_a_removed_nodes_keys_open_nothing_that_is_written_after(mesh: Cluster, 
     assert "1 objects are sealed anew" in robbed.run("storage", "rekey").err
     wait_until("nothing to be old", lambda: not any(node.client.get("/v1/files")["under_old_keys"] for node in staying))
     assert [staying[1].run("storage", "cat", name).out.encode() for name in ("before", "after")] == [before, after]
-
-
-def test_what_was_answered_is_there_whoever_is_killed(mesh: Cluster) -> None:
-    """Ten kills; `python -m bench.files_kept --full` makes two hundred."""
-    nodes = mesh.start(4)
-    nodes[0].client.call("PUT", f"/v1/buckets/{BUCKET}")
-    rng = random.Random(7)
-    with ExitStack() as stack:
-        filers = [stack.enter_context(Filer(number, nodes)) for number in range(3)]
-        for _ in range(10):
-            kill_in_the_middle(rng.choice(nodes), filers)
-    assert sum(filer.changes for filer in filers) > 30
-    wait_until("all to agree", lambda: agree(nodes))
-    assert not [what for filer in filers for what in filer.wrong(nodes)]

@@ -1,0 +1,124 @@
+"""Nothing that was said to be stored is lost: not by a kill, not with two machines, not when the power goes."""
+
+from __future__ import annotations
+
+import io
+import os
+import random
+import shutil
+import signal
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import pytest
+
+from cli.storage import path_of
+from tests.e2e import mounts, rivals
+from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
+from tests.e2e.cuts import agree
+from tests.e2e.filer import BUCKET, Filer, kill_in_the_middle
+
+
+@pytest.fixture
+def folder() -> Iterator[Path]:
+    made = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
+    made.chmod(0o711)
+    yield made
+    shutil.rmtree(made, ignore_errors=True)
+
+
+def set_to_work(stack: ExitStack, nodes: Sequence[Daemon], books: rivals.Books) -> list[Filer]:
+    for bucket in (BUCKET, rivals.BUCKET):
+        nodes[0].client.call("PUT", f"/v1/buckets/{bucket}")
+    for number in range(2):
+        stack.enter_context(rivals.Rival(number, nodes, books))
+    return [stack.enter_context(Filer(number, nodes)) for number in range(2)]
+
+
+def test_what_was_answered_is_there_and_linearizable_whoever_is_killed(folder: Path) -> None:
+    """Ten kills; `python -m bench.files_kept --full` makes two hundred."""
+    books, rng = rivals.Books(), random.Random(7)
+    with cluster(folder) as mesh:
+        mesh.environment = rivals.HASTY
+        nodes = mesh.start(4)
+        with ExitStack() as stack:
+            filers = set_to_work(stack, nodes, books)
+            for _ in range(10):
+                kill_in_the_middle(rng.choice(nodes), filers)
+            wait_until("pieces were thrown away meanwhile", lambda: rivals.collected(nodes))
+            wait_until("all was tried", lambda: books.listings and books.answered("write", on_condition=True))
+        wait_until("all to agree", lambda: agree(nodes))
+        assert not [what for filer in filers for what in filer.wrong(nodes)]
+        assert not books.wrong(nodes)
+
+
+@pytest.mark.root
+def test_a_power_cut_of_all_nodes_at_once_loses_no_file_that_was_acknowledged(folder: Path) -> None:
+    if not mounts.PowerDisk.works():
+        pytest.skip("needs root, loop devices and mkfs.ext4")
+    books = rivals.Books()
+    with ExitStack() as mounted:
+        disks = [mounts.PowerDisk(folder / f"n{number}") for number in (1, 2, 3)]
+        for disk in disks:
+            mounted.callback(disk.remove)
+            disk.make(1 << 30)
+        nodes = mounted.enter_context(cluster(folder)).start(3)
+        with ExitStack() as stack:
+            filers = set_to_work(stack, nodes, books)
+            wait_until("much was acknowledged", lambda: sum(filer.changes for filer in filers) >= 60)
+            pids = [pid for node in nodes if (pid := node.pid) is not None]
+            for disk in disks:
+                disk.cut()
+            for pid in pids:
+                with suppress(ProcessLookupError):  # its disk failed, and it ended by itself
+                    os.kill(pid, signal.SIGKILL)
+        for disk in disks:
+            disk.restore()
+        for node in nodes:
+            done = node.up()
+            assert done.status == 0, done.err
+        wait_until("all to agree", lambda: agree(nodes))
+        assert not [what for filer in filers for what in filer.wrong(nodes)]
+        assert not books.wrong(nodes)
+
+
+def test_two_nodes_of_different_zones_go_for_good_at_once_and_all_has_three_copies_again(folder: Path) -> None:
+    rng = random.Random(2)
+    objects = {f"o{number}": rng.randbytes(rng.choice((20_000, 200_000))) for number in range(60)}
+    with cluster(folder) as mesh:
+        nodes = [add(mesh, zone) for zone in "aabbc"]
+        first = nodes[0]
+        wait_until("five voters", lambda: len(first.status()["quorum"]["voters"]) == len(nodes))
+        wait_until("all hold their shares", lambda: is_at_rest(first, len(nodes)))
+        first.client.call("PUT", f"/v1/buckets/{BUCKET}")
+        for key, content in objects.items():
+            first.client.send_file("PUT", path_of(BUCKET, key), io.BytesIO(content))
+        wait_until("three copies of each", lambda: pieces(nodes) == 3 * len(objects))
+
+        lost, rest = [nodes[0], nodes[2]], [nodes[1], *nodes[3:]]
+        for node in lost:
+            node.signal_daemon(signal.SIGKILL)
+        told = rest[0].run("storage", "status").out
+        assert all(f"on {node.name}, which does not answer" in told for node in lost) and "not known" in told
+        for key, content in objects.items():
+            assert b"".join(rng.choice(rest).client.content("GET", path_of(BUCKET, key))) == content
+        wait_until("all of it on each", lambda: all(pieces([node]) == len(objects) for node in rest))
+        wait_until("it is told to be done", lambda: is_at_rest(rest[0], len(rest)))
+
+
+def add(mesh: Cluster, zone: str) -> Daemon:
+    home = mesh.folder / f"n{len(mesh.nodes) + 1}"
+    home.mkdir(mode=0o700)
+    (home / "freecloud.toml").write_text("[limits]\nfiles_moved_after_s = 5\n")
+    return mesh.add("--zone", zone)
+
+
+def is_at_rest(node: Daemon, holders: int) -> bool:
+    status = node.client.get("/v1/files")
+    return (len(status["holders"]), status["moving"], status["missing"], status["done_in_s"]) == (holders, 0, 0, 0)
+
+
+def pieces(nodes: Sequence[Daemon]) -> int:
+    return sum(node.client.get("/v1/files")["pieces_here"] for node in nodes)

@@ -1,0 +1,12 @@
+"""With this folder in its PYTHONPATH a daemon throws away within seconds what it would keep for an hour.
+
+No setting does that, for it is safe only where no word between nodes is late by seconds.
+"""
+
+import sys
+
+if "daemon" in sys.orig_argv:
+    from storage import upkeep, uploads
+
+    upkeep.SWEEP_EVERY_S, upkeep.KEPT_S, upkeep.KNOWN_S = 1.0, 2.0, 3.0
+    uploads.LATE_S, uploads.AGAIN_S = 1.0, 0.2

@@ -362,6 +362,13 @@ def show_status(options: argparse.Namespace) -> int:
         for holder in status["holders"]
         if holder["awaited"]
     ]
+    missing = [f"{each['missing']} copies on {each['node']}" for each in status["holders"] if each["missing"]]
+    missing += [
+        f"a copy of {each['partitions']} partitions on {each['node']}, which does not answer"
+        for each in status["holders"]
+        if each["partitions"] and not each["answers"]
+    ]
+    left_s = status["done_in_s"]
     short = len(status["holders"]) < status["copies"]
     old = status["under_old_keys"]
     output.fields(
@@ -370,7 +377,8 @@ def show_status(options: argparse.Namespace) -> int:
             "holders": holders or "-",
             "here": f"{status['pieces_here']} pieces, {size(status['bytes_here'])}",
             "moving": "; ".join(moves) or "nothing",
-            "missing": str(status["missing"]),
+            "missing": "; ".join(missing) or "0",
+            "done in": "not known" if left_s is None else f"about {output.age(left_s)}" if left_s else "-",
             "on guests": f"{status['on_guests']} more copies, on nodes that are not trusted",
             "damaged": str(status["damaged"]),
             "under old keys": f"{old} objects; see `freecloud storage rekey --help`" if old else "0",

@@ -15,6 +15,7 @@ from daemon.api.answers import when
 from daemon.api.clock import wall_ms
 from daemon.bucket_keys import SealedBucketKeys
 from daemon.home import Home, KeptNames
+from daemon.limits import NodeLimits
 from daemon.pulse import Pulse
 from daemon.sealed_secrets import SealedSecrets
 from daemon.sights import with_names
@@ -29,17 +30,19 @@ from mesh.peers import Peers
 from mesh.rpc import RpcServer
 from storage.compaction import Compaction
 from storage.copies import Copies
+from storage.debts import Debts
 from storage.expiry import Expirer
 from storage.files import Files
 from storage.guest_copies import GuestCopies
 from storage.holders import Holder
 from storage.moves import Moves
 from storage.objects import Objects
-from storage.offering import Offering
+from storage.offering import MIB, Offering
 from storage.places import Places, guests_in, others_in
 from storage.rekey import Rekey
 from storage.scrub import Scrub
 from storage.shelf import RESERVE_BYTES, Shelf
+from storage.throttle import Throttle
 from storage.upkeep import Upkeep
 from storage.uploads import Uploads
 
@@ -65,7 +68,7 @@ class Filing:
         secrets: SealedSecrets,
         check_copy: Callable[[], None],
         free_bytes: Callable[[], int],
-        guests_asked_after_s: float,
+        limits: NodeLimits,
         pulse: Pulse,
         jobs: Jobs,
         note: Callable[[str, str], None],
@@ -87,6 +90,7 @@ class Filing:
         clock = VotersClock(me, ledger, peers, wall_ms)
         self.expirer = Expirer(self.files, ledger, clock.now_ms, jobs, note, boottime=boottime)
         self.rekey = Rekey(self.files, ledger, keys, jobs, note, KeptNames(home.rekey))
+        throttle = Throttle(limits.files_repair_mib_a_second * MIB)
         self.upkeep = Upkeep(
             me,
             self.chunks,
@@ -96,13 +100,13 @@ class Filing:
             ledger,
             places=self.places,
             wait=pulse.reader(),
+            throttle=throttle,
             jobs=jobs,
             note=note,
         )
-        self.guest_copies = self._make_guest_copies(peers, guests_asked_after_s, pulse, jobs)
-        self._moves = Moves(
-            me, self.chunks, self._copies, ledger, is_here=self._is_here, wait=pulse.reader(), jobs=jobs, note=note
-        )
+        self.guest_copies = self._make_guest_copies(peers, limits.guests_asked_after_s, pulse, jobs)
+        self._moves = self._make_moves(throttle, pulse, jobs)
+        self.debts = Debts(peers, server, self.upkeep, self._moves)
         self._offering = Offering(me, ledger, self.chunks, free_bytes=self._room_bytes, wait=pulse.reader())
         self._scrub = Scrub(self.chunks, self._copies, jobs, note)
         self._checks = PartChecks(me, ledger, peers, server, diverged=self._part_diverged)
@@ -118,6 +122,19 @@ class Filing:
             refresh=self._refresh,
             is_here=self._is_here,
             check_copy=self._check_copy,
+        )
+
+    def _make_moves(self, throttle: Throttle, pulse: Pulse, jobs: Jobs) -> Moves:
+        return Moves(
+            self._me,
+            self.chunks,
+            self._copies,
+            self._ledger,
+            is_here=self._is_here,
+            wait=pulse.reader(),
+            throttle=throttle,
+            jobs=jobs,
+            note=self._note,
         )
 
     def _make_guest_copies(self, peers: Peers, every_s: float, pulse: Pulse, jobs: Jobs) -> GuestCopies:

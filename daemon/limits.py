@@ -47,6 +47,7 @@ class NodeLimits:
             of one object by its links.
         files_moved_after_s: When a node has been out for so long, its copies of files are made anew elsewhere. The same
             on every node.
+        files_repair_mib_a_second: Of copies that this node gives to those who lack them, or takes over from others.
         guests_asked_after_s: So often a node that is not trusted has to prove that it keeps what it was given.
         sql_connections: To the SQL database through this node; more are refused (53300).
         sql_memory_mib: Of the process that answers them, and as much of its worker; a statement that needs more fails
@@ -113,6 +114,7 @@ class NodeLimits:
     auth_failures: int = 10
     streams_a_token: int = 64
     files_moved_after_s: int = 600
+    files_repair_mib_a_second: int = 64
     guests_asked_after_s: int = 600
     sql_connections: int = 100
     sql_memory_mib: int = 1024

@@ -29,12 +29,12 @@ from scheduler.bundles import BundleStore
 from scheduler.ingress.ingress import Ingress
 from scheduler.runner import Runner
 from scheduler.service import Scheduler
+from storage.debts import Debts
 from storage.expiry import Expirer
 from storage.files import Files
 from storage.guest_copies import GuestCopies
 from storage.rekey import Rekey
 from storage.shelf import Shelf
-from storage.upkeep import Upkeep
 from storage.versions import Versions
 
 
@@ -65,7 +65,7 @@ class Services:
     database: Database
     expirer: Expirer
     chunks: Shelf
-    upkeep: Upkeep
+    debts: Debts
     rekey: Rekey
     sponsoring: Sponsoring
     guest_copies: GuestCopies

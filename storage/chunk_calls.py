@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from mesh.dataclass import dataclass
 from mesh.lanes import Lane
-from mesh.names import Role
+from mesh.names import NodeId, Role
 from mesh.rpc import Method, Shape
 from mesh.versioned import Codec, Limits
 from storage.chunks import CHUNK_BYTES
@@ -100,6 +100,26 @@ class OldestUpload:
     began_s_ago: float  # 0: there is none
 
 
+@CHUNKS.message("chunk.ask-debts")
+@dataclass(frozen=True, slots=True)
+class AskDebts:
+    """Which copies do you still have to give, and when will you be done with these and with those that you fetch?"""
+
+
+@CHUNKS.message("chunk.debt")
+@dataclass(frozen=True, slots=True)
+class Debt:
+    node_id: NodeId  # who lacks them
+    copies: int
+
+
+@CHUNKS.message("chunk.debts")
+@dataclass(frozen=True, slots=True)
+class NodeDebts:
+    owed: tuple[Debt, ...]
+    left_s: float | None  # at its pace so far; None: it has none yet, or does not get on
+
+
 KEEP = Method("chunks.keep", KeepChunk, ChunkKept, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY)
 LEAVE = Method("chunks.leave", KeepChunk, ChunkTaken, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY)
 VOUCH = Method("chunks.vouch", FetchChunk, ChunkKept, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY)
@@ -109,3 +129,4 @@ FETCH = Method(
 ASK = Method("chunks.ask", AskChunks, ChunksHeld, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
 LIST = Method("chunks.list", ListChunks, ChunkNames, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
 UPLOADS = Method("chunks.uploads", AskUploads, OldestUpload, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+DEBTS = Method("chunks.debts", AskDebts, NodeDebts, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)

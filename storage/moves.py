@@ -19,18 +19,19 @@ from consensus.layout.state import Arrived, for_layout
 from consensus.layout.table import Layout
 from consensus.ledger import Ledger
 from mesh.errors import DiskError, FreecloudError
-from mesh.job import Jobs
+from mesh.job import Job, Jobs
 from mesh.names import NodeId
 from storage.copies import Copies
 from storage.places import partition_of_chunk
 from storage.shelf import Shelf
+from storage.throttle import Throttle
 
 TOGETHER = 32
 """Partitions that are asked for at once: an empty node is done with few calls, and the names of a full one's, some
 30,000, take few MiB."""
 
 AHEAD = 4
-"""Chunks on their way here at once: while one is written, others come. It bounds what a move takes of the network."""
+"""Chunks on their way here at once: while one is written, others come."""
 
 TELL_S = 5.0
 """What has arrived is told so often while more is on its way. Each word of it is an entry in the ledger."""
@@ -53,6 +54,7 @@ class Moves:
         ledger: Says what is to come here, and is told what has.
         is_here: Whether a node answers, as far as is known.
         wait: Returns when something changed in the mesh, or at the given time.
+        throttle: Is paid for each chunk.
         jobs: Told of what is under way.
         note: Told of what was done, as (kind, text).
     """
@@ -66,6 +68,7 @@ class Moves:
         *,
         is_here: Callable[[NodeId], bool],
         wait: Callable[[float], Awaitable[None]],
+        throttle: Throttle,
         jobs: Jobs,
         note: Callable[[str, str], None],
     ) -> None:
@@ -75,9 +78,20 @@ class Moves:
         self._ledger = ledger
         self._is_here = is_here
         self._wait = wait
+        self._throttle = throttle
         self._jobs = jobs
         self._note = note
         self._taken = 0  # chunks, since it was last told
+        self._going: tuple[Job, float] | None = None  # and since when, as long as all of it comes
+
+    def left_s(self) -> float | None:
+        """Until all that is to come here has, at the pace so far; None: there is none yet, or something is stuck."""
+        if not self._ledger.state.layout.awaited(self._me):
+            return 0.0
+        if self._going is None or not self._going[0].done:
+            return None
+        job, began = self._going
+        return (trio.current_time() - began) * (job.total - job.done) / job.done
 
     async def run(self) -> None:
         """Take over what the layout gives to this node, until cancelled.
@@ -104,6 +118,7 @@ class Moves:
         arrived: dict[int, int] = {}
         told_at, is_whole = trio.current_time(), True
         with self._jobs.running("files.move", "taking over what others held", len(awaited)) as job:
+            self._going = job, told_at
             while batch := list(islice(order, TOGETHER)):
                 still = self._ledger.state.layout.awaited(self._me)
                 wanted = {partition: still[partition] for partition in batch if partition in still}
@@ -111,12 +126,15 @@ class Moves:
                 arrived.update({partition: wanted[partition] for partition in came})
                 is_whole &= len(came) == len(wanted)
                 job.done += len(batch)
+                if not is_whole:
+                    self._going = None
                 if trio.current_time() >= told_at + TELL_S:
                     is_whole &= await self._tell(arrived)
                     told_at, arrived = trio.current_time(), {}
                 if still.keys() - awaited.keys():
                     break  # what begins to move now may be in greater danger than the rest
             is_whole &= await self._tell(arrived)
+        self._going = None
         return is_whole
 
     def _living(self, table: Layout, partition: int) -> int:
@@ -187,6 +205,7 @@ class Moves:
             self._note("files.move", f"a piece of a file could not be taken over yet: {error}")
             return False
         self._taken += 1
+        await self._throttle.pay(len(sealed))
         return True
 
     async def _tell(self, arrived: Mapping[int, int]) -> bool:

@@ -8,8 +8,8 @@ somebody, goes only when all who are to hold it know the same of its place (rule
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -29,6 +29,7 @@ from storage.files import Files
 from storage.needed import NeededNames
 from storage.places import Places
 from storage.shelf import Shelf
+from storage.throttle import Throttle
 from storage.uploads import Uploads
 
 LOOK_EVERY_S = 600.0
@@ -51,6 +52,9 @@ copies of it have to be made, also if no later sweep could look through the inde
 SWEEP_REST = 20
 """So many times as long as a sweep took nobody has another one made for the sake of a few pieces."""
 
+PUT_OFF_MAX = 16 * 1024
+"""Chunks that lack a copy and have another one wait until all those were found that have none; so many at most."""
+
 BATCH = 512
 ASK_S = 10.0
 GIVE_S = 60.0
@@ -68,6 +72,7 @@ class Upkeep:
         ledger: Asked whether this node's copy of the index is up to date before anything is thrown away.
         places: Who holds what now.
         wait: Returns when something changed in the mesh, or at the given time.
+        throttle: Is paid for each copy that is given.
         jobs: Told of what is under way.
         note: Told of what was done, as (kind, text).
     """
@@ -83,6 +88,7 @@ class Upkeep:
         *,
         places: Callable[[], Places],
         wait: Callable[[float], Awaitable[None]],
+        throttle: Throttle,
         jobs: Jobs,
         note: Callable[[str, str], None],
     ) -> None:
@@ -94,6 +100,7 @@ class Upkeep:
         self._ledger = ledger
         self._places = places
         self._wait = wait
+        self._throttle = throttle
         self._jobs = jobs
         self._note = note
         self._needless: dict[bytes, tuple[int, float]] = {}  # chunks, their generation, and since when
@@ -101,8 +108,21 @@ class Upkeep:
         self._sure_until = -inf  # what has been needless for longer was on no object's way then
         self._again_at = -inf  # from when on `repair` may sweep
         self._refusing: set[NodeId] = set()  # who took no copy in this round: each try costs a whole chunk
-        self.missing = 0
-        """Copies that this node found missing elsewhere, the last time it looked, and could not make."""
+        self._put_off: dict[bytes, Sequence[NodeId]] = {}  # who lacks each
+        self._not_taken: Counter[NodeId] = Counter()  # copies, in this round
+        self._stuck: Counter[NodeId] = Counter()  # the same in the last one
+        self._given, self._giving_s = 0, 0.0  # in this round, and how long that took
+
+    def owed(self) -> Counter[NodeId]:
+        """Copies that this node has found missing on others and not given yet."""
+        waiting = Counter(node_id for lacking in self._put_off.values() for node_id in lacking)
+        return (waiting + self._not_taken) | self._stuck
+
+    def left_s(self) -> float | None:
+        """Until they are given, at the pace so far; None: there is none yet, or somebody does not take them."""
+        if self._stuck or self._not_taken or (self._put_off and not self._given):
+            return None
+        return len(self._put_off) * self._giving_s / max(1, self._given)
 
     async def run(self) -> None:
         """Look after what is here, until cancelled. A full disk passes: the node goes on with it.
@@ -118,8 +138,8 @@ class Upkeep:
             if has_settled or now >= due:
                 seen, pause_s = (places.version, AGAIN_S) if has_settled else (seen, min(2 * pause_s, LOOK_EVERY_S))
                 with suppress(NoSpace):
-                    self.missing = await self.repair()
-                due = trio.current_time() + (AGAIN_S if self.missing else pause_s)
+                    await self.repair()
+                due = trio.current_time() + (AGAIN_S if self._stuck else pause_s)
             if now >= sweep_at:
                 with suppress(NoSpace):
                     await self.sweep()
@@ -130,20 +150,27 @@ class Upkeep:
 
     async def repair(self) -> int:
         """Look through all chunks here once. Returns how many copies are still missing."""
-        missing = made = 0
         self._refusing.clear()
+        self._put_off.clear()
+        self._not_taken, self._given, self._giving_s = Counter(), 0, 0.0
         names = await trio.to_thread.run_sync(self._store.names)  # it may have to open the store first
         with self._jobs.running("files.repair", "looking for missing copies", self._store.statistics().chunks) as job:
             while batch := await _next(names):
-                batch_made, batch_missing = await self._repair(batch)
-                made, missing = made + batch_made, missing + batch_missing
+                await self._repair(batch, may_put_off=len(self._put_off) < PUT_OFF_MAX)
                 job.done += len(batch)
-        if made:
-            self._note("files.repaired", f"{made} copies were made")
-        return missing
+            job.total = job.done + len(self._put_off)
+            while batch := list(islice(self._put_off, BATCH)):
+                await self._repair(batch, may_put_off=False)  # all is asked anew: hours may have passed
+                for name in batch:
+                    self._put_off.pop(name, None)
+                job.done += len(batch)
+        if self._given:
+            self._note("files.repaired", f"{self._given} copies were made")
+        self._stuck = self._not_taken
+        return self._stuck.total()
 
-    async def _repair(self, names: Sequence[bytes]) -> tuple[int, int]:
-        """(copies that were made, copies that are missing) of these."""
+    async def _repair(self, names: Sequence[bytes], *, may_put_off: bool) -> None:
+        """Give these to whom they are missing, and let go of those that belong elsewhere."""
         places = self._places()
         # Who was away for long is in no table, until the mesh has seen that it is back: what it has is not in the way.
         is_known = places.table is not None and self._me in places.table.nodes
@@ -151,7 +178,6 @@ class Upkeep:
         # Who is given one of these meanwhile, or vouches for it, has one of a higher generation, which stays.
         here = await trio.to_thread.run_sync(self._store.has, names)
         held, agreed = await self._ask_around(wanted)
-        made = missing = 0
         for name, nodes in wanted.items():
             lacking = [node_id for node_id in nodes if node_id != self._me and held.get((node_id, name)) is False]
             having = [node_id for node_id in nodes if node_id == self._me or held.get((node_id, name))]
@@ -160,15 +186,16 @@ class Upkeep:
                 continue  # it belongs here, or may come to do so, or may be needed where it goes
             if await self._is_garbage(name, here.get(name)):
                 continue  # with a new copy for each that is gone it would live for ever
-            if is_giver:
-                given = await self._give(name, lacking)
-                made, missing = made + given, missing + len(lacking) - given
+            if is_giver and may_put_off and len({self._me, *having}) > 1:
+                self._put_off[name] = lacking
+            elif is_giver:
+                self._not_taken.update(await self._give(name, lacking))
+                self._put_off.pop(name, None)
             elif len(having) == COPIES and agreed.issuperset(nodes):
                 are_sure = await self._copies.vouched(name, nodes, deadline=trio.current_time() + ASK_S)
                 if are_sure and name in here and self._places().accepts(name, places.version):
                     await trio.to_thread.run_sync(partial(self._store.delete, name, generation=here[name]))
                     self._needless.pop(name, None)  # if it comes again, its generations begin anew
-        return made, missing
 
     async def _is_garbage(self, name: bytes, generation: int | None) -> bool:
         """`_is_needless`, after another sweep if an object may have been on its way in the last one."""
@@ -209,13 +236,13 @@ class Upkeep:
                 nursery.start_soon(ask, node_id, names)
         return held, agreed
 
-    async def _give(self, name: bytes, nodes: Iterable[NodeId]) -> int:
-        """Have these nodes keep a chunk that is here; returns how many do."""
+    async def _give(self, name: bytes, nodes: Sequence[NodeId]) -> set[NodeId]:
+        """Have these nodes keep a chunk that is here; returns those who do not."""
+        began, lacking = trio.current_time(), set(nodes)
         try:
             sealed = await trio.to_thread.run_sync(self._store.get, name)
         except (MissingError, DamagedError):
-            return 0  # another one who has it gives it
-        given = 0
+            return lacking  # another one who has it gives it
         for node_id in nodes:
             if node_id in self._refusing:
                 continue
@@ -225,8 +252,11 @@ class Upkeep:
                 if error.stable_code != OUTDATED:
                     self._refusing.add(node_id)
                 continue
-            given += 1
-        return given
+            lacking.remove(node_id)
+            await self._throttle.pay(len(sealed))
+        self._given += len(nodes) - len(lacking)
+        self._giving_s += trio.current_time() - began
+        return lacking
 
     # --- garbage ----------------------------------------------------------------------------------------------
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from email.utils import formatdate
 from functools import lru_cache
+from math import ceil
 from typing import Any
 from urllib.parse import unquote_to_bytes
 
@@ -30,6 +31,8 @@ from daemon.documents.files import (
 from daemon.documents.files import StoredObject as ObjectDocument
 from daemon.services import Services
 from mesh.errors import ConflictError, ExhaustedError, RefusedError, UsageError
+from mesh.names import NodeId
+from storage.chunk_calls import NodeDebts
 from storage.incoming import Upload
 from storage.index_entries import Expiry, StoredObject
 from storage.index_tables import KEYS_MAX
@@ -301,20 +304,28 @@ async def files_status(call: Call) -> FilesStatus:
     services = call.services
     here, table = services.chunks.statistics(), services.ledger.state.layout.table
     partition_bytes = sum(bucket.size_bytes for bucket in services.files.buckets()) / PARTITIONS
+    debts = await services.debts.of(() if table is None else table.nodes)
+    holders = [] if table is None else _holders(table, services.ledger.state, partition_bytes, debts)
+    left_s = [each.left_s for each in debts.values() if each.left_s is not None]
+    is_known = len(left_s) == len(debts) and all(holder["answers"] for holder in holders)
     return {
         "copies": COPIES,
-        "holders": [] if table is None else _holders(table, services.ledger.state, partition_bytes),
+        "holders": holders,
         "moving": 0 if table is None else len(table.moving()),
         "pieces_here": here.chunks,
         "bytes_here": here.stored_bytes,
-        "missing": services.upkeep.missing,
+        "missing": sum(holder["missing"] for holder in holders),
+        "done_in_s": ceil(max(left_s, default=0.0)) if is_known else None,
         "on_guests": services.guest_copies.held,
         "damaged": here.damaged,
         "under_old_keys": services.rekey.old(services.files.buckets()),
     }
 
 
-def _holders(table: Layout, state: LedgerState, partition_bytes: float) -> list[HolderState]:
+def _holders(
+    table: Layout, state: LedgerState, partition_bytes: float, debts: Mapping[NodeId, NodeDebts]
+) -> list[HolderState]:
+    owed = [debt for each in debts.values() for debt in each.owed]
     held = Counter(node for place in table.places for node in place.holders)
     found: list[HolderState] = []
     for index, node_id in enumerate(table.nodes):
@@ -328,6 +339,8 @@ def _holders(table: Layout, state: LedgerState, partition_bytes: float) -> list[
                     "partitions": held[index],
                     "awaited": awaited,
                     "awaited_bytes": round(awaited * partition_bytes),
+                    "missing": sum(debt.copies for debt in owed if debt.node_id == node_id),
+                    "answers": node_id in debts,
                 }
             )
     return sorted(found, key=lambda holder: holder["node"])

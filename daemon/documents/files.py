@@ -105,6 +105,8 @@ class HolderState(TypedDict):
     partitions: int  # of the 1,024 into which all files fall, those that it holds
     awaited: int  # partitions that it will hold, and does not have yet
     awaited_bytes: int  # how much these are, roughly: partitions are about equal
+    missing: int  # copies that others have found missing there, and still have to give
+    answers: bool  # False: its partitions may have a copy less, until it is back or they were made anew elsewhere
 
 
 class Rekeying(TypedDict):
@@ -122,7 +124,8 @@ class FilesStatus(TypedDict):
     moving: int  # partitions of which a copy is on its way to another node
     pieces_here: int  # copies on this node
     bytes_here: int  # that they take
-    missing: int  # copies that this node found missing elsewhere and still has to give
+    missing: int  # copies that any node has found missing on another one, and still has to give
+    done_in_s: int | None  # for those and all moves, at their pace; null: not known yet, stuck, or a holder is silent
     on_guests: int  # copies that nodes which are not trusted had of these when they were last asked for proofs
     damaged: int  # pieces on this node's disk that were not what they were, since its start
     under_old_keys: int  # objects that keys open which a removed node may know

@@ -39,6 +39,7 @@ from storage.objects import Objects
 from storage.packed_segments import PackedSegments
 from storage.places import Places
 from storage.shelf import Shelf
+from storage.throttle import Throttle
 from storage.upkeep import SWEEP_EVERY_S, Upkeep
 from storage.uploads import LATE_S, Uploads
 from tests.e2e.liar import Liar
@@ -295,6 +296,7 @@ class Life(_Server):
             ledger,
             places=world.places,
             wait=trio.sleep_until,
+            throttle=Throttle(),
             jobs=Jobs(),
             note=lambda kind, text: None,
         )

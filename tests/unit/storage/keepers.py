@@ -26,6 +26,7 @@ from storage.moves import Moves
 from storage.objects import Objects
 from storage.places import Places
 from storage.shelf import Shelf
+from storage.throttle import Throttle
 from storage.upkeep import Upkeep
 from tests.unit.mesh.nodes import Node, make_nodes, running
 from tests.unit.storage.fake_files import lone_uploads
@@ -40,6 +41,7 @@ class Mesh:
     away: set[NodeId] = field(default_factory=set)
     behind: dict[NodeId, Layout | None] = field(default_factory=dict)  # who has not heard of the newest table
     refreshed: int = 0
+    throttle: Throttle = field(default_factory=Throttle)  # of all nodes
 
     @property
     def table(self) -> Layout:
@@ -131,7 +133,7 @@ def _keeper(node: Node, chunks: Path, mesh: Mesh) -> Keeper:
     )
     ledger: Any = SimpleNamespace(state=SimpleNamespace(layout=mesh.layout), propose=propose, read_barrier=read_barrier)
     nothing: Any = None  # what refers to chunks is not asked here
-    told = {"wait": never, "jobs": Jobs(), "note": lambda kind, text: None}
+    told = {"wait": never, "throttle": mesh.throttle, "jobs": Jobs(), "note": lambda kind, text: None}
     uploads = lone_uploads()
     upkeep = Upkeep(node.id, shelf, copies, nothing, uploads, ledger, places=lambda: mesh.places(node.id), **told)
     moves = Moves(node.id, shelf, copies, ledger, is_here=is_here, **told)

@@ -283,6 +283,8 @@ async def test_who_takes_no_copy_is_not_sent_all_of_them(tmp_path: Path) -> None
             made[1].shelf.put(name_of(sealed), sealed)
         assert await made[0].upkeep.repair() + await made[1].upkeep.repair() == 5
         assert tries <= 2, "one by each who gives"
+        assert made[0].upkeep.owed() + made[1].upkeep.owed() == {full.id: 5}
+        assert None in (made[0].upkeep.left_s(), made[1].upkeep.left_s()), "nobody knows when there will be room"
 
 
 @pytest.mark.parametrize("others_have_it", [True, False])

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from pathlib import Path
 
 import pytest
+import trio
 
 from consensus.disk import NoSpace
 from consensus.layout.table import PARTITIONS
@@ -15,6 +17,7 @@ from storage import moves as moves_module
 from storage.chunk_calls import OUTDATED
 from storage.chunks import ChunkCipher, name_of
 from storage.places import partition_of_chunk
+from storage.throttle import SAVED_S, Throttle
 from tests.unit.mesh.nodes import soon
 from tests.unit.storage.keepers import Keeper, Mesh, keepers
 
@@ -175,6 +178,60 @@ async def test_what_is_in_the_greatest_danger_comes_first(tmp_path: Path, monkey
         together = moves_module.TOGETHER
         assert left == [max(0, len(in_danger) - together * (turn + 1)) for turn in range(len(left))]
         assert left.count(0) > 1, "the others came later"
+
+
+async def test_a_piece_without_another_copy_is_given_before_those_that_have_one(tmp_path: Path) -> None:
+    async with keepers(tmp_path, 3) as (made, mesh):
+        giver, second, third = made
+        mine = sorted(name for name in CHUNKS if mesh.places(giver.id).holders(name)[0] == giver.id)
+        for name in mine:
+            giver.shelf.put(name, CHUNKS[name])
+        for name in mine[:-1]:
+            second.shelf.put(name, CHUNKS[name])
+        seen: list[tuple[int, int, bool]] = []
+
+        async def pay(size_bytes: int) -> None:
+            seen.append((giver.upkeep.owed()[third.id], len(third.shelf.has(mine)), third.holds(mine[-1])))
+
+        mesh.throttle.pay = pay  # type: ignore[method-assign]
+        assert await giver.upkeep.repair() == 0
+        assert seen[1] == (len(mine) - 1, 1, True), "the last name has both its copies, and all others are owed"
+        assert [owed for owed, _, _ in seen[2:]] == list(range(len(mine) - 1, 0, -1)), "each copy was paid for"
+        assert (giver.upkeep.owed(), giver.upkeep.left_s()) == (Counter(), 0)
+
+
+async def test_a_move_pays_for_each_piece_and_tells_how_long_it_will_take(tmp_path: Path) -> None:
+    async with keepers(tmp_path, 2, holding=1) as (made, mesh):
+        mesh.others = ()
+        await keep_all(made[0])
+        mesh.give_to([keeper.id for keeper in made])
+        moves, paid = made[1].moves, []
+        assert moves.left_s() is None
+
+        async def pay(size_bytes: int) -> None:
+            paid.append((size_bytes, moves.left_s()))
+
+        mesh.throttle.pay = pay  # type: ignore[method-assign]
+        await settle(made, mesh)
+        assert sum(size_bytes for size_bytes, _ in paid) == sum(map(len, CHUNKS.values()))
+        assert (paid[-1][1] or 0) > moves.left_s() == 0
+
+
+@pytest.mark.autojump
+async def test_all_who_share_a_throttle_get_its_rate_together_and_save_up_little() -> None:
+    throttle = Throttle(100)
+
+    async def copy() -> None:
+        for _ in range(10):
+            await throttle.pay(50)
+
+    for _ in range(2):
+        began = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            for _ in range(4):
+                nursery.start_soon(copy)
+        assert trio.current_time() - began == pytest.approx(20 - SAVED_S)
+        await trio.sleep(3600)
 
 
 async def test_others_stand_in_for_holders_that_are_away(tmp_path: Path) -> None:

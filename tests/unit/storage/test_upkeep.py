@@ -24,6 +24,7 @@ from storage.chunks import ChunkCipher, name_of
 from storage.holders import Holder
 from storage.places import Places
 from storage.shelf import Shelf
+from storage.throttle import Throttle
 from storage.upkeep import AGAIN_S, KEPT_S, KNOWN_S, SWEEP_EVERY_S, Upkeep
 from tests.unit.storage.fake_files import lone_uploads
 
@@ -58,6 +59,7 @@ def upkeep_of(store: Shelf, files: Needed, others: Any = None, **more: Any) -> U
     told: dict[str, Any] = {
         "places": lambda: Places(None, ()),
         "wait": trio.sleep_until,
+        "throttle": Throttle(),
         "jobs": Jobs(),
         "note": lambda kind, text: None,
         **more,

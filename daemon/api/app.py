@@ -69,6 +69,9 @@ OPERATIONS: tuple[Operation[Any], ...] = (
 )
 
 AGE_HEADER = "Freecloud-No-Quorum-For"
+STARTING_S = 1.0
+"""So long it is no news that a node has not found the leader. Who reads files waits longer than that for one."""
+
 OPENAPI_PATH = "/v1/openapi.json"
 
 
@@ -119,8 +122,13 @@ class Api:
     def _tell_age(self, response: Response) -> None:
         """Reads are local (rule C5): without a leader every answer says since when nothing new can have come."""
         ledger = self._services.ledger
-        if ledger.leader is None and ledger.state.mesh is not None and ledger.age() != inf:
-            response.headers[AGE_HEADER] = f"{ledger.age():.1f}"
+        if ledger.leader is not None or ledger.state.mesh is None:
+            return
+        if (age_s := ledger.age()) == inf:  # it has heard of none since its start, which is all that it can tell
+            age_s = trio.current_time() - self._services.started_at
+            if age_s < STARTING_S:
+                return
+        response.headers[AGE_HEADER] = f"{age_s:.1f}"
 
     async def _serve(self, scope: Scope, receive: Receive, held: ExitStack) -> Response:
         """The answer; what it needs until its last byte is sent is put into `held`."""

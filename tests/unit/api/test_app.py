@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from math import inf
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+import trio
 
 from daemon.api.app import AGE_HEADER, OPENAPI_PATH, Api
 from daemon.api.auth import make_token
@@ -23,14 +25,18 @@ async def some_time() -> int:
 
 
 @pytest.mark.autojump
-async def test_only_who_has_a_token_is_told_that_there_is_no_leader(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("age_s", "started_s_ago", "is_told"), [(7.0, 9.0, True), (inf, 2.0, True), (inf, 0.1, False)])
+async def test_only_who_has_a_token_is_told_that_there_is_no_leader(
+    tmp_path: Path, age_s: float, started_s_ago: float, *, is_told: bool
+) -> None:
     text, token_id, secret_hash = make_token(b"certificate")
     token = SimpleNamespace(token_id=token_id, name="ci", secret_hash=secret_hash, scopes=("read",), expires_ms=HOUR)
     state = SimpleNamespace(mesh=object(), tokens={token_id: token})
     services = SimpleNamespace(
         config=Config(home=tmp_path, name="n1"),
         addresses={"http": "127.0.0.1:6780"},
-        ledger=SimpleNamespace(leader=None, state=state, age=lambda: 7.0),
+        ledger=SimpleNamespace(leader=None, state=state, age=lambda: age_s),
+        started_at=trio.current_time() - started_s_ago,
         leaders_clock=SimpleNamespace(now_ms=some_time),
         refusals=Refusals(lambda kind, text: None),
     )
@@ -42,4 +48,4 @@ async def test_only_who_has_a_token_is_told_that_there_is_no_leader(tmp_path: Pa
             await wire.send(head.encode())
             answer = await wire.receive()
             told.append((answer.split()[1], AGE_HEADER.lower().encode() in answer.partition(END)[0].lower()))
-    assert told == [(b"200", True), (b"401", False)]
+    assert told == [(b"200", is_told), (b"401", False)]

@@ -142,8 +142,10 @@ class Rival(AtWork):
         match rng.choice(("put", "put", "put if", "put if", "remove", "remove if", "read", "read", "list", "list")):
             case "put" | "put if" as what:
                 books.write(node, key, rng.randbytes(rng.choice(SIZES)), seen if what == "put if" else None)
+                books.read(rng.choice(self._nodes), key)  # at once: a copy is behind for some milliseconds
             case "remove" | "remove if" as what:
                 books.write(node, key, None, (seen or None) if what == "remove if" else None)
+                books.list(rng.choice(self._nodes), keys)
             case "read":
                 if (found := books.read(node, key)) is not None:
                     self._seen[key] = found

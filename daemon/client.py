@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 from urllib.parse import quote, urlsplit
 
+from daemon.sending import body_of
 from mesh.errors import FailedError, FreecloudError, Kind, ProtocolError, UnreachableError, UsageError, rebuild
 
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
@@ -128,15 +129,21 @@ class Client:
         *,
         kind: str = "application/octet-stream",
         timeout: float = 600.0,
+        on_sent: Callable[[int], None] = lambda size_bytes: None,
     ) -> Any:
         """Stream a file as the request's body; JSON answer.
 
         Args:
             kind: Its media type.
             timeout: Seconds for each piece to be taken, and for the answer after the last.
+            on_sent: Told after each piece how many bytes have gone so far.
+
+        Raises:
+            FreecloudError: Also if the file cannot be read, or changes its size; the daemon keeps nothing of it then.
         """
-        headers = {"Content-Type": kind, "Transfer-Encoding": "chunked"}
-        connection, response = self._request(method, path, _pieces(content), headers, timeout)
+        size_bytes, pieces = body_of(content, on_sent)
+        framing = {"Transfer-Encoding": "chunked"} if size_bytes is None else {"Content-Length": str(size_bytes)}
+        connection, response = self._request(method, path, pieces, {"Content-Type": kind, **framing}, timeout)
         with connection:
             return self._document(response)
 
@@ -178,13 +185,20 @@ class Client:
         headers = {"Accept": accept} if accept else {}
         connection, response = self._request(method, _with_query(path, query), payload, headers, timeout)
         with connection:
-            try:
-                while piece := response.read(PIECE_BYTES):
-                    yield piece
-                if response.length:
-                    raise http.client.IncompleteRead(b"", response.length)
-            except (OSError, http.client.HTTPException) as error:
-                raise _gone(error) from error
+            yield from _pieces_of(response)
+
+    def rest(self, path: str, etag: str, first: int, *, timeout: float = 60.0) -> Generator[bytes, None, None]:
+        """The bytes of an object from this one on, as they come.
+
+        Raises:
+            FreecloudError: With the code "precondition" if its tag is another one by now.
+        """
+        headers = {"If-Match": f'"{etag}"'} | ({"Range": f"bytes={first}-"} if first else {})
+        connection, response = self._request("GET", path, None, headers, timeout)
+        with connection:
+            if first and not response.headers.get("Content-Range", "").startswith(f"bytes {first}-"):
+                raise ProtocolError("the daemon's answer is not the part that was asked for")
+            yield from _pieces_of(response)
 
     def _request(
         self, method: str, path: str, payload: Any, headers: dict[str, str], timeout: float | None
@@ -195,9 +209,13 @@ class Client:
         try:
             connection.connect()
             connection.sock.settimeout(timeout)
-            with suppress(BrokenPipeError, ConnectionResetError):  # who refuses early has answered before it hung up
+            # Who refuses early has answered before it hung up.
+            with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
                 connection.request(method, path, body=payload, headers=headers, encode_chunked=True)
             response = connection.getresponse()
+        except FreecloudError:  # of the body: the daemon must not wait for the rest of it
+            connection.close()
+            raise
         except ValueError as error:  # of http.client and the codecs: a host that no header and no resolver can hold
             connection.close()
             raise UsageError("this cannot be asked of a daemon", why=str(error)) from error
@@ -271,6 +289,16 @@ def _gone(error: Exception) -> FreecloudError:
     why = "" if isinstance(error, http.client.IncompleteRead) else str(error)
     hint = "look at `freecloud status`, and at daemon.log in its home"
     return UnreachableError("the daemon went away in the middle of its answer", why=why, hint=hint)
+
+
+def _pieces_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
+    try:
+        while piece := response.read(PIECE_BYTES):
+            yield piece
+        if response.length:
+            raise http.client.IncompleteRead(b"", response.length)
+    except (OSError, http.client.HTTPException) as error:
+        raise _gone(error) from error
 
 
 def _lines_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
@@ -361,11 +389,6 @@ def _parts_of(node: str) -> tuple[str, str, int]:
         hint = "http://127.0.0.1:PORT for one on this machine"
         raise UsageError(f"--node takes https://HOST:PORT, not {node!r}", hint=hint)
     return parts.scheme, host, port
-
-
-def _pieces(content: BinaryIO) -> Iterator[bytes]:
-    while piece := content.read(256 * 1024):
-        yield piece
 
 
 def _with_query(path: str, query: Mapping[str, object] | None) -> str:

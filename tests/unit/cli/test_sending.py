@@ -1,0 +1,131 @@
+"""A file that is sent arrives as a whole or not at all, and its size goes before it where it can be known."""
+
+from __future__ import annotations
+
+import io
+import os
+import socket
+import ssl
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from daemon.client import Client
+from daemon.sending import PIECE_BYTES, body_of
+from mesh.errors import FailedError, FreecloudError, UsageError
+from mesh.identity import create_identity
+from tests.unit.cli.test_client import token_for
+
+WAIT_S = 30.0
+SIZE = 4 * PIECE_BYTES
+
+
+@contextmanager
+def served(
+    folder: Path, serve: Callable[[socket.socket], Any], *, tls: bool = False
+) -> Iterator[tuple[Client, Future[Any]]]:
+    identity = create_identity(folder / "node")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(identity.pem_path)
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        listener.settimeout(WAIT_S)
+
+        def accept() -> Any:
+            raw, _ = listener.accept()
+            raw.settimeout(WAIT_S)
+            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            with context.wrap_socket(raw, server_side=True) if tls else raw as connection:
+                return serve(connection)
+
+        url = f"{'https' if tls else 'http'}://127.0.0.1:{listener.getsockname()[1]}"
+        yield Client(folder / "none", node=url, token=token_for(identity.certificate)), pool.submit(accept)
+
+
+def told(content: Any) -> tuple[int | None, bytes]:
+    size_bytes, pieces = body_of(content, lambda sent: None)
+    return size_bytes, b"".join(pieces)
+
+
+@pytest.mark.parametrize("size", [0, 1, PIECE_BYTES, PIECE_BYTES + 1, SIZE, SIZE + 1])
+def test_the_size_is_of_what_is_left(size: int, tmp_path: Path) -> None:
+    content = os.urandom(size + 3)
+    (tmp_path / "a").write_bytes(content)
+    with (tmp_path / "a").open("rb") as file:
+        for each in (file, io.BytesIO(content)):
+            each.read(3)
+            assert told(each) == (size, content[3:])
+
+
+def test_a_pipe_has_no_size() -> None:
+    reading, writing = os.pipe()
+    os.write(writing, b"abc")
+    os.close(writing)
+    with os.fdopen(reading, "rb") as pipe:
+        assert told(pipe) == (None, b"abc")
+
+
+@pytest.mark.parametrize(("says", "has", "announced"), [(0, 9, 9), (4096, 9, 9), (4096, 0, 0), (0, SIZE, None)])
+def test_a_file_that_lies_about_its_size_is_sent_as_it_reads(
+    says: int, has: int, announced: int | None, tmp_path: Path
+) -> None:
+    """As those of /proc and /sys do."""
+    (tmp_path / "a").write_bytes(bytes(says))
+
+    class Liar(io.FileIO):
+        read = io.BytesIO(b"x" * has).read
+
+    with Liar(tmp_path / "a") as file:
+        assert told(file) == (announced, b"x" * has)
+
+
+@pytest.mark.parametrize("size", [0, 3 * PIECE_BYTES, SIZE - 1, SIZE + 1, 2 * SIZE])
+def test_a_file_that_changes_its_size_never_arrives_as_a_whole(size: int, tmp_path: Path) -> None:
+    path = tmp_path / "a"
+    path.write_bytes(bytes(SIZE))
+    with served(tmp_path, lambda each: b"".join(iter(lambda: each.recv(65536), b""))) as (client, heard):
+        with path.open("rb") as file, pytest.raises(FailedError, match="/a changed its size"):
+            client.send_file("PUT", "/a", file, on_sent=lambda sent: os.truncate(path, size), timeout=WAIT_S)
+        head, _, body = heard.result().partition(b"\r\n\r\n")
+    assert b"Content-Length: %d" % SIZE in head and b"chunked" not in head
+    assert len(body) < SIZE
+
+
+def test_a_file_that_is_cut_at_its_first_read_is_not_taken_for_a_short_one(tmp_path: Path) -> None:
+    (tmp_path / "a").write_bytes(bytes(SIZE))
+
+    class Cut(io.FileIO):
+        def read(self, size: int | None = -1) -> bytes:
+            piece = super().read(size)
+            self.truncate(0)
+            return piece
+
+    with Cut(tmp_path / "a", "r+") as file, pytest.raises(FailedError, match="changed its size"):
+        told(file)
+
+
+def test_a_file_that_cannot_be_read_is_not_blamed_on_the_daemon(tmp_path: Path) -> None:
+    class Rotten(io.BytesIO):
+        def read(self, size: int | None = -1) -> bytes:
+            if self.tell() > 2 * PIECE_BYTES:
+                raise OSError(5, "Input/output error")
+            return super().read(size)
+
+    with (
+        served(tmp_path, lambda each: list(iter(lambda: each.recv(65536), b""))) as (client, _),
+        pytest.raises(UsageError, match="cannot read the file: Input/output error"),
+    ):
+        client.send_file("PUT", "/a", Rotten(bytes(SIZE)))
+
+
+@pytest.mark.parametrize("tls", [False, True])
+def test_an_early_refusal_is_told_as_such(tls: bool, tmp_path: Path) -> None:
+    def refuse(connection: socket.socket) -> None:
+        connection.recv(65536)
+        connection.sendall(b'HTTP/1.1 429 No\r\nContent-Length: 20\r\n\r\n{"title": "no room"}')
+
+    with served(tmp_path, refuse, tls=tls) as (client, _), pytest.raises(FreecloudError, match="no room"):
+        client.send_file("PUT", "/a", io.BytesIO(bytes(64 << 20)))

@@ -192,5 +192,6 @@ class Progress:
 
     def end(self) -> None:
         if self._live and self._last:
+            self._last = ""
             sys.stderr.write("\r\x1b[K")
             sys.stderr.flush()

@@ -3,24 +3,17 @@
 from __future__ import annotations
 
 import argparse
-import mimetypes
-import os
 import sys
 from base64 import b64encode
-from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path, PurePosixPath
-from secrets import token_hex
-from threading import Lock
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from cli import buckets, output
 from cli.options import about, client_of, duration_ms, verb, verbs
 from daemon.client import Client, segment
-from mesh.errors import FailedError, FreecloudError, MissingError, UsageError
 
 if TYPE_CHECKING:
-    from cli.documents import Downloaded, ObjectContent
+    from cli.documents import ObjectContent
     from daemon.documents.files import (
         Buckets,
         FilesStatus,
@@ -32,9 +25,6 @@ if TYPE_CHECKING:
 
 BUCKET = "files"
 """Where what is put somewhere without a word goes; it is made when it is needed."""
-
-AT_ONCE = 4
-"""Files on their way."""
 
 NO_BUCKETS = "no buckets; see `freecloud storage upload`"
 KEPT_VERSIONS = {"never": "-", "on": "{}", "off": "{}, no more"}
@@ -89,31 +79,19 @@ def path_of(bucket: str, key: str) -> str:
     return f"/v1/buckets/{segment(bucket)}/{segment(key).replace('%2F', '/')}"
 
 
-# --- in -------------------------------------------------------------------------------------------------------
+# --- in and out -----------------------------------------------------------------------------------------------
 
 
 def upload(options: argparse.Namespace) -> int:
-    client = client_of(options)
-    files = [pair for path in options.paths for pair in _files_under(Path(path))]
-    check_apart((key, str(path)) for path, key in files)
-    if options.bucket == BUCKET:
-        make_if_missing(client)
+    from cli.transfers import upload
 
-    def put(pair: tuple[Path, str]) -> StoredObject:
-        return put_file(client, options.bucket, *pair)
-
-    return in_parallel(options, files, put, "uploaded", lambda stored: _tell(options, stored, stored["key"]))
+    return upload(options)
 
 
-def put_file(client: Client, bucket: str, path: Path, key: str) -> StoredObject:
-    """Store a file of this machine under a key."""
-    kind = mimetypes.guess_type(path.name)[0] or "application/octet-stream"
-    try:
-        with path.open("rb") as content:
-            stored: StoredObject = client.send_file("PUT", path_of(bucket, key), content, kind=kind)
-    except OSError as error:
-        raise UsageError(f"cannot read {path}", why=error.strerror or "") from error
-    return stored
+def download(options: argparse.Namespace) -> int:
+    from cli.transfers import download
+
+    return download(options)
 
 
 def sync(options: argparse.Namespace) -> int:
@@ -134,143 +112,11 @@ def restore(options: argparse.Namespace) -> int:
     return restore(options)
 
 
-def _files_under(path: Path) -> Iterator[tuple[Path, str]]:
-    """Each file and its key: a folder's own name stands before what is in it."""
-    if path.is_file():
-        yield path, path.name
-        return
-    if not path.is_dir():
-        raise UsageError(f"there is no {path}", hint="name files and folders of this machine")
-    top = path.resolve()
-    for file in files_in(top):
-        yield file, PurePosixPath(top.name, *file.relative_to(top).parts).as_posix()
-
-
-def files_in(top: Path) -> Iterator[Path]:
-    """All files below a folder; what else is there is told.
-
-    Raises:
-        UsageError: A folder cannot be read. To take it for an empty one would leave files out, or remove them.
-    """
-
-    def refuse(error: OSError) -> None:
-        raise UsageError(f"cannot read {error.filename}", why=error.strerror or "") from error
-
-    for folder, folders, names in os.walk(top, onerror=refuse):
-        folders.sort()
-        links = [name for name in folders if Path(folder, name).is_symlink()]
-        for name in sorted([*names, *links]):
-            file = Path(folder, name)
-            if file.is_file():
-                yield file
-            else:
-                output.note(f"{file} was left out: it is no file, and no folder of its own")
-
-
-def check_apart(pairs: Iterable[tuple[str, str]]) -> None:
-    """Raises UsageError if two things would go to one place: one would replace the other, and both be told."""
-    known: dict[str, str] = {}
-    for place, source in pairs:
-        if known.setdefault(place, source) != source:
-            raise UsageError(f"{known[place]} and {source} would both become {place}", hint="one command for each")
-
-
 def make_if_missing(client: Client) -> None:
     """The bucket for what is put somewhere without a word."""
     buckets: Buckets = client.get("/v1/buckets")
     if all(bucket["name"] != BUCKET for bucket in buckets["buckets"]):
         client.call("PUT", f"/v1/buckets/{BUCKET}")
-
-
-def in_parallel(
-    options: argparse.Namespace,
-    items: list[Any],
-    act: Callable[[Any], Any],
-    done: str,
-    tell: Callable[[Any], None],
-) -> int:
-    """Do it to each, some at once; what fails does not stop the others, and is told."""
-    progress, lock = output.Progress(), Lock()
-    count = 0
-
-    def one(item: Any) -> Any:
-        nonlocal count
-        try:
-            result = act(item)
-        except FreecloudError as error:
-            return error
-        with lock:
-            count += 1
-            if len(items) > 1 and sys.stderr.isatty():
-                progress.show(f"{count} of {len(items)} {done}")
-        return result
-
-    errors: list[FreecloudError] = []
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        for result in pool.map(one, items):
-            if isinstance(result, FreecloudError):
-                errors.append(result)
-            else:
-                tell(result)
-    progress.end()
-    for error in errors[:-1]:
-        output.fail(error)
-    if errors:
-        raise errors[-1]
-    return 0
-
-
-# --- out ------------------------------------------------------------------------------------------------------
-
-
-def download(options: argparse.Namespace) -> int:
-    client, target = client_of(options), Path(options.to)
-    wanted = list(dict.fromkeys(pair for key in options.keys for pair in _objects_under(client, options.bucket, key)))
-    check_apart((place, key) for key, place in wanted)
-
-    def get(pair: tuple[str, str]) -> Downloaded:
-        key, place = pair
-        get_file(client, options.bucket, key, target / place)
-        return {"key": key, "path": str(target / place)}
-
-    return in_parallel(options, wanted, get, "downloaded", lambda done: _tell(options, done, done["path"]))
-
-
-def get_file(client: Client, bucket: str, key: str, path: Path) -> None:
-    """Write an object to this machine; until all of it is there, nothing has the file's name."""
-    partial = path.with_name(f".{token_hex(8)}.part")  # nobody's, whatever else lies there or comes
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        try:
-            with partial.open("xb") as file:
-                for piece in client.content("GET", path_of(bucket, key)):
-                    file.write(piece)
-            partial.replace(path)
-        finally:
-            partial.unlink(missing_ok=True)
-    except OSError as error:
-        raise FailedError(f"cannot write {path}", why=error.strerror or "") from error
-
-
-def _objects_under(client: Client, bucket: str, key: str) -> Iterator[tuple[str, str]]:
-    """Objects and where each goes: one by its name, those of a folder under the folder's."""
-    folder = key.rstrip("/")
-    before = folder.rpartition("/")[0]
-    found = False
-    for each in listed(client, bucket, folder):
-        if each["key"] == key or each["key"].startswith(folder + "/"):
-            found = True
-            yield each["key"], str(place_of(each["key"][len(before) :]))
-    if not found:
-        raise MissingError(f"no object {key!r} in {bucket}", hint=f"see `freecloud storage ls --bucket {bucket}`")
-
-
-def place_of(key: str) -> PurePosixPath:
-    """Where an object goes below a folder. Keys are names and may say anything; a path out of it they are not."""
-    place = PurePosixPath(key.lstrip("/"))
-    if ".." in place.parts or not place.parts or "\0" in key:
-        raise UsageError(f"{key!r} is no path for this machine", hint="write it with `storage cat`")
-    return place
 
 
 def listed(client: Client, bucket: str, prefix: str) -> Iterator[StoredObject]:
@@ -401,9 +247,11 @@ def size(size_bytes: int) -> str:
 
 
 def remove_objects(options: argparse.Namespace) -> int:
+    from cli.parallel import Reached, in_parallel
+
     client = client_of(options)
 
-    def remove(key: str) -> ObjectRemoved:
+    def remove(key: str, reached: Reached) -> ObjectRemoved:
         removed: ObjectRemoved
         if options.all_versions:
             from cli.versions import of_one
@@ -415,13 +263,14 @@ def remove_objects(options: argparse.Namespace) -> int:
             removed = client.delete(path_of(options.bucket, key), version=options.version)
         return removed
 
-    def tell(removed: ObjectRemoved) -> None:
-        _tell(options, removed, f"{removed['key']} was removed")
+    def tell_removed(removed: ObjectRemoved) -> None:
+        tell(options, removed, f"{removed['key']} was removed")
 
-    return in_parallel(options, list(options.keys), remove, "removed", tell)
+    return in_parallel(list(options.keys), remove, "removed", tell_removed)
 
 
-def _tell(options: argparse.Namespace, document: Any, text: str) -> None:
+def tell(options: argparse.Namespace, document: Any, text: str) -> None:
+    """One thing that was done, for a program or for a person."""
     if options.json:
         output.result(document)
     else:

@@ -7,14 +7,14 @@ interrupted goes on where it was, and what is there already is not sent again.
 from __future__ import annotations
 
 import argparse
-import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from cli import output, storage
+from cli import output, partials, storage, transfers
 from cli.options import client_of
+from cli.parallel import Reached, in_parallel
 from daemon.client import Client
 from mesh.errors import FailedError, UsageError
 
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from daemon.documents.files import StoredObject
 
 SIGNS = {"upload": "+", "download": "+", "replace": "~", "remove": "-"}
-READ_BYTES = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +43,8 @@ def run(options: argparse.Namespace) -> int:
     if options.bucket == storage.BUCKET:
         storage.make_if_missing(client)
     objects = {each["key"]: each for each in storage.listed(client, options.bucket, prefix)}
-    steps = list((_down if options.down else _up)(folder, prefix, objects))
+    begun: list[Path] = []
+    steps = list(_down(folder, prefix, objects, begun) if options.down else _up(folder, prefix, objects))
     if not options.delete:
         steps = [step for step in steps if step.action != "remove"]
     if options.dry_run:
@@ -52,11 +52,25 @@ def run(options: argparse.Namespace) -> int:
             _tell(options, step, done=False)
         return 0
 
-    def carry_out(step: Step) -> Step:
-        _carry_out(client, options, step)
+    downloads = transfers.Downloads(client, options.bucket, folder)
+
+    def carry_out(step: Step, reached: Reached) -> Step:
+        if step.action == "remove":
+            _remove(client, options, step)
+        elif options.down:
+            downloads.get(objects[step.key], step.path, reached)
+        else:
+            transfers.put_file(client, options.bucket, step.path, step.key, reached)
         return step
 
-    status = storage.in_parallel(options, steps, carry_out, "done", lambda step: _tell(options, step, done=True))
+    sizes = [0 if step.action == "remove" else step.size_bytes for step in steps]
+    status = in_parallel(steps, carry_out, "done", lambda step: _tell(options, step, done=True), sizes)
+    if begun:
+        # All objects are here now. What was begun for another file is some other command's to go on with.
+        here = {partials.stem_of(folder / transfers.place_of(key.removeprefix(prefix))) for key in objects}
+        for path in begun:
+            if options.delete or partials.stem_in(path) in here:
+                partials.remove_unused(path)
     if not steps and not options.json:
         output.note("nothing differs")
     return status
@@ -65,57 +79,39 @@ def run(options: argparse.Namespace) -> int:
 def _up(folder: Path, prefix: str, objects: dict[str, StoredObject]) -> Iterator[Step]:
     """What makes the bucket as the folder is."""
     missing = dict(objects)
-    for path in sorted(storage.files_in(folder)):
+    for path in sorted(transfers.files_in(folder)):
         key = prefix + path.relative_to(folder).as_posix()
         there = missing.pop(key, None)
-        if there is None or not _is_same(path, there):
+        if there is None or not transfers.is_same(path, there):
             yield Step("upload" if there is None else "replace", key, path, path.stat().st_size)
     for key, there in missing.items():
         yield Step("remove", key, folder / key.removeprefix(prefix), there["size_bytes"])
 
 
-def _down(folder: Path, prefix: str, objects: dict[str, StoredObject]) -> Iterator[Step]:
-    """What makes the folder as the bucket is."""
-    left = set(storage.files_in(folder)) if folder.exists() else set()
-    places = {key: folder / storage.place_of(key.removeprefix(prefix)) for key in objects}
-    storage.check_apart((str(path), key) for key, path in places.items())
+def _down(folder: Path, prefix: str, objects: dict[str, StoredObject], begun: list[Path]) -> Iterator[Step]:
+    """What makes the folder as the bucket is; the partial files in it are added to `begun`."""
+    left = set(transfers.files_in(folder, begun.append)) if folder.exists() else set()
+    places = {key: folder / transfers.place_of(key.removeprefix(prefix)) for key in objects}
+    transfers.check_apart((str(path), key) for key, path in places.items())
     for key, there in objects.items():
         path = places[key]
         if path not in left:
             yield Step("download", key, path, there["size_bytes"])
-        elif not _is_same(path, there):
+        elif not transfers.is_same(path, there):
             yield Step("replace", key, path, there["size_bytes"])
         left.discard(path)
     for path in sorted(left):
         yield Step("remove", prefix + path.relative_to(folder).as_posix(), path, path.stat().st_size)
 
 
-def _is_same(path: Path, there: StoredObject) -> bool:
-    """Whether a file here has the bytes of an object; its size tells most that have not."""
-    try:
-        if path.stat().st_size != there["size_bytes"]:
-            return False
-        digest = hashlib.md5(usedforsecurity=False)
-        with path.open("rb") as file:
-            while piece := file.read(READ_BYTES):
-                digest.update(piece)
-    except OSError as error:
-        raise UsageError(f"cannot read {path}", why=error.strerror or "") from error
-    return digest.hexdigest() == there["etag"]
-
-
-def _carry_out(client: Client, options: argparse.Namespace, step: Step) -> None:
-    if not options.down and step.action == "remove":
+def _remove(client: Client, options: argparse.Namespace, step: Step) -> None:
+    if not options.down:
         client.delete(storage.path_of(options.bucket, step.key))
-    elif not options.down:
-        storage.put_file(client, options.bucket, step.path, step.key)
-    elif step.action == "remove":
-        try:
-            step.path.unlink(missing_ok=True)
-        except OSError as error:
-            raise FailedError(f"cannot remove {step.path}", why=error.strerror or "") from error
-    else:
-        storage.get_file(client, options.bucket, step.key, step.path)
+        return
+    try:
+        step.path.unlink(missing_ok=True)
+    except OSError as error:
+        raise FailedError(f"cannot remove {step.path}", why=error.strerror or "") from error
 
 
 def _tell(options: argparse.Namespace, step: Step, *, done: bool) -> None:

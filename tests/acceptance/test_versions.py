@@ -104,12 +104,13 @@ def test_what_was_to_go_by_itself_is_gone_everywhere(mesh: Cluster, tmp_path: Pa
 
 def test_a_bucket_goes_only_with_all_that_its_objects_were(mesh: Cluster, tmp_path: Path) -> None:
     (node,) = mesh.start(1)
-    (tmp_path / "a").write_text("12345678")
     storage(node, "mb", "files", "--quota", "20")
     storage(node, "versioning", "files", "on")
-    for _ in range(2):
+    for content in ("12345678", "23456789"):  # the same bytes would not be sent again
+        (tmp_path / "a").write_text(content)
         storage(node, "upload", str(tmp_path / "a"))
     (newest, _), (old, _) = versions(node, "a")
+    (tmp_path / "a").write_text("34567890")
     assert "its quota is 20 bytes" in storage(node, "upload", str(tmp_path / "a"), status=1)
     assert "its quota is 20 bytes" in storage(node, "restore", "a", "--version", old, status=1)
     storage(node, "versioning", "files", "off")

@@ -3,66 +3,18 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, BinaryIO
-from urllib.parse import unquote
+from typing import Any
 
 import pytest
 
-from cli import storage, sync
 from cli.main import main
-from mesh.errors import UnreachableError
-
-PLACE = "/v1/buckets/files/"
-
-
-class Bucket:
-    """A client whose only bucket is in memory."""
-
-    def __init__(self) -> None:
-        self.objects: dict[str, bytes] = {}
-        self.breaks_off = False
-        self.removed: list[tuple[str, str]] = []  # keys, and versions
-
-    def get(self, path: str, **query: Any) -> Any:
-        if path == "/v1/buckets":
-            return {"buckets": [{"name": "files"}]}
-        if path == "/v1/versions/files":
-            return {"versions": [{"key": "a", "version": version} for version in ("removal", "2", "1")], "after": ""}
-        found = [
-            {"key": key, "size_bytes": len(self.objects[key])}
-            for key in sorted(self.objects)
-            if key.startswith(query["prefix"])
-        ]
-        return {"objects": found, "prefixes": [], "after": ""}
-
-    def send_file(self, method: str, path: str, content: BinaryIO, *, kind: str) -> Any:
-        key = unquote(path.removeprefix(PLACE))
-        self.objects[key] = content.read()
-        return {"key": key}
-
-    def delete(self, path: str, *, version: str | None = None) -> Any:
-        key = unquote(path.removeprefix(PLACE))
-        if version is None:
-            del self.objects[key]
-        else:
-            self.removed.append((key, version))
-        return {"bucket": "files", "key": key}
-
-    def content(self, method: str, path: str, **query: None) -> Iterator[bytes]:
-        yield self.objects[unquote(path.removeprefix(PLACE))]
-        if self.breaks_off:
-            raise UnreachableError("the daemon went away in the middle of its answer")
+from tests.unit.cli.memory_bucket import Bucket, put_in_place
 
 
 @pytest.fixture
 def bucket(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Bucket:
-    made = Bucket()
-    for module in (storage, sync):
-        monkeypatch.setattr(module, "client_of", lambda options: made)
-    monkeypatch.setenv("FREECLOUD_HOME", str(tmp_path / "home"))
-    return made
+    return put_in_place(monkeypatch, tmp_path)
 
 
 def test_two_files_of_one_name_do_not_replace_each_other(
@@ -117,10 +69,10 @@ def test_a_download_writes_its_own_files_alone_and_each_as_a_whole(bucket: Bucke
     assert main(["storage", "download", "notes.part", "notes", "--to", str(tmp_path)]) == 0
     assert {path.name: path.read_bytes() for path in tmp_path.glob("*") if path.is_file()} == bucket.objects
     bucket.objects["notes"] = b"newer"
-    bucket.breaks_off = True
+    bucket.breaks_off_at = 2
     assert main(["storage", "download", "notes", "--to", str(tmp_path)]) == 5
     assert (tmp_path / "notes").read_bytes() == b"new"
-    assert sorted(path.name for path in tmp_path.iterdir() if path.is_file()) == ["notes", "notes.part"]
+    assert sorted(path.name for path in tmp_path.glob("[!.]*") if path.is_file()) == ["notes", "notes.part"]
 
 
 def test_what_was_removed_does_not_come_back_while_its_versions_go(bucket: Bucket) -> None:

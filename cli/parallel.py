@@ -1,0 +1,145 @@
+"""One thing done to many files, some at once; a terminal is shown how far it is, and Ctrl-C waits for none of them."""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from threading import Condition, Thread
+from time import monotonic
+from typing import Generic, TypeVar
+
+from cli import output
+from cli.storage import size
+from mesh.errors import FailedError, FreecloudError
+
+AT_ONCE = 4
+"""Files on their way."""
+
+SHOWN_EVERY_S = 0.1
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+Reached = Callable[[int], None]
+"""Is told how many bytes of one file are where they should be; raises if nobody waits for that file any more."""
+
+
+def in_parallel(
+    items: Sequence[Item],
+    act: Callable[[Item, Reached], Result],
+    done: str,
+    tell: Callable[[Result], None],
+    sizes: Sequence[int] = (),
+) -> int:
+    """Do it to each, and tell of each in their order; what fails does not stop the others, and is told at the end.
+
+    Args:
+        sizes: The bytes of each, if bytes are moved.
+    """
+    work = _Work(items, act, sizes or [0] * len(items))
+    line = _Line(lambda: work.how_far(done))
+    errors: list[FreecloudError] = []
+    try:
+        # Not a pool's threads: the program would wait for those at its end, and they for a daemon that says nothing.
+        for _ in range(min(AT_ONCE, len(items))):
+            Thread(target=work.run, daemon=True).start()
+        for number in range(len(items)):
+            line.show()
+            while not work.has_ended(number, line.patience_s):
+                line.show()
+            try:
+                result = work.result(number)
+            except FreecloudError as error:
+                errors.append(error)
+            else:
+                line.clear()
+                tell(result)
+    finally:
+        work.is_given_up = True
+        line.clear()
+    for failure in errors[:-1]:
+        output.fail(failure)
+    if errors:
+        raise errors[-1]
+    return 0
+
+
+class _Work(Generic[Item, Result]):
+    """What the threads share. They print nothing: one that is left behind must not hold a stream's lock."""
+
+    def __init__(self, items: Sequence[Item], act: Callable[[Item, Reached], Result], sizes: Sequence[int]) -> None:
+        self.is_given_up = False
+        self._act = act
+        self._sizes = sizes
+        self._all_bytes = sum(sizes)
+        self._waiting = deque(enumerate(items))
+        self._changed = Condition()
+        self._underway: dict[int, int] = {}  # bytes of each
+        self._results: dict[int, Result] = {}
+        self._errors: dict[int, BaseException] = {}
+        self._done = self._done_bytes = 0
+
+    def run(self) -> None:
+        while True:
+            with self._changed:
+                if self.is_given_up or not self._waiting:
+                    return
+                number, item = self._waiting.popleft()
+            try:
+                result = self._act(item, partial(self._reached, number))
+            except BaseException as error:  # raised again by `result`
+                with self._changed:
+                    self._underway.pop(number, None)
+                    self._errors[number] = error
+                    self._changed.notify()
+            else:
+                with self._changed:
+                    self._underway.pop(number, None)
+                    self._results[number] = result
+                    self._done += 1
+                    self._done_bytes += self._sizes[number]
+                    self._changed.notify()
+
+    def _reached(self, number: int, size_bytes: int) -> None:
+        if self.is_given_up:
+            raise FailedError("the command was interrupted")
+        with self._changed:
+            self._underway[number] = min(size_bytes, self._sizes[number])
+
+    def has_ended(self, number: int, timeout_s: float | None) -> bool:
+        with self._changed:
+            return self._changed.wait_for(lambda: number in self._results or number in self._errors, timeout_s)
+
+    def result(self, number: int) -> Result:
+        if number in self._errors:
+            raise self._errors.pop(number)
+        return self._results.pop(number)
+
+    def how_far(self, done: str) -> str:
+        """Such as "2 of 7 uploaded, 12 MiB of 1.5 GiB"; "" where there is nothing to count."""
+        with self._changed:
+            count, moved = self._done, self._done_bytes + sum(self._underway.values())
+        files = f"{count} of {len(self._sizes)} {done}"
+        if self._all_bytes:
+            return f"{files}, {size(moved)} of {size(self._all_bytes)}"
+        return files if len(self._sizes) > 1 else ""
+
+
+class _Line:
+    """The progress, on a terminal alone, and not more often than anybody can read it."""
+
+    def __init__(self, text: Callable[[], str]) -> None:
+        self.patience_s = SHOWN_EVERY_S if sys.stderr.isatty() else None
+        self._text = text
+        self._progress = output.Progress()
+        self._next_s = monotonic()
+
+    def show(self) -> None:
+        if self.patience_s is not None and (now_s := monotonic()) >= self._next_s:
+            self._next_s = now_s + SHOWN_EVERY_S
+            self._progress.show(self._text())
+
+    def clear(self) -> None:
+        self._progress.end()

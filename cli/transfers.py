@@ -1,0 +1,273 @@
+"""`freecloud storage upload` and `download`: run again, each goes on where it stopped.
+
+An upload does so by the file, a download by the byte. What is on the other side already is known by its size and its
+MD5, which an object's tag is; nothing else is remembered.
+"""
+
+from __future__ import annotations
+
+import argparse
+import hashlib
+import mimetypes
+import os
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
+from functools import cache
+from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING, BinaryIO
+
+from cli import output, partials, storage
+from cli.options import client_of
+from cli.parallel import Reached, in_parallel
+from daemon.client import Client, segment
+from mesh.errors import ConflictError, DamagedError, FailedError, FreecloudError, MissingError, UsageError
+
+if TYPE_CHECKING:
+    from cli.documents import Downloaded
+    from daemon.documents.files import ObjectPage, StoredObject
+
+READ_BYTES = 1024 * 1024
+
+TRIES = 3
+"""For an object that is another one each time it is asked for."""
+
+
+# --- in -------------------------------------------------------------------------------------------------------
+
+
+def upload(options: argparse.Namespace) -> int:
+    client = client_of(options)
+    files = [pair for path in options.paths for pair in _files_under(Path(path))]
+    check_apart((key, str(path)) for path, key in files)
+    if options.bucket == storage.BUCKET:
+        storage.make_if_missing(client)
+
+    def put(pair: tuple[Path, str], reached: Reached) -> StoredObject:
+        path, key = pair
+        there = _object_at(client, options.bucket, key)
+        if there is not None and there["content_type"] == _kind_of(path) and is_same(path, there):
+            return there
+        return put_file(client, options.bucket, path, key, reached)
+
+    sizes = [_size_of(path) for path, _ in files]
+    return in_parallel(files, put, "uploaded", lambda stored: storage.tell(options, stored, stored["key"]), sizes)
+
+
+def put_file(client: Client, bucket: str, path: Path, key: str, reached: Reached) -> StoredObject:
+    """Store a file of this machine under a key."""
+    place = storage.path_of(bucket, key)
+    try:
+        with path.open("rb") as content:
+            stored: StoredObject = client.send_file("PUT", place, content, kind=_kind_of(path), on_sent=reached)
+    except OSError as error:
+        raise UsageError(f"cannot read {path}", why=error.strerror or "") from error
+    return stored
+
+
+def _kind_of(path: Path) -> str:
+    return mimetypes.guess_type(path.name)[0] or "application/octet-stream"
+
+
+def _size_of(path: Path) -> int:
+    try:
+        return path.stat().st_size
+    except OSError:  # told when its turn comes, and the others go on
+        return 0
+
+
+def _files_under(path: Path) -> Iterator[tuple[Path, str]]:
+    """Each file and its key: a folder's own name stands before what is in it."""
+    if path.is_file():
+        if partials.is_partial(path.name):
+            _leave_out(path)
+        else:
+            yield path, path.name
+        return
+    if not path.is_dir():
+        raise UsageError(f"there is no {path}", hint="name files and folders of this machine")
+    top = path.resolve()
+    for file in files_in(top):
+        yield file, PurePosixPath(top.name, *file.relative_to(top).parts).as_posix()
+
+
+def _leave_out(partial: Path) -> None:
+    output.note(f"{partial} was left out: it is a download that has not ended")
+
+
+# --- both ways ------------------------------------------------------------------------------------------------
+
+
+def files_in(top: Path, on_partial: Callable[[Path], None] = _leave_out) -> Iterator[Path]:
+    """All files below a folder; what else is there is told.
+
+    Raises:
+        UsageError: A folder cannot be read. To take it for an empty one would leave files out, or remove them.
+    """
+
+    def refuse(error: OSError) -> None:
+        raise UsageError(f"cannot read {error.filename}", why=error.strerror or "") from error
+
+    for folder, folders, names in os.walk(top, onerror=refuse):
+        folders.sort()
+        links = [name for name in folders if Path(folder, name).is_symlink()]
+        for name in sorted([*names, *links]):
+            file = Path(folder, name)
+            if partials.is_partial(name):
+                on_partial(file)
+            elif file.is_file():
+                yield file
+            else:
+                output.note(f"{file} was left out: it is no file, and no folder of its own")
+
+
+def check_apart(pairs: Iterable[tuple[str, str]]) -> None:
+    """Raises UsageError if two things would go to one place: one would replace the other, and both be told."""
+    known: dict[str, str] = {}
+    for place, source in pairs:
+        if known.setdefault(place, source) != source:
+            raise UsageError(f"{known[place]} and {source} would both become {place}", hint="one command for each")
+
+
+def is_same(path: Path, there: StoredObject) -> bool:
+    """Whether a file here has the bytes of an object; its size tells most that have not."""
+    try:
+        if path.stat().st_size != there["size_bytes"]:
+            return False
+        digest = hashlib.md5(usedforsecurity=False)
+        with path.open("rb") as file:
+            while piece := file.read(READ_BYTES):
+                digest.update(piece)
+    except OSError as error:
+        raise UsageError(f"cannot read {path}", why=error.strerror or "") from error
+    return digest.hexdigest() == there["etag"]
+
+
+def _object_at(client: Client, bucket: str, key: str) -> StoredObject | None:
+    """Of all keys that begin with a key it is the first itself, so one is listed however many there are."""
+    page: ObjectPage = client.get(f"/v1/buckets/{segment(bucket)}", prefix=key, limit=1)
+    return next((each for each in page["objects"] if each["key"] == key), None)
+
+
+# --- out ------------------------------------------------------------------------------------------------------
+
+
+def download(options: argparse.Namespace) -> int:
+    client, top = client_of(options), Path(options.to)
+    found = (pair for key in options.keys for pair in _objects_under(client, options.bucket, key))
+    wanted = {(there["key"], place): there for there, place in found}
+    check_apart((place, key) for key, place in wanted)
+    downloads = Downloads(client, options.bucket, top)
+
+    def get(pair: tuple[str, str], reached: Reached) -> Downloaded:
+        key, place = pair
+        downloads.get(wanted[pair], top / place, reached, unless_same=True)
+        return {"key": key, "path": str(top / place)}
+
+    sizes = [there["size_bytes"] for there in wanted.values()]
+    return in_parallel(list(wanted), get, "downloaded", lambda done: storage.tell(options, done, done["path"]), sizes)
+
+
+class Downloads:
+    """Those of one command, from one bucket to places below one folder."""
+
+    def __init__(self, client: Client, bucket: str, top: Path) -> None:
+        self._client = client
+        self._bucket = bucket
+        self._top = top
+        self._partials_in = cache(partials.found_in)  # or a folder of many files would be read once for each
+
+    def get(self, there: StoredObject, path: Path, reached: Reached, *, unless_same: bool = False) -> None:
+        """Write an object to this machine; until all of it is there and is right, nothing has the file's name."""
+        try:
+            self._make_way(path)
+            if unless_same and path.is_file() and os.access(path, os.R_OK) and is_same(path, there):
+                self._tidy(path)
+                return
+            for _ in range(TRIES):
+                self._tidy(path, but=partials.path_for(path, there["etag"]))
+                if self._fetch(there, path, reached):
+                    return
+                now = _object_at(self._client, self._bucket, there["key"])
+                if now is None:
+                    raise _missing(self._bucket, there["key"])
+                there = now
+        except OSError as error:
+            raise FailedError(f"cannot write {path}", why=error.strerror or "") from error
+        raise ConflictError(f"{there['key']!r} is another object each time it is asked for", hint="try again later")
+
+    def _make_way(self, path: Path) -> None:
+        """The folder that was named may be a link; one below it would let a key choose a place outside."""
+        for above in path.relative_to(self._top).parents[:-1]:
+            if (link := self._top / above).is_symlink():
+                raise FailedError(f"cannot write {path}", why=f"{link} is a link", hint="name where it leads instead")
+        path.parent.mkdir(parents=True, exist_ok=True)
+
+    def _tidy(self, path: Path, *, but: Path | None = None) -> None:
+        """Remove what was begun for this file of objects that are others by now."""
+        stem = partials.stem_of(path)
+        for partial in self._partials_in(path.parent):
+            if partial != but and partials.stem_in(partial) == stem:
+                partials.remove_unused(partial)
+
+    def _fetch(self, there: StoredObject, path: Path, reached: Reached) -> bool:
+        """False if the object is another one by now."""
+        with partials.held(path, there["etag"]) as (partial, file):
+            was_begun = os.fstat(file.fileno()).st_size > 0
+            try:
+                # What lay here may have been damaged, so that deserves a second try; what came in one go does not.
+                if not (self._fill(there, file, reached) or (was_begun and self._fill(there, file, reached))):
+                    why = f"its MD5 is not {there['etag']}"
+                    raise DamagedError(f"{there['key']!r} did not arrive as it was put", why=why, hint="try again")
+            except FreecloudError as error:
+                if error.stable_code != "precondition":
+                    raise
+                file.truncate(0)
+                return False
+            partial.replace(path)
+        return True
+
+    def _fill(self, there: StoredObject, file: BinaryIO, reached: Reached) -> bool:
+        """Add what it lacks. Returns whether it has the object's bytes then; if not, it is emptied."""
+        digest = hashlib.md5(usedforsecurity=False)
+        while piece := file.read(READ_BYTES):
+            digest.update(piece)
+            reached(file.tell())
+        if file.tell() < there["size_bytes"]:
+            place = storage.path_of(self._bucket, there["key"])
+            with closing(self._client.rest(place, there["etag"], file.tell())) as pieces:
+                for piece in pieces:
+                    file.write(piece)
+                    file.flush()  # a command that is killed has no time for it
+                    digest.update(piece)
+                    reached(file.tell())
+        if digest.hexdigest() == there["etag"]:
+            return True
+        file.seek(0)
+        file.truncate()
+        return False
+
+
+def _objects_under(client: Client, bucket: str, key: str) -> Iterator[tuple[StoredObject, str]]:
+    """Objects and where each goes: one by its name, those of a folder under the folder's."""
+    folder = key.rstrip("/")
+    before = folder.rpartition("/")[0]
+    found = False
+    for each in storage.listed(client, bucket, folder):
+        if each["key"] == key or each["key"].startswith(folder + "/"):
+            found = True
+            yield each, str(place_of(each["key"][len(before) :]))
+    if not found:
+        raise _missing(bucket, key)
+
+
+def _missing(bucket: str, key: str) -> MissingError:
+    return MissingError(f"no object {key!r} in {bucket}", hint=f"see `freecloud storage ls --bucket {bucket}`")
+
+
+def place_of(key: str) -> PurePosixPath:
+    """Where an object goes below a folder. Keys are names and may say anything; a path out of it they are not,
+    and no partial file either."""
+    place = PurePosixPath(key.lstrip("/"))
+    if ".." in place.parts or not place.parts or "\0" in key or partials.is_partial(place.name):
+        raise UsageError(f"{key!r} is no path for this machine", hint="write it with `storage cat`")
+    return place

@@ -1,0 +1,210 @@
+"""A transfer that is run again goes on where it stopped, and believes nothing that it finds lying there."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import json
+import os
+import sys
+from pathlib import Path
+from threading import Event
+
+import pytest
+
+from cli import output, parallel
+from cli.main import main
+from tests.unit.cli.memory_bucket import Bucket, put_in_place
+
+CONTENT = b"0123456789"
+WAIT_S = 30.0
+
+
+@pytest.fixture
+def bucket(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Bucket:
+    made = put_in_place(monkeypatch, tmp_path)
+    made.objects["mine/a"] = CONTENT
+    (tmp_path / "mine").mkdir()
+    monkeypatch.chdir(tmp_path)
+    return made
+
+
+@pytest.fixture(params=[["download", "mine"], ["sync", "mine", "--down"]], ids=["download", "sync"])
+def down(request: pytest.FixtureRequest) -> list[str]:
+    return ["storage", *request.param]
+
+
+@pytest.fixture
+def partial(bucket: Bucket, down: list[str]) -> Path:
+    """What a download has left that broke off after four bytes."""
+    bucket.breaks_off_at = 4
+    assert main(down) == 5
+    (left,) = Path("mine").iterdir()
+    assert left.read_bytes() == CONTENT[:4]
+    bucket.fetched.clear()
+    return left
+
+
+def here() -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in Path("mine").iterdir()}
+
+
+@pytest.mark.parametrize(
+    ("held", "asked_from"),
+    [(b"0123", [4]), (CONTENT, []), (b"01x3", [4, 0]), (b"x" * 10, [0]), (CONTENT + b"more", [0]), (b"", [0])],
+    ids=["as it was left", "whole", "damaged", "whole and damaged", "too long", "empty"],
+)
+def test_a_download_goes_on_with_what_is_right(
+    bucket: Bucket, down: list[str], partial: Path, held: bytes, asked_from: list[int]
+) -> None:
+    partial.write_bytes(held)
+    for _ in range(2):  # the second finds it there
+        assert main(down) == 0
+        assert here() == {"a": CONTENT}
+        assert [first for _, first in bucket.fetched] == asked_from
+
+
+@pytest.mark.parametrize("is_listed", [True, False], ids=["between two commands", "after it was listed"])
+def test_an_object_that_is_another_one_starts_again(
+    bucket: Bucket, down: list[str], partial: Path, is_listed: bool
+) -> None:
+    bucket.on_asked = lambda: bucket.objects.update({"mine/a": b"abcdefghij"})
+    if is_listed:
+        bucket.on_asked()
+    assert main(down) == 0
+    assert here() == {"a": b"abcdefghij"}
+    assert bucket.fetched == [("mine/a", 0)]
+
+
+def test_an_object_that_never_rests_is_given_up(bucket: Bucket, down: list[str]) -> None:
+    bucket.on_asked = lambda: bucket.objects.update({"mine/a": bucket.objects["mine/a"] + b"x"})
+    assert main(down) == 1
+    assert here() == {}
+
+
+def test_wrong_bytes_never_get_the_name(bucket: Bucket, down: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    Path("mine/a").write_bytes(b"old")
+    bucket.garbles = True
+    assert main(down) == 1
+    assert "MD5" in capsys.readouterr().err
+    assert here() == {"a": b"old"}
+
+
+def test_what_was_begun_goes_when_the_file_is_there(bucket: Bucket, down: list[str], partial: Path) -> None:
+    Path("mine/a").write_bytes(CONTENT)
+    assert main(down) == 0
+    assert (here(), bucket.fetched) == ({"a": CONTENT}, [])
+
+
+@pytest.mark.parametrize("kind", ["link", "link to nothing", "hard link", "pipe", "folder"])
+def test_what_only_has_the_name_of_a_partial_file_is_left_alone(down: list[str], partial: Path, kind: str) -> None:
+    theirs = Path("theirs").absolute()
+    partial.rename(theirs)
+    {
+        "link": lambda: partial.symlink_to(theirs),
+        "link to nothing": lambda: partial.symlink_to(theirs.with_name("nothing")),
+        "hard link": lambda: partial.hardlink_to(theirs),
+        "pipe": lambda: os.mkfifo(partial),
+        "folder": partial.mkdir,
+    }[kind]()
+    assert main(down) == 0
+    assert Path("mine/a").read_bytes() == CONTENT
+    assert theirs.read_bytes() == CONTENT[:4]
+    assert os.path.lexists(partial) and not Path("nothing").exists()
+
+
+def test_nothing_is_written_through_a_link(bucket: Bucket, down: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    Path("theirs").mkdir()
+    Path("theirs/b").write_bytes(b"theirs")
+    Path("mine/a").symlink_to("../theirs/b")
+    Path("mine/link").symlink_to("../theirs")
+    bucket.objects["mine/link/b"] = b"ours"
+    assert main(down) == 1
+    assert "mine/link is a link" in capsys.readouterr().err
+    assert (Path("mine/a").read_bytes(), Path("theirs/b").read_bytes()) == (CONTENT, b"theirs")
+
+
+@pytest.mark.parametrize("second", [CONTENT, b"abcdefghij"], ids=["the same", "another"])
+def test_two_downloads_to_one_place_do_no_harm(bucket: Bucket, down: list[str], second: bytes) -> None:
+    seen = []
+
+    def meanwhile(number: int) -> None:
+        if number == 4:
+            bucket.on_byte = lambda number: None
+            bucket.objects["mine/a"] = second
+            seen.append((main(down), sorted(here().values())))
+
+    bucket.on_byte = meanwhile
+    assert main(down) == 0
+    assert seen == [(0, [CONTENT[:4], second])]
+    assert here() == {"a": CONTENT}
+
+
+def test_a_file_system_without_locks_takes_downloads(
+    down: list[str], partial: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(descriptor: int, how: int) -> None:
+        raise OSError(errno.ENOLCK, "No locks available")
+
+    monkeypatch.setattr(fcntl, "flock", refuse)
+    assert main(down) == 0
+    assert here() == {"a": CONTENT, partial.name: CONTENT[:4]}
+
+
+def test_a_partial_file_is_no_file(bucket: Bucket, partial: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    bucket.objects.clear()
+    for words in (["upload", "mine"], ["upload", str(partial)], ["sync", "mine"], ["sync", "mine", "--down"]):
+        assert main(["storage", *words]) == 0
+    assert main(["storage", "sync", "mine", "--down", "--delete", "--dry-run"]) == 0
+    assert partial.exists()
+    assert main(["storage", "sync", "mine", "--down", "--delete"]) == 0
+    assert (capsys.readouterr().out, bucket.objects, here()) == ("", {}, {})
+    bucket.objects[str(partial)] = b"it would be taken for one"
+    assert main(["storage", "download", "mine"]) == 2
+
+
+def test_an_upload_sends_what_differs_and_tells_of_all(bucket: Bucket, capsys: pytest.CaptureFixture[str]) -> None:
+    names = ["bytes", "kind", "lost", "same", "size"]
+    for name in names:
+        Path("mine", name).write_bytes(CONTENT)
+    assert main(["storage", "upload", "mine", "--json"]) == 0
+    first = capsys.readouterr().out
+    assert [json.loads(line)["key"] for line in first.splitlines()] == [f"mine/{name}" for name in names]
+    bucket.objects |= {"mine/bytes": CONTENT[::-1], "mine/size": b"0"}
+    bucket.kinds |= {"mine/kind": "text/html", "mine/lost2": bucket.kinds["mine/lost"]}
+    bucket.objects["mine/lost2"] = bucket.objects.pop("mine/lost")
+    bucket.sent.clear()
+    assert main(["storage", "upload", "mine", "--json"]) == 0
+    assert capsys.readouterr().out == first
+    assert sorted(bucket.sent) == ["mine/bytes", "mine/kind", "mine/lost", "mine/size"]
+
+
+def test_one_file_does_not_list_a_bucket(bucket: Bucket) -> None:
+    bucket.objects |= {f"a{number}": b"" for number in range(100)}
+    Path("a").write_bytes(CONTENT)
+    assert main(["storage", "upload", "a"]) == 0
+    assert bucket.listed == 1
+
+
+def test_a_terminal_is_shown_the_bytes_of_one_file(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
+    shown = Event()
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    monkeypatch.setattr(
+        output.Progress, "show", lambda _, text: text == "0 of 1 downloaded, 4 B of 10 B" and shown.set()
+    )
+    bucket.on_byte = lambda number: number == 4 and shown.wait(WAIT_S)
+    assert main(["storage", "download", "mine"]) == 0
+    assert shown.is_set()
+
+
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_progress_is_shown_once_a_moment_and_to_a_terminal_alone(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch, is_terminal: bool
+) -> None:
+    shown: list[str] = []
+    bucket.objects |= {f"mine/{number}": CONTENT for number in range(20)}
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
+    monkeypatch.setattr(parallel, "monotonic", lambda: 1.0)
+    monkeypatch.setattr(output.Progress, "show", lambda _, text: shown.append(text))
+    assert main(["storage", "download", "mine"]) == 0
+    assert len(shown) == is_terminal

@@ -24,7 +24,7 @@ from mesh.errors import ConflictError, DamagedError, FailedError, FreecloudError
 
 if TYPE_CHECKING:
     from cli.documents import Downloaded
-    from daemon.documents.files import ObjectPage, StoredObject
+    from daemon.documents.files import Buckets, ObjectPage, StoredObject
 
 READ_BYTES = 1024 * 1024
 
@@ -41,16 +41,24 @@ def upload(options: argparse.Namespace) -> int:
     check_apart((key, str(path)) for path, key in files)
     if options.bucket == storage.BUCKET:
         storage.make_if_missing(client)
+    expiring = _expiring_in(client, options.bucket)
 
     def put(pair: tuple[Path, str], reached: Reached) -> StoredObject:
         path, key = pair
-        there = _object_at(client, options.bucket, key)
+        there = None if key.startswith(expiring) else _object_at(client, options.bucket, key)
         if there is not None and there["content_type"] == _kind_of(path) and is_same(path, there):
             return there
         return put_file(client, options.bucket, path, key, reached)
 
     sizes = [_size_of(path) for path, _ in files]
     return in_parallel(files, put, "uploaded", lambda stored: storage.tell(options, stored, stored["key"]), sizes)
+
+
+def _expiring_in(client: Client, bucket: str) -> tuple[str, ...]:
+    """Prefixes of objects that go after some time: who uploads one again must have all of that time anew."""
+    buckets: Buckets = client.get("/v1/buckets")
+    rules = [rule for each in buckets["buckets"] if each["name"] == bucket for rule in each["expiry"]]
+    return tuple(rule["prefix"] for rule in rules if rule["after_s"] is not None)
 
 
 def put_file(client: Client, bucket: str, path: Path, key: str, reached: Reached) -> StoredObject:

@@ -23,6 +23,7 @@ class Bucket:
         self.objects: dict[str, bytes] = {}
         self.kinds: dict[str, str] = {}
         self.breaks_off_at: int | None = None
+        self.expiry: list[dict[str, Any]] = []
         self.garbles = False
         self.on_asked: Callable[[], object] = lambda: None
         self.on_byte: Callable[[int], object] = lambda number: None
@@ -38,7 +39,7 @@ class Bucket:
 
     def get(self, path: str, **query: Any) -> Any:
         if path == "/v1/buckets":
-            return {"buckets": [{"name": "files"}]}
+            return {"buckets": [{"name": "files", "expiry": self.expiry}]}
         if path == "/v1/versions/files":
             return {"versions": [{"key": "a", "version": version} for version in ("removal", "2", "1")], "after": ""}
         keys = [key for key in sorted(self.objects) if key.startswith(query["prefix"])][: query.get("limit")]

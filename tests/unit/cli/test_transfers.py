@@ -179,6 +179,15 @@ def test_an_upload_sends_what_differs_and_tells_of_all(bucket: Bucket, capsys: p
     assert sorted(bucket.sent) == ["mine/bytes", "mine/kind", "mine/lost", "mine/size"]
 
 
+def test_what_is_to_expire_is_sent_again_so_that_its_time_begins_anew(bucket: Bucket) -> None:
+    bucket.expiry = [{"prefix": "a", "after_s": 60}, {"prefix": "", "after_s": None}]
+    for name in "ab":
+        Path(name).write_bytes(CONTENT)
+    for _ in range(2):
+        assert main(["storage", "upload", "a", "b"]) == 0
+    assert sorted(bucket.sent) == ["a", "a", "b"]
+
+
 def test_one_file_does_not_list_a_bucket(bucket: Bucket) -> None:
     bucket.objects |= {f"a{number}": b"" for number in range(100)}
     Path("a").write_bytes(CONTENT)

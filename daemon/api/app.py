@@ -49,7 +49,7 @@ from daemon.api.problems import MEDIA_TYPE, problem
 from daemon.api.streams import Streams
 from daemon.services import Services
 from daemon.version import VERSION
-from mesh.errors import FreecloudError, MissingError, RefusedError
+from mesh.errors import FreecloudError, MissingError, RefusedError, UsageError
 
 OPERATIONS: tuple[Operation[Any], ...] = (
     *status.OPERATIONS,
@@ -181,6 +181,8 @@ class Api:
         other_methods = [operation.method for route, operation in others if route.matches(scope)[0] is Match.PARTIAL]
         if other_methods:
             raise WrongMethod(scope["path"], tuple(other_methods))
+        if scope["path"].startswith("/v1/buckets/") and "\n" in scope["path"]:  # no route matches across lines
+            raise UsageError("this cannot be an object's key", why="it holds a control character")
         raise MissingError(f"there is nothing at {scope['path']}", hint=f"see {OPENAPI_PATH}")
 
     async def _principal(self, scope: Scope, request: Request) -> Principal:

@@ -50,7 +50,7 @@ class OpenChunks:
         self._read_at = -inf
         self._has_some = trio.Event()
         self._readers: Counter[bytes] = Counter()  # of each large file
-        self._trail: dict[OpenChunk, None] = {}  # the oldest first
+        self._trail: dict[OpenChunk, bytes] = {}  # the oldest first, each with its file
 
     def get(self, name: bytes) -> OpenChunk | None:
         """One that somebody reads, or is about to open."""
@@ -89,7 +89,7 @@ class OpenChunks:
 
         def come_to(chunk: OpenChunk) -> None:
             if self._readers[file] > 1:
-                self._trail[chunk] = None
+                self._trail[chunk] = file
                 if len(self._trail) > TRAIL_MAX:
                     del self._trail[next(iter(self._trail))]
 
@@ -100,8 +100,7 @@ class OpenChunks:
             self._readers[file] -= 1
             if not self._readers[file]:
                 del self._readers[file]
-            if not self._readers:
-                self._trail.clear()
+                self._trail = {chunk: of for chunk, of in self._trail.items() if of != file}
 
     async def run(self) -> None:
         """Let go of what nobody reads any more, until cancelled."""

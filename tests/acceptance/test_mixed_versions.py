@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,24 +11,15 @@ import pytest
 
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.cuts import WHEREAMI
-
-BEFORE_FILES = "cffb4766023f9848d8ee2846c6631d62030aabc1"
-"""The last program that knows nothing of buckets."""
-
-BEFORE_VERSIONS = "61aeed0344ce89a053e91b115f768081126d4e3d"
-"""The last one that knows nothing of old versions."""
-
-ROOT = Path(__file__).parents[2]
+from tests.earlier import BEFORE_FILES, BEFORE_VERSIONS, NoHistory, unpack
 
 
 def older(folder: Path, commit: str) -> dict[str, str]:
     """What makes a command, and the daemon that it starts, the program of this commit."""
-    folder.mkdir()
-    packed = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True)
-    if packed.returncode:
-        pytest.skip(f"the project's history does not reach back to {commit[:10]}: {packed.stderr.decode()}")
-    subprocess.run(["tar", "x", "-C", folder], input=packed.stdout, check=True)
-    return {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1"}
+    try:
+        return unpack(folder, commit)
+    except NoHistory as error:
+        pytest.skip(str(error))
 
 
 @pytest.fixture

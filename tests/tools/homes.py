@@ -1,0 +1,147 @@
+"""Makes the fixture of a home as the program of a commit leaves it: `python -m tests.tools.homes COMMIT`.
+
+That program's own daemon is given what it can take of `FILES` and the rest, and is stopped. The archive holds no key:
+the node's is made of a sentence that stands here, whenever it is needed. `tests/acceptance/test_old_homes.py` opens all
+of them; one that is there is never made again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import subprocess
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+
+from nacl.signing import SigningKey
+
+from mesh import identity
+from mesh.names import node_id_of
+from tests.e2e.cluster import Daemon, wait_until
+from tests.e2e.cuts import WHEREAMI
+from tests.earlier import ROOT, unpack
+
+HOMES = ROOT / "tests" / "acceptance" / "homes"
+
+KEPT = ("boot", "bundles", "chunks", "drained", "log", "mesh", "parts", "ports.json", "snapshots")
+"""All that a later start reads, but for the key and what belongs to one machine: its place, and what ran there."""
+
+FILES_LEVEL, VERSIONS_LEVEL, SQL_LEVEL = 2, 4, 7
+
+SECRETS = {f"WORD_{number}": f"heron {number}" for number in range(8)}
+
+
+def noise(size_bytes: int) -> bytes:
+    """What does not shrink."""
+    return hashlib.shake_128(b"noise").digest(size_bytes)
+
+
+FILES = {"letter.txt": b"dear heron", "noise.bin": noise(9_000), "herons.txt": b"heron " * 200_000}
+"""Within the index, where a program can; a chunk as it is; two chunks by zstd."""
+
+ROWS = 'id,name,price,seen,notes\n1,Ada,1.50,2026-01-02,"{""a"": 1}"\n2,,,,\n'
+STATEMENTS = (
+    "CREATE TABLE kept (id serial PRIMARY KEY, name text UNIQUE, price numeric(6, 2), seen date, notes jsonb)",
+    "INSERT INTO kept (name, price, seen, notes) VALUES ('Ada', 1.5, '2026-01-02', '{\"a\": 1}')",
+    "INSERT INTO kept (name) VALUES (NULL)",
+    "CREATE VIEW shown AS SELECT * FROM kept",
+)
+
+CLOSE_INDEX = """
+import apsw, os, sys
+from pathlib import Path
+from consensus.disk import RealDisk
+from consensus.log_store import LogStore
+from consensus.sealed_sqlite import connect
+from mesh.identity import load_identity
+from storage.index_tables import open_index
+home = Path(sys.argv[1])
+me = load_identity(home / "identity")
+log = LogStore.open(RealDisk(home / "log"), me.derive_key("log"), random_bytes=os.urandom)
+key = me.derive_key(f"part:files:{log.store_id.hex()}")
+index = open_index(home / "parts/files", key, has_others=False)
+index.settle()
+index.rest()
+connect(index._state._path, index._state._key).wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+"""
+"""For that program, too. The write-ahead log of the index would be half of the archive; that of SQL stays."""
+
+
+def key_text() -> str:
+    """The key file of the node of every one of these homes."""
+    seed = hashlib.sha256(b"the node whose homes are fixtures; this is no secret").digest()
+    key = SigningKey(seed)
+    certificate = identity._self_signed(key, node_id_of(bytes(key.verify_key)), bytes(identity.SERIAL_BYTES))
+    return identity._to_pem(certificate, seed)
+
+
+def give_key(home: Path) -> None:
+    (home / "identity").mkdir(mode=0o700, parents=True)
+    identity._write_secret(home / "identity" / identity.KEY_FILE, key_text())
+
+
+def level_of(fixture: Path) -> int:
+    """The feature level of the program that wrote it."""
+    return int(fixture.name.split("-")[1])
+
+
+def fill(node: Daemon, level: int, folder: Path) -> None:
+    """What the test expects to find."""
+
+    def do(*words: str, stdin: str = "") -> None:
+        done = node.run(*words, stdin=stdin)
+        assert done.status == 0, done.err
+
+    def upload(name: str, content: bytes) -> None:
+        (folder / name).write_bytes(content)
+        do("storage", "upload", str(folder / name))
+
+    do("deploy", "--manifest", str(WHEREAMI))
+    if level >= VERSIONS_LEVEL:
+        upload("letter.txt", b"dear")
+        do("storage", "versioning", "files", "on")
+    for name, content in FILES.items() if level >= FILES_LEVEL else ():
+        upload(name, content)
+    for statement in STATEMENTS if level >= SQL_LEVEL else ():
+        do("db", "query", statement)
+    for name, value in SECRETS.items():
+        do("secrets", "set", name, stdin=value)
+
+
+def make(commit: str) -> Path:
+    """Returns the archive."""
+    named = subprocess.run(["git", "rev-parse", commit], cwd=ROOT, capture_output=True, text=True, check=True)
+    with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as temporary:
+        folder = Path(temporary)
+        folder.chmod(0o711)
+        node = Daemon("n1", folder / "n1", environment=unpack(folder / "program", commit))
+        # The one change of that program: a snapshot after ten thousand entries would come with a log of megabytes.
+        config = folder / "program" / "consensus" / "group_effects.py"
+        config.write_text(config.read_text().replace("snapshot_entries: int = 10_000", "snapshot_entries: int = 12"))
+        (level,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (folder / "program/daemon/version.py").read_text(), re.M)
+        give_key(node.home)
+        try:
+            done = node.up()
+            assert done.status == 0, done.err
+            fill(node, int(level), folder)
+            assert node.run("down", "--now").status == 0
+            wait_until("it has ended", lambda: node.pid is None)
+        finally:
+            node.destroy()
+        if (node.home / "parts" / "files").exists():
+            closing = [sys.executable, "-c", CLOSE_INDEX, str(node.home)]
+            subprocess.run(closing, env=os.environ | node.environment, check=True)
+        HOMES.mkdir(exist_ok=True)
+        fixture = HOMES / f"level-{level}-{named.stdout[:10]}.tar.xz"
+        with tarfile.open(fixture, "x:xz") as archive:
+            for name in KEPT:
+                if (node.home / name).exists():
+                    archive.add(node.home / name, name)
+    return fixture
+
+
+if __name__ == "__main__":
+    print(make(sys.argv[1]))

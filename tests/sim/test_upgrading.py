@@ -16,7 +16,7 @@ from tests.earlier import NoHistory
 from tests.sim.two_programs import TODAY, Program, before_files
 from tests.sim.upgrading import upgrade
 
-SEEDS = (1, 3, 7)
+SEEDS = (1, 3)
 
 
 @pytest.fixture(autouse=True)

@@ -254,7 +254,7 @@ class MixedCluster(Cluster):
 
     def __init__(self, options: Options) -> None:
         super().__init__(options)
-        self.oracle = _Witness()
+        self.oracle = self._oracle_of_old = _Witness()
         self.world = MixedWorld(options, list(self.names.values()), self._start)
         self.world.doubtful = self.doubtful
         self.clients = Clients(self.world)
@@ -263,7 +263,16 @@ class MixedCluster(Cluster):
         if self.world.programs[host.name] is TODAY:
             return NewNode(world, host, self.oracle, self.names)
         with _as_todays_errors():
-            return OldNode(world, host, self.oracle, self.names, founder=host.name == FOUNDER and host.lives == 1)
+            return OldNode(
+                world, host, self._oracle_of_old, self.names, founder=host.name == FOUNDER and host.lives == 1
+            )
+
+    def look_away_from_old(self) -> None:
+        """For an old program that is put back into a mesh of a higher level. It does not stop at that level, but at the
+        first entry that it cannot read, and applies those between by its own rules: its memory may differ meanwhile.
+        Whatever of that it leaves on the disk, the oracle sees in today's program afterwards."""
+        self._oracle_of_old = _Witness()
+        self._oracle_of_old.said = self.oracle.said
 
     def _member(self, name: str) -> Member:
         node = self.node(name)

@@ -209,6 +209,7 @@ class Upgrading(Simulation):
         proposals = {index: agreed.payload for index, agreed in log.entries.items() if agreed.kind == "normal"}
         unknown = min(at for at, each in proposals.items() if isinstance(LEDGER.decode(each, Proposal).entry, ForPart))
         world.ends.clear()
+        self.cluster.look_away_from_old()
         world.install(name, before_files(), down_s=0.1)
 
         def has_ended() -> bool:

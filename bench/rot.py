@@ -36,10 +36,13 @@ def measure(run: Run) -> None:
         nodes[0].client.call("PUT", f"/v1/buckets/{BUCKET}")
         for key, content in expected.items():
             nodes[0].client.send_file("PUT", path_of(BUCKET, key), io.BytesIO(content))
-        moment("three copies", lambda: all(not node.client.get("/v1/files")["missing"] for node in nodes))
+        moment("three copies", lambda: len({node.client.get("/v1/files")["pieces_here"] for node in nodes}) == 1)
         for number in range(run.count):
             node = nodes[number % NODES]
             node.destroy()
+            expected[f"meanwhile{number % NODES}"] = content = rng.randbytes(4_000)  # it has a change to apply
+            other = nodes[(number + 1) % NODES].client
+            other.send_file("PUT", path_of(BUCKET, f"meanwhile{number % NODES}"), io.BytesIO(content))
             hit = rot(node.home, rng, FLIPS)
             told += bool(start_again(node))
             moment("all see all", lambda: all(ours.alive(each) == NODES for each in nodes))

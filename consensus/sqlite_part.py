@@ -12,8 +12,8 @@ from __future__ import annotations
 import shutil
 import struct
 import time
-from collections.abc import Callable, Generator
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Callable, Generator, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
@@ -174,9 +174,12 @@ class SqlitePart(Generic[TablesT]):
         """This file is no good: the next start begins without it, and this one has to end."""
         if self._has_others and self._damage is None:
             self._damage = error
-            with suppress(OSError):  # without the mark the next start finds out by itself
-                (self._folder / MARKED).touch()
+            self._mark()
             self.on_damage(error)
+
+    def _mark(self) -> None:
+        with suppress(OSError):  # without the mark the next start finds out by itself
+            (self._folder / MARKED).touch()
 
     # --- as a part of the ledger ------------------------------------------------------------------------------
 
@@ -185,8 +188,21 @@ class SqlitePart(Generic[TablesT]):
         """Whether a `batch` is open, which stays so between the steps of an entry that takes long."""
         return self._state.is_changing
 
-    def batch(self) -> AbstractContextManager[None]:
-        return self._state.batch()
+    @contextmanager
+    def batch(self) -> Iterator[None]:
+        """Damage that its beginning or its end meets is this file's; what is raised within may be another part's."""
+        within: BaseException | None = None
+        try:
+            with self._state.batch():
+                try:
+                    yield
+                except BaseException as error:
+                    within = error
+                    raise
+        except DamagedError as error:
+            if within is None:
+                self.discard(error)
+            raise
 
     def run(self, payload: bytes, context: Context) -> Result:
         """See `Part`. Raises DamagedError as `reading` does."""
@@ -348,7 +364,12 @@ class SqlitePart(Generic[TablesT]):
     def settle(self) -> None:
         applied = self._state.applied
         for _ in range(SETTLE_TRIES):
-            self._state.settle()
+            try:
+                self._state.settle()
+            except DamagedError:  # in a thread, which can tell nobody else; it ends the start
+                if self._has_others:
+                    self._mark()
+                raise
             if self._state.durable >= applied:
                 return
             time.sleep(SETTLE_PAUSE_S)  # in a thread: whoever writes pauses soon

@@ -135,7 +135,8 @@ class SqliteState:
         """
         if self._is_changing:
             try:
-                yield
+                with told(self._path):  # here, so that whoever made this change learns that the file is damaged
+                    yield
             except BaseException as error:
                 self._doom = self._doom or error
                 raise

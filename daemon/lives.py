@@ -90,7 +90,7 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
         except NotTrusted:
             pass  # it begins anew as what it is
         except DamagedError as error:
-            if error.stable_code != PART_DAMAGED or not others_in(home):
+            if error.stable_code != PART_DAMAGED or not others_in(home) or number == LIVES_MAX - 1:
                 raise
             mended = f"{error}: it is fetched anew from the other nodes"
             say(mended)

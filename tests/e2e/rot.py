@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+from daemon.home import Home
 from tests.e2e.cluster import Daemon, forget
 
 FOLDERS = ("log", "snapshots", "parts", "chunks")
@@ -38,7 +39,7 @@ def start_again(node: Daemon) -> str:
     if done.status == 0:
         return ""
     said = done.err.strip()
-    assert "move log, snapshots, parts, boot out of" in said, said
+    assert "move log, snapshots, parts, boot out of" in said, said + Home(node.home).daemon_log.read_text()[-3000:]
     forget(node)
     again = node.up()
     assert again.status == 0, again.err

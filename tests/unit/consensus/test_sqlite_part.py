@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import shutil
 from pathlib import Path
 
 import pytest
@@ -171,6 +172,41 @@ def test_a_rotten_file_is_never_believed_and_wanted_anew(tmp_path: Path) -> None
         assert rotten.wanted == (39, 1)
         wanted += 1
     assert wanted
+
+
+def test_damage_that_only_a_change_among_others_meets_is_not_met_again_by_the_next_start(tmp_path: Path) -> None:
+    """Else each start would apply the same entries to the same page, and end."""
+    part = open_part(tmp_path / "good")
+    said(part, 1)
+    part.settle()
+    mark = part.snapshot(1)
+    part.rest()
+    (good,) = (tmp_path / "good").glob("*.state")
+    met, settled = 0, shutil.ignore_patterns("*-wal", "*-shm")  # the file has all of it
+    for place in range(2048, good.stat().st_size, 4096):  # in each page
+        folder = Path(shutil.copytree(tmp_path / "good", tmp_path / str(place), ignore=settled))
+        content = bytearray(good.read_bytes())
+        content[place] ^= 1
+        (folder / good.name).write_bytes(content)
+        try:
+            rotten = open_part(folder)
+            rotten.restore(mark)
+        except DamagedError:
+            continue
+        if rotten.wanted is not None:
+            continue
+        beside = open_part(tmp_path / f"beside{place}")
+        try:
+            with rotten.batch(), beside.batch():
+                said(rotten, 2)
+        except DamagedError:
+            met += 1
+            beside.check_damage()
+            rotten.rest()
+            rotten = open_part(folder)
+            rotten.restore(mark)
+            assert rotten.wanted == (1, 1)
+    assert met
 
 
 def test_answers_are_forgotten_but_for_the_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

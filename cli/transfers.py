@@ -46,7 +46,8 @@ def upload(options: argparse.Namespace) -> int:
     def put(pair: tuple[Path, str], reached: Reached) -> StoredObject:
         path, key = pair
         there = None if key.startswith(expiring) else _object_at(client, options.bucket, key)
-        if there is not None and there["content_type"] == _kind_of(path) and is_same(path, there):
+        # What a node without a leader knows may be gone long since, and whoever is told "done" removes his own copy.
+        if there and not client.was_stale and there["content_type"] == _kind_of(path) and is_same(path, there):
             return there
         return put_file(client, options.bucket, path, key, reached)
 

@@ -91,6 +91,8 @@ class Client:
         self._socket_path = socket_path
         self._node = node
         self._token = token
+        self.was_stale = False
+        """Whether any answer came from a node that knew no leader."""
 
     def get(self, path: str, **query: object) -> Any:
         return self.call("GET", path, query=query)
@@ -227,6 +229,7 @@ class Client:
                 raise _error_of(response)
         age = response.headers.get("Freecloud-No-Quorum-For", "")
         if age.replace(".", "", 1).isdigit():
+            self.was_stale = True
             self._on_stale(float(age))
         return _Closing(connection), response
 

@@ -24,6 +24,7 @@ class Bucket:
         self.kinds: dict[str, str] = {}
         self.breaks_off_at: int | None = None
         self.expiry: list[dict[str, Any]] = []
+        self.was_stale = False
         self.garbles = False
         self.on_asked: Callable[[], object] = lambda: None
         self.on_byte: Callable[[int], object] = lambda number: None

@@ -188,6 +188,14 @@ def test_what_is_to_expire_is_sent_again_so_that_its_time_begins_anew(bucket: Bu
     assert sorted(bucket.sent) == ["a", "a", "b"]
 
 
+def test_a_node_without_a_leader_is_not_believed_that_a_file_is_there(bucket: Bucket) -> None:
+    bucket.was_stale = True
+    Path("a").write_bytes(CONTENT)
+    for _ in range(2):
+        assert main(["storage", "upload", "a"]) == 0
+    assert bucket.sent == ["a", "a"]
+
+
 def test_one_file_does_not_list_a_bucket(bucket: Bucket) -> None:
     bucket.objects |= {f"a{number}": b"" for number in range(100)}
     Path("a").write_bytes(CONTENT)

@@ -90,8 +90,10 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
         except NotTrusted:
             pass  # it begins anew as what it is
         except DamagedError as error:
-            if error.stable_code != PART_DAMAGED or not others_in(home) or number == LIVES_MAX - 1:
+            if error.stable_code != PART_DAMAGED or not others_in(home):
                 raise
+            if number == LIVES_MAX - 1 and time.monotonic() - began <= LONG_LIFE_S:
+                raise  # it is the disk, and no copy of this home
             mended = f"{error}: it is fetched anew from the other nodes"
             say(mended)
         number = 0 if time.monotonic() - began > LONG_LIFE_S else number + 1

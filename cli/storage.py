@@ -208,13 +208,13 @@ def show_status(options: argparse.Namespace) -> int:
         for holder in status["holders"]
         if holder["awaited"]
     ]
-    missing = [f"{each['missing']} copies on {each['node']}" for each in status["holders"] if each["missing"]]
+    missing = [f"{each['missing']} copies on {each['node']}" for each in status["holders"] if each.get("missing")]
     missing += [
         f"a copy of {each['partitions']} partitions on {each['node']}, which does not answer"
         for each in status["holders"]
-        if each["partitions"] and not each["answers"]
+        if each["partitions"] and not each.get("answers", True)
     ]
-    left_s = status["done_in_s"]
+    left_s = status.get("done_in_s")  # a daemon that was not restarted since an upgrade tells none of these
     short = len(status["holders"]) < status["copies"]
     old = status["under_old_keys"]
     output.fields(

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import trio
 
-from mesh.errors import FreecloudError
+from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
 from mesh.peers import Peers
 from mesh.rpc import Caller, RpcServer
@@ -35,15 +35,17 @@ class Debts:
         server.register(DEBTS, self._serve)
 
     async def of(self, nodes: Iterable[NodeId]) -> dict[NodeId, NodeDebts]:
-        """What those of these nodes say that answer in time; an older program does not."""
+        """What those of these nodes say that answer in time."""
         told: dict[NodeId, NodeDebts] = {}
         deadline = trio.current_time() + ASK_S
 
         async def ask(node_id: NodeId) -> None:
             try:
                 told[node_id] = await self._peers.call(node_id, DEBTS, AskDebts(), deadline=deadline)
-            except FreecloudError:
+            except (UnavailableError, OutcomeUnknown):
                 return  # whoever asked is shown who is silent
+            except FreecloudError:
+                told[node_id] = NodeDebts((), None)  # it is there, and an older program
 
         async with trio.open_nursery() as nursery:
             for node_id in nodes:

@@ -111,6 +111,7 @@ class Upkeep:
         self._put_off: dict[bytes, Sequence[NodeId]] = {}  # who lacks each
         self._not_taken: Counter[NodeId] = Counter()  # copies, in this round
         self._stuck: Counter[NodeId] = Counter()  # the same in the last one
+        self._has_seen_all = True  # in this round
         self._given, self._giving_s = 0, 0.0  # in this round, and how long that took
 
     def owed(self) -> Counter[NodeId]:
@@ -122,6 +123,8 @@ class Upkeep:
         """Until they are given, at the pace so far; None: there is none yet, or somebody does not take them."""
         if self._stuck or self._not_taken or (self._put_off and not self._given):
             return None
+        if self._given and not self._has_seen_all:
+            return None  # nobody knows how many more will be found
         return len(self._put_off) * self._giving_s / max(1, self._given)
 
     async def run(self) -> None:
@@ -152,13 +155,14 @@ class Upkeep:
         """Look through all chunks here once. Returns how many copies are still missing."""
         self._refusing.clear()
         self._put_off.clear()
+        self._has_seen_all = False
         self._not_taken, self._given, self._giving_s = Counter(), 0, 0.0
         names = await trio.to_thread.run_sync(self._store.names)  # it may have to open the store first
         with self._jobs.running("files.repair", "looking for missing copies", self._store.statistics().chunks) as job:
             while batch := await _next(names):
                 await self._repair(batch, may_put_off=len(self._put_off) < PUT_OFF_MAX)
                 job.done += len(batch)
-            job.total = job.done + len(self._put_off)
+            job.total, self._has_seen_all = job.done + len(self._put_off), True
             while batch := list(islice(self._put_off, BATCH)):
                 await self._repair(batch, may_put_off=False)  # all is asked anew: hours may have passed
                 for name in batch:
@@ -194,15 +198,17 @@ class Upkeep:
             elif len(having) == COPIES and agreed.issuperset(nodes):
                 are_sure = await self._copies.vouched(name, nodes, deadline=trio.current_time() + ASK_S)
                 if are_sure and name in here and self._places().accepts(name, places.version):
-                    await trio.to_thread.run_sync(partial(self._store.delete, name, generation=here[name]))
-                    self._needless.pop(name, None)  # if it comes again, its generations begin anew
+                    with suppress(NoSpace):  # it goes another time; those that were put off must have their turn
+                        await trio.to_thread.run_sync(partial(self._store.delete, name, generation=here[name]))
+                        self._needless.pop(name, None)  # if it comes again, its generations begin anew
 
     async def _is_garbage(self, name: bytes, generation: int | None) -> bool:
         """`_is_needless`, after another sweep if an object may have been on its way in the last one."""
         is_needless = self._is_needless(name, generation)
         is_open = self._needless[name][1] >= self._sure_until if is_needless else self._again_at == -inf
         if is_open and trio.current_time() >= self._again_at:
-            await self.sweep()
+            with suppress(NoSpace):
+                await self.sweep()
             return self._is_needless(name, generation)
         return is_needless
 

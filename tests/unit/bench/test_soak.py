@@ -29,7 +29,7 @@ def test_every_claim_and_every_run_of_the_simulator_is_a_part() -> None:
     names = [part.name for part in parts(smoke=False)]
     simulated = ["sim.run", "sim.files", "sim.hunt", "sim.effects", "sim.branches", "sim.cut_graphs", "sim.collecting"]
     answers = ["sql.sqllogictest", "sql.generated", "sql.regression_statements", "sql.function_calls"]
-    assert names == [*simulated, "fuzz", *answers, *CLAIMS]
+    assert names == [*simulated, "sim.upgrading", "fuzz", *answers, *CLAIMS]
     assert [part.name for part in parts(smoke=True)] == names
 
 

@@ -200,6 +200,21 @@ async def test_a_piece_without_another_copy_is_given_before_those_that_have_one(
         assert (giver.upkeep.owed(), giver.upkeep.left_s()) == (Counter(), 0)
 
 
+async def test_who_still_finds_copies_missing_does_not_say_that_he_is_done(tmp_path: Path) -> None:
+    async with keepers(tmp_path, 3) as ((giver, _, _), mesh):
+        for name, sealed in CHUNKS.items():
+            giver.shelf.put(name, sealed)
+        told: list[float | None] = []
+
+        async def pay(size_bytes: int) -> None:
+            told.append(giver.upkeep.left_s())
+
+        mesh.throttle.pay = pay  # type: ignore[method-assign]
+        assert await giver.upkeep.repair() == 0
+        assert set(told[2:]) == {None}, "from the second piece on"
+        assert giver.upkeep.left_s() == 0
+
+
 async def test_a_move_pays_for_each_piece_and_tells_how_long_it_will_take(tmp_path: Path) -> None:
     async with keepers(tmp_path, 2, holding=1) as (made, mesh):
         mesh.others = ()

@@ -17,7 +17,7 @@ from consensus.ledger_state import LedgerState
 from consensus.raft.messages import ReplicaMark
 from consensus.records import BootMark, Member
 from mesh.dataclass import dataclass
-from mesh.errors import DamagedError, FencedError
+from mesh.errors import DamagedError, FencedError, UpgradeNeeded
 from mesh.names import NodeId
 
 BOOT_FILE = "boot"
@@ -25,6 +25,7 @@ NONCE_BYTES = 8
 FOLLOWS_MAX = 16
 """Starts in a row of which the home does not know whether they were registered; one that forgot more begins anew."""
 
+_MAGIC_STEM = b"fc-boot"
 _MAGIC_1 = b"fc-boot1"  # the counter alone
 _MAGIC = b"fc-boot2"
 _STORED_1 = struct.Struct("<8sQ")
@@ -53,6 +54,7 @@ def next_start(disk: Disk, store_id: bytes, random_bytes: Callable[[int], bytes]
 
     Raises:
         DamagedError: The counter is unreadable. It is not begun anew: a lower one would look like an old copy.
+        UpgradeNeeded: A newer program wrote it.
     """
     counter, written_at, follows = _load(disk) if BOOT_FILE in disk.list() else (0, place, ())
     written_at = written_at or place  # an older version did not note it
@@ -77,6 +79,8 @@ def _load(disk: Disk) -> tuple[int, int, tuple[BootMark, ...]]:
     payload = read_file(disk, BOOT_FILE)
     packed, crc = payload[: -_CRC.size], payload[-_CRC.size :]
     if crc == _CRC.pack(zlib.crc32(packed)):
+        if packed.startswith(_MAGIC_STEM) and packed[:8] not in (_MAGIC_1, _MAGIC):
+            raise UpgradeNeeded("the counter of starts was written by a newer program", hint="upgrade this node")
         if packed[:8] == _MAGIC_1 and len(packed) == _STORED_1.size:
             return _STORED_1.unpack(packed)[1], 0, ()
         if packed[:8] == _MAGIC and len(packed) >= _STORED.size:

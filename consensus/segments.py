@@ -135,7 +135,9 @@ def decode_header(page: bytes, number: int) -> SegmentHeader:
     if len(page) < HEADER_BYTES or _CRC.pack(zlib.crc32(packed)) != crc:
         raise DamagedError(f"the header of log segment {number} is damaged", code="damaged.log")
     magic, version, _, written_number, store_id, salt, previous_crc = _SEGMENT.unpack(packed)
-    if magic != _SEGMENT_MAGIC or written_number != number:
+    if magic != _SEGMENT_MAGIC:  # under a crc that is right: it was written so
+        raise UpgradeNeeded("the log has a form that this program does not know", hint="upgrade this node")
+    if written_number != number:
         raise DamagedError(
             f"log segment {number} holds something else", why=f"it says {written_number}", code="damaged.log"
         )
@@ -289,7 +291,13 @@ class SegmentCipher:
         try:
             body = self._cipher.decrypt(frame.nonce, frame.body, self._bound(frame.packed, frame.offset))
         except InvalidTag as error:
-            raise self._damaged(frame.offset, "a record does not open under this node's key") from error
+            # Its crc is right, so no disk has done this: the log is whole, and must not be given up for damaged.
+            raise DamagedError(
+                "the log does not open under this node's key",
+                why=f"the record in segment {self.header.number} at byte {frame.offset} is whole",
+                hint="nothing was cut; put back the key that belongs to this home",
+                code="damaged.key",
+            ) from error
         return Record(RecordKind(frame.kind), frame.group, frame.index, frame.term, body)
 
     def _bound(self, frame: bytes, offset: int) -> bytes:

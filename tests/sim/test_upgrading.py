@@ -65,7 +65,7 @@ PLANTED: dict[str, tuple[Planting, int, str]] = {
         1,
         "UpgradeNeeded",
     ),
-    "a log of another form": (lambda: patch.object(segments, "_SEGMENT_MAGIC", b"fclogse2"), 1, "damaged.log"),
+    "a log of another form": (lambda: patch.object(segments, "_SEGMENT_MAGIC", b"fclogse2"), 1, "upgrade-needed"),
 }
 """In today's program alone: how, a seed that shows it, and what is said then."""
 

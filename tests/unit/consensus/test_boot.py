@@ -13,7 +13,7 @@ import pytest
 
 from consensus.boot import BOOT_FILE, FOLLOWS_MAX, mark_of, next_boot, next_start, note_registered
 from consensus.disk import RealDisk, replace_file
-from mesh.errors import DamagedError
+from mesh.errors import DamagedError, UpgradeNeeded
 from mesh.names import NodeId
 from tests.unit.consensus.memory_disk import MemoryDisk, PowerCut
 
@@ -34,6 +34,13 @@ def test_a_damaged_counter_is_told_and_not_begun_anew() -> None:
     next_boot(disk, STORE, random.Random(1).randbytes)
     disk.flip(BOOT_FILE, 9)
     with pytest.raises(DamagedError, match="counter of starts"):
+        next_boot(disk, STORE, random.Random(1).randbytes)
+
+
+def test_a_counter_of_a_newer_form_is_no_damage() -> None:
+    disk, packed = MemoryDisk(), b"fc-boot3" + bytes(40)
+    replace_file(disk, BOOT_FILE, packed + struct.pack("<I", zlib.crc32(packed)))
+    with pytest.raises(UpgradeNeeded):
         next_boot(disk, STORE, random.Random(1).randbytes)
 
 

@@ -17,7 +17,7 @@ HOME/
   run/daemon.sock    the API for this machine's owner (0600, peer credentials)
   sql/               the SQL database's socket for this machine's owner, by the name that PostgreSQL's clients look for
   ports.json         the ports in use, kept across restarts
-  lost+found/        state that was moved aside and never deleted (rule T3)
+  lost+found/        state that was moved aside and never deleted (rule T3, fault D4)
 """
 
 from __future__ import annotations
@@ -184,7 +184,7 @@ def place_of(home: Home) -> int:
             changed_at = os.fstat(descriptor).st_ctime_ns
         finally:
             os.close(descriptor)
-        _sync_folder(home.root)
+        sync_folder(home.root)
     except OSError as error:
         raise disk_failure(error, "write", str(home.place)) from error
     return changed_at
@@ -294,10 +294,11 @@ def _replace(path: Path, content: bytes, mode: int) -> None:
     finally:
         os.close(descriptor)
     temporary.rename(path)
-    _sync_folder(path.parent)
+    sync_folder(path.parent)
 
 
-def _sync_folder(path: Path) -> None:
+def sync_folder(path: Path) -> None:
+    """Make the names in it durable."""
     folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(folder)

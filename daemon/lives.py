@@ -9,25 +9,16 @@ from collections.abc import Iterator
 from consensus.disk import is_disk_failure
 from daemon.api.clock import wall_ms
 from daemon.config import Config
+from daemon.damage import MEMORY_DAMAGED, give_up
 from daemon.home import Home, HomeLock
 from daemon.joining import check_home
 from daemon.listeners import GuestListeners, as_advertised, open_guest_listeners, open_listeners
 from daemon.membership import guest_in, others_in
 from daemon.node import Node
 from daemon.ready import Ready, say
-from daemon.standing import (
-    NotTrusted,
-    StartOver,
-    aside_hint,
-    check_not_removed,
-    forget_beginnings,
-    keep_in_mind,
-    move_aside,
-)
+from daemon.standing import NotTrusted, StartOver, check_not_removed, forget_beginnings, keep_in_mind, move_aside
 from mesh.allocator import use_one_arena
 from mesh.errors import DamagedError, FailedError, FencedError, FreecloudError
-
-MEMORY_DAMAGED = frozenset({"damaged.log", "damaged.snapshot", "damaged.boot"})
 
 PART_DAMAGED = "damaged.state"
 """Of a part of the ledger: the next life sets its file aside, and fetches another one from the other nodes."""
@@ -56,11 +47,6 @@ async def run_node(config: Config) -> None:
     try:
         check_not_removed(home)
         await _live_and_learn(as_advertised(config, home), home, ready)
-    except DamagedError as error:
-        if error.stable_code not in MEMORY_DAMAGED:
-            raise
-        hint = aside_hint(home, has_others=others_in(home))
-        raise DamagedError(error.what, why=error.why, hint=hint, code=error.stable_code) from error
     except FencedError as error:
         keep_in_mind(home, error)
         raise
@@ -90,11 +76,9 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
         except NotTrusted:
             pass  # it begins anew as what it is
         except DamagedError as error:
-            if error.stable_code != PART_DAMAGED or not others_in(home):
-                raise
             if number == LIVES_MAX - 1 and time.monotonic() - began <= LONG_LIFE_S:
                 raise  # it is the disk, and no copy of this home
-            mended = f"{error}: it is fetched anew from the other nodes"
+            mended = _mend(config, home, error, f"{wall_ms()}.{number}")
             say(mended)
         number = 0 if time.monotonic() - began > LONG_LIFE_S else number + 1
     raise FencedError(
@@ -103,6 +87,15 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
         hint="one home, one machine: remove the copy, then start this one again",
         code="fenced.clone",
     )
+
+
+def _mend(config: Config, home: Home, error: DamagedError, stamp: str) -> str:
+    """Make way for the next life, and say how; raises if the other nodes cannot make up for this damage."""
+    if error.stable_code in MEMORY_DAMAGED:
+        return give_up(home, config.passphrase, error, stamp)
+    if error.stable_code != PART_DAMAGED or not others_in(home):
+        raise error
+    return f"{error}: it is fetched anew from the other nodes"
 
 
 async def _live(config: Config, home: Home, ready: Ready, story: str = "") -> None:

@@ -13,6 +13,7 @@ from consensus.disk import NoSpace, RealDisk
 from consensus.ledger import Ledger
 from consensus.log_store import LogStore
 from consensus.records import Member
+from daemon.damage import kept_damaged
 from daemon.home import Home, place_of
 from daemon.pulse import Pulse
 from daemon.returning import SelfPortrait, as_admitted, forget_drained
@@ -49,6 +50,8 @@ class Registration:
         self._place = place_of(home)
         self.start = next_start(RealDisk(home.root), log.store_id, os.urandom, place=self._place)
         self._new_store = log.created
+        self._has_forgotten = False  # the mesh knows another log of this node, since this start or an earlier one
+        self._damaged = kept_damaged(home)
         self.boot = self.start.boot
         self.doubt = Doubt(node_id, doubted=self.start.copied)
         self.standing = Standing(self.boot)
@@ -75,6 +78,7 @@ class Registration:
             self._portrait = as_admitted(self._portrait)
             self.named.set()
             self._decided.set()
+        self._has_forgotten = mine is not None and mine.boot.store_id != self.boot.store_id
         is_gone = self._new_store and mine is not None and mine.boot != self.boot
         self.is_unsure = self.start.copied or is_gone
         return is_gone
@@ -142,5 +146,12 @@ class Registration:
             return (
                 "this home is a copy, or was moved: it gives no vote and runs nothing before the mesh has taken it "
                 "back (if all others are lost: `freecloud recover`)"
+            )
+        if self._has_forgotten:
+            kept = f"; the last memory that was damaged here is kept in {self._damaged[-1]}" if self._damaged else ""
+            return (
+                "no quorum yet: this node has lost its memory, and gives no vote before the others have taken it back "
+                "(if they cannot decide without it: start all that are left, then `freecloud recover`, which goes on "
+                f"without what only this node held){kept}"
             )
         return "no quorum yet: this start is not registered, and goes on trying"

@@ -17,7 +17,7 @@ from consensus.boot import Doubt, Start
 from consensus.ledger import Ledger
 from consensus.ledger_entries import ChangeMember, RegisterBoot
 from consensus.records import BootMark, Member, MemberStatus
-from daemon.home import Home, write_atomically
+from daemon.home import Home, sync_folder, write_atomically
 from daemon.pulse import Pulse
 from daemon.returning import SelfPortrait, news
 from mesh.errors import ExhaustedError, FencedError, OutcomeUnknown, RefusedError, UnavailableError
@@ -203,14 +203,6 @@ async def _insist(
             return
 
 
-def aside_hint(home: Home, *, has_others: bool) -> str:
-    """What to do about a memory that is damaged: nothing is cut or thrown away behind its owner's back (fault D4)."""
-    if not has_others:
-        return f"no other node of this mesh is known here: restore {home.root} from a backup, or choose another --home"
-    parts = ", ".join(part.value for part in Aside)
-    return f"nothing was cut: move {parts} out of {home.root} and start again; the other nodes teach it everything anew"
-
-
 def forget_beginnings(home: Home) -> None:
     """Remove the memory that was made for a node that turned out to be no trusted one: nothing was ever in it."""
     for part in (Aside.LOG, Aside.SNAPSHOTS, Aside.PARTS):
@@ -219,12 +211,18 @@ def forget_beginnings(home: Home) -> None:
 
 
 def move_aside(home: Home, stamp: str) -> str:
-    """Move the memory to lost+found/STAMP; nothing is ever deleted there. Returns the folder."""
+    """Move the memory to lost+found/STAMP; nothing is ever deleted there. Returns the folder.
+
+    The log goes first: whatever a crash leaves of the rest, the next start has another store, and with it no vote.
+    """
     folder = home.lost_and_found / stamp
     folder.mkdir(mode=0o700, parents=True)
+    sync_folder(home.lost_and_found)
     for part in Aside:
         path = home.root / part.value
         if path.exists():
             path.rename(folder / part.value)
+    sync_folder(folder)
+    sync_folder(home.root)
     home.prepare()
     return str(folder)

@@ -45,9 +45,9 @@ def plan_document(services: Services, survivors: tuple[Survivor, ...]) -> Recove
         )
     else:
         text = (
-            f"{_absent(services, survivors)}. {_name(services, best.node_id)} holds the best log and would open "
-            f"epoch {next_epoch}; whoever returns from an older one is fenced: what only it holds goes to its "
-            "lost+found, and it learns anew"
+            f"{_absent(services, survivors)}. {_forgetful(services, survivors)}{_name(services, best.node_id)} holds "
+            f"the best log and would open epoch {next_epoch}; whoever returns from an older one is fenced: what only "
+            "it holds goes to its lost+found, and it learns anew"
         )
     return {
         "mesh_id": mesh.mesh_id if mesh else None,
@@ -83,6 +83,22 @@ def _absent(services: Services, survivors: tuple[Survivor, ...]) -> str:
     members = services.ledger.state.active_members().values()
     absent = sorted(member.name for member in members if member.trusted and member.node_id not in answering)
     return f"not answering: {', '.join(absent)}" if absent else "all members answer, and none hears a leader"
+
+
+def _forgetful(services: Services, survivors: tuple[Survivor, ...]) -> str:
+    """Who answers with another log than the mesh knows: what it had acknowledged is as lost as that of the absent."""
+    names = []
+    for survivor in survivors:
+        member = services.ledger.state.members.get(survivor.node_id)
+        hello = services.peers.hello_of(survivor.node_id)
+        store_id = hello.store_id if hello else None
+        if survivor.node_id == services.identity.node_id:
+            store_id = services.ledger.statistics().log.store_id
+        if member is not None and store_id not in (None, member.boot.store_id):
+            names.append(member.name)
+    return "".join(
+        f"{name} has lost its memory: what only it held is in none of these logs. " for name in sorted(names)
+    )
 
 
 async def recover(call: Call) -> Recovered:

@@ -1,6 +1,7 @@
 """Done when, line 9: what a disk can do to a node, with real daemons (faults D1 to D10, P1).
 
-Nothing that was acknowledged is lost; a start is clean or refused with words that say what to do, and doing that helps.
+Nothing that was acknowledged is lost; a start is clean, mends itself from the others, or is refused with words that say
+what to do, and doing that helps.
 The full size of the crash points is `python -m bench.crash_points`.
 """
 
@@ -20,10 +21,11 @@ from pathlib import Path
 import pytest
 
 from consensus.segments import MARK_BYTES
+from daemon.damage import kept_damaged
 from daemon.home import Home
 from mesh.errors import FreecloudError, Kind
 from tests.e2e import mounts, strace
-from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
+from tests.e2e.cluster import MEMORY, Cluster, Daemon, Done, cluster, wait_until
 from tests.e2e.crash_points import IMPATIENT, SCENARIOS, Kept, Restart, Scenario
 from tests.e2e.strace import Point
 
@@ -242,16 +244,18 @@ class Victim:
         wait_until("the mark", lambda: records(self.log)[-1] + MARK_BYTES >= len(self.log.read_bytes().rstrip(b"\0")))
         self.node.kill_daemon()
 
-    def starts(self) -> None:
-        """It starts, has everything, and stops again."""
+    def starts(self) -> str:
+        """It starts, has everything, votes, and stops again; returns what it told."""
         done = self.node.up()
         assert done.status == 0, done.err
         wait_until("it is alive", lambda: self.mesh.alive(self.first) == 3)
         serves(self.node, self.kept)
         self.kept.add(self.first)
         wait_until("it has the last one too", lambda: self.kept.all_in(self.node))
+        wait_until("three vote", lambda: votes_with_two_others(self.node))
         assert self.node.pid is not None
         self.node.kill_daemon()
+        return " ".join(done.json["notices"])
 
     def refuses(self, status: int = 1) -> str:
         """It does not start; one line says why, and what to do."""
@@ -261,14 +265,16 @@ class Victim:
         assert "Traceback" not in Home(self.node.home).daemon_log.read_text()
         return done.err
 
-    def obey(self, told: str) -> None:
-        """Do what the refusal of a damaged memory says, to the letter."""
-        said = re.search(r"move (.+) out of (\S+) and start again", told)
-        assert said is not None, told
-        target = Path(tempfile.mkdtemp(dir=self.aside))
-        for name in said[1].split(", "):
-            if (Path(said[2]) / name).exists():
-                shutil.move(Path(said[2]) / name, target / name)
+    def learns_anew(self) -> str:
+        """It needs no hand, and its memory lies in lost+found as it was; returns what it told."""
+        home, log = Home(self.node.home), self.log
+        before, content = kept_damaged(home), log.read_bytes().rstrip(b"\0")[:-MARK_BYTES]
+        told = self.starts()
+        (aside,) = set(kept_damaged(home)) - set(before)
+        assert str(aside) in told
+        assert sorted(part.name for part in aside.iterdir()) == sorted(MEMORY)
+        assert (aside / "log" / log.name).read_bytes().startswith(content)
+        return told
 
     def altered(self, path: Path, at: int) -> None:
         content = bytearray(path.read_bytes())
@@ -284,7 +290,7 @@ def records(log: Path) -> list[int]:
     return [found.start() for found in re.finditer(RECORD, log.read_bytes())]
 
 
-def test_damaged_files_are_told_and_what_is_told_to_do_works(folder: Path) -> None:
+def test_damaged_files_are_learnt_anew_or_told_and_what_is_told_to_do_works(folder: Path) -> None:
     with cluster(folder) as mesh:
         victim = Victim(mesh, folder)
         home = Home(victim.node.home)
@@ -306,11 +312,7 @@ def rot_in_the_log(victim: Victim, home: Home) -> None:
     """A bit inside what was synced: nothing is cut, and the node learns everything anew."""
     places = records(victim.log)
     victim.altered(victim.log, places[len(places) // 2] + 70)
-    told = victim.refuses()
-    assert "the log is damaged" in told
-    assert victim.refuses() == told, "a refused start changes nothing"
-    victim.obey(told)
-    victim.starts()
+    assert "the log is damaged" in victim.learns_anew()
 
 
 def rotten_snapshot(victim: Victim, home: Home) -> None:
@@ -318,18 +320,12 @@ def rotten_snapshot(victim: Victim, home: Home) -> None:
     victim.grow()
     for snapshot in home.snapshots.glob("*.snapshot"):
         victim.altered(snapshot, -20)
-    told = victim.refuses()
-    assert "snapshot" in told
-    victim.obey(told)
-    victim.starts()
+    assert "snapshot" in victim.learns_anew()
 
 
 def rotten_boot(victim: Victim, home: Home) -> None:
     victim.altered(home.boot, 9)
-    told = victim.refuses()
-    assert "counter of starts is damaged" in told
-    victim.obey(told)
-    victim.starts()
+    assert "counter of starts is damaged" in victim.learns_anew()
 
 
 def rotten_mesh(victim: Victim, home: Home) -> None:
@@ -364,6 +360,10 @@ def rotten_key(victim: Victim, home: Home) -> None:
     pem.unlink()
     assert "restore it from a backup" in victim.refuses()
     assert not pem.exists()
+    aside = kept_damaged(home)
+    shutil.copy(Home(victim.first.home).identity / "node.pem", pem)
+    assert "does not open under this node's key" in victim.refuses()
+    assert kept_damaged(home) == aside, "another node's key is no damage"
     pem.write_bytes(whole)
     victim.starts()
 
@@ -412,6 +412,10 @@ def test_a_power_cut_of_all_nodes_at_once_loses_nothing_that_was_acknowledged(fo
 def index(node: Daemon) -> int:
     """Of the last entry that it has."""
     return int(node.status()["quorum"]["index"])
+
+
+def votes_with_two_others(node: Daemon) -> bool:
+    return len(node.status()["quorum"]["voters"]) == 3
 
 
 def serves(node: Daemon, kept: Kept) -> None:

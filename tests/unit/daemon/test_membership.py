@@ -8,7 +8,6 @@ import pytest
 
 from daemon.home import Home
 from daemon.membership import MeshFile, load_mesh_file, others_in, save_mesh_file
-from daemon.standing import aside_hint
 from mesh.errors import DamagedError
 from mesh.names import MeshId
 
@@ -33,12 +32,10 @@ def test_a_mesh_file_with_any_one_bit_altered_is_damaged_and_never_believed(tmp_
             load_mesh_file(home)
 
 
-def test_what_to_do_about_a_damaged_memory_depends_on_whether_others_can_teach_it(tmp_path: Path) -> None:
+def test_no_file_an_empty_one_and_a_damaged_one_know_no_others(tmp_path: Path) -> None:
     home = Home(tmp_path)
     assert not others_in(home)
     save_mesh_file(home.mesh, CONTENT)
     assert not others_in(home)
     home.mesh.write_bytes(b"")
     assert not others_in(home)
-    assert "log, snapshots, parts, boot" in aside_hint(home, has_others=True)
-    assert "from a backup" in aside_hint(home, has_others=False)

@@ -1,7 +1,7 @@
 """Claim: thousands of flipped bits in what nodes keep, and never a wrong byte is served, nor an object missing.
 
 Three daemons, and files of many sizes on all of them. One after the other is ended, 100 bits of its log, snapshots,
-index and chunks are flipped, it is started again as its owner would do it, and then every object is read through it
+index and chunks are flipped, it is started again, which must need no hand, and then every object is read through it
 and compared. `--count` is the number of such rounds. There is no peer: promises are counted.
 """
 
@@ -15,6 +15,8 @@ from collections import Counter
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import mesh, moment, scratch, unmeasured
 from cli.storage import path_of
+from daemon.damage import kept_damaged
+from daemon.home import Home
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import Daemon
 from tests.e2e.rot import rot, start_again
@@ -38,21 +40,27 @@ def measure(run: Run) -> None:
             nodes[0].client.send_file("PUT", path_of(BUCKET, key), io.BytesIO(content))
         moment("three copies", lambda: len({node.client.get("/v1/files")["pieces_here"] for node in nodes}) == 1)
         for number in range(run.count):
+            # One that learns anew has no vote yet: were the next one spoilt now, the majority would be lost.
+            moment("all vote", lambda: all(len(each.status()["quorum"]["voters"]) == NODES for each in nodes))
             node = nodes[number % NODES]
             node.destroy()
             expected[f"meanwhile{number % NODES}"] = content = rng.randbytes(4_000)  # it has a change to apply
             other = nodes[(number + 1) % NODES].client
             other.send_file("PUT", path_of(BUCKET, f"meanwhile{number % NODES}"), io.BytesIO(content))
             hit = rot(node.home, rng, FLIPS)
-            told += bool(start_again(node))
+            if said := start_again(node):
+                told += 1
+                run.note(f"round {number + 1}: {said}")
             moment("all see all", lambda: all(ours.alive(each) == NODES for each in nodes))
             found = Counter(judge(node, key, content) for key, content in expected.items())
             wrong.update(found)
             run.note(f"round {number + 1}: {len(hit)} files were hit; {dict(found)}")
+        anew = sum(len(kept_damaged(Home(node.home))) for node in nodes)
     basis = f"{run.count * FLIPS} flipped bits, {run.count} starts, {sum(wrong.values())} objects read"
     run.figure(Figure("objects with a wrong byte", wrong["wrong"], "", basis, target=1, counted=True))
     run.figure(Figure("objects that were not given", wrong["missing"], "", basis, target=1, counted=True))
-    run.figure(Figure("starts that asked for a hand", told, "", basis))
+    run.figure(Figure("starts that asked for a hand", told, "", basis, target=1, counted=True))
+    run.figure(Figure("starts that learnt everything anew", anew, "", basis))
 
 
 def judge(node: Daemon, key: str, content: bytes) -> str:

@@ -22,6 +22,7 @@ from consensus.ledger_facts import Context, Facts
 from consensus.ledger_state import APPLY, LedgerState, is_done
 from consensus.parts import Part
 from consensus.records import App, ReleaseState
+from daemon.known_levels import KnownLevels
 from mesh.names import NodeId
 
 
@@ -53,7 +54,7 @@ class LedgerStory:
 TOLD = frozenset({Admit, MarkOut, MarkBack, OpenEpoch, PutRelease, SetApp, ScaleApp, RemoveApp, Assign, Unassign})
 
 
-class _ToldState(LedgerState):
+class _ToldState(KnownLevels):
     def __init__(self, parts: Iterable[Part], tell: Callable[[Context, str, str], None]) -> None:
         super().__init__(parts=parts)
         self._tell = tell

@@ -1,0 +1,50 @@
+"""A program does not follow a mesh beyond its own feature level (rule T6).
+
+A level also changes what entries mean that an older program can read: it would apply them by its own rules, and have
+another ledger than everybody else, long before it met one that it cannot read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from consensus.ledger_entries import CreateMesh, RaiseFeatureLevel, Result
+from consensus.ledger_facts import Context, Facts, Snapshot
+from consensus.ledger_state import APPLY, LedgerState
+from consensus.parts import Part
+from consensus.records import MeshRecord
+from daemon.version import FEATURE_LEVEL
+from mesh.errors import UpgradeNeeded
+
+
+class KnownLevels(LedgerState):
+    """`apply`, `check` and `restore` raise UpgradeNeeded, and change nothing, where the level would be too high."""
+
+    def __init__(self, parts: Iterable[Part] = ()) -> None:
+        super().__init__(parts=parts)
+        self._apply.update(dict.fromkeys((CreateMesh, RaiseFeatureLevel), _set_level))
+
+    def _read_snapshot(self, payload: bytes) -> tuple[Snapshot, Mapping[str, bytes]]:
+        message, held = super()._read_snapshot(payload)
+        _check_level(message.mesh)
+        return message, held
+
+
+def _set_level(facts: Facts, entry: CreateMesh | RaiseFeatureLevel, context: Context) -> Result:
+    """What counts is the outcome: a level that is refused stops nobody."""
+    if isinstance(entry, CreateMesh):
+        _check_level(facts.mesh or entry.mesh)
+    before = facts.mesh
+    result = APPLY[type(entry)](facts, entry, context)
+    try:
+        _check_level(facts.mesh)
+    except UpgradeNeeded:
+        facts.mesh = before
+        raise
+    return result
+
+
+def _check_level(mesh: MeshRecord | None) -> None:
+    if mesh is not None and mesh.feature_level > FEATURE_LEVEL:
+        what = f"the mesh uses feature level {mesh.feature_level} and this program knows {FEATURE_LEVEL}"
+        raise UpgradeNeeded(what, hint="upgrade this node")

@@ -70,7 +70,7 @@ from consensus.ledger_facts import (
     refused,
     to_snapshot,
 )
-from consensus.parts import CHECK, Part, StoredPart
+from consensus.parts import CHECK, MovedPart, Part, StoredPart
 from consensus.records import (
     ApiToken,
     App,
@@ -347,7 +347,8 @@ class LedgerState:
         """
         message, held = self._read_snapshot(payload)
         for name, part in self._parts.items():
-            part.restore(held.get(name, b""))
+            said = held.get(name, b"")
+            part.restore(part.move_in(said, message.applied) if isinstance(part, MovedPart) else said)
         self._facts = from_snapshot(message, self._facts.limits)
         self.members = MappingProxyType(self._facts.members)
         self.applied = self.members_at = message.applied

@@ -135,6 +135,14 @@ class StoredPart(Part, Protocol):
         """
 
 
+@runtime_checkable
+class MovedPart(Protocol):
+    """A stored one that older programs kept whole in their snapshots."""
+
+    def move_in(self, payload: bytes, at: int) -> bytes:
+        """If a snapshot at this entry holds all of it, have its file be that. Returns the mark for `restore`."""
+
+
 class PartView(Protocol):
     """What a part was at one entry."""
 

@@ -24,6 +24,7 @@ from daemon.keys import DATA, KEY_BYTES
 from daemon.sealed_secrets import SealedSecrets
 from mesh.errors import MissingError
 from storage.bucket_keys import BucketKey
+from storage.index_entries import FIRST_KEY
 
 PREFIX = "bucket:"
 """With a character that no secret of an app can have."""
@@ -67,6 +68,8 @@ class SealedBucketKeys:
 
     def open(self, bucket_id: str, generation: int) -> bytes:
         keys = self._all(self._record(bucket_id))
+        if generation == FIRST_KEY:
+            return keys[min(keys)]
         if generation not in keys:
             raise MissingError(f"this bucket has no key {generation}")
         return keys[generation]

@@ -42,7 +42,7 @@ class BucketKeys(Protocol):
         """The one that seals; None while another one is due, for a node that was removed knows this one."""
 
     def open(self, bucket_id: str, generation: int) -> bytes:
-        """The key that was the newest then."""
+        """The key that was the newest then; for `FIRST_KEY` the oldest."""
 
     def generations(self, bucket_id: str) -> tuple[int, ...]:
         """Of all keys that are kept, the newest first."""

@@ -26,6 +26,9 @@ INDEX = Codec(Limits(total_bytes_max=1024 * 1024 * 1024, bytes_max=64 * 1024, it
 WITHIN = -1
 """The depth of a content that lies in the index itself."""
 
+FIRST_KEY = 0
+"""The generation of what was sealed while a bucket had one key for ever: the oldest that it has now."""
+
 Fields = tuple[tuple[str, str], ...]
 """HTTP fields that come back with the object: names in lower case, in the order of the names."""
 

@@ -70,11 +70,47 @@ FIRST_TABLES = (*ANSWER_TABLES, *CREATE_BUCKETS, *CREATE_OBJECTS)
 SECOND_TABLES = (*CREATE_SETTINGS, *CREATE_VERSIONS)
 INDEX_TABLES = Tables(3, (*FIRST_TABLES, *SECOND_TABLES, *CREATE_WITHIN), {1: SECOND_TABLES, 2: CREATE_WITHIN})
 
+WHOLE_INDEX = b"\x93\xabfiles.index"
+"""How a snapshot began that held the index itself; no mark does."""
+
 
 def open_index(folder: Path, key: bytes, *, has_others: bool = True) -> SqlitePart[IndexTables]:
     """The part of the ledger that is kept there; blocks. For `has_others` and what is raised see `SqlitePart`."""
-    opened = partial(SqliteState, key=key, tables=INDEX_TABLES)
-    return SqlitePart(PART, folder, opened, IndexTables, has_others=has_others)
+    return _IndexPart(PART, folder, partial(_open_state, key=key), IndexTables, has_others=has_others)
+
+
+def _open_state(folder: Path, key: bytes) -> SqliteState:
+    state = SqliteState(folder, key, INDEX_TABLES)
+
+    def convert(_: object) -> None:
+        if state.row("SELECT 1 FROM pragma_table_info('buckets') WHERE name = 'sealed'") is None:
+            from storage.first_index import convert_tables
+
+            convert_tables(state)
+
+    state.on_opened(convert)  # a copy from elsewhere may have the first tables, too
+    return state
+
+
+class _IndexPart(SqlitePart["IndexTables"]):
+    """See `MovedPart`."""
+
+    def check(self, payload: bytes) -> None:
+        if payload.startswith(WHOLE_INDEX):
+            from storage.first_index import read_snapshot
+
+            read_snapshot(payload)
+        else:
+            super().check(payload)
+
+    def move_in(self, payload: bytes, at: int) -> bytes:
+        if not payload.startswith(WHOLE_INDEX):
+            return payload
+        from storage.first_index import fill
+
+        fill(self._state, payload, at)
+        self._wanted = None
+        return self.snapshot(at)
 
 
 class IndexTables:
@@ -181,7 +217,9 @@ class IndexTables:
         try:
             change: object = FILES.decode(payload)
         except ProtocolError as error:  # the same on every node; it was never written by this program
-            return refused("unreadable", "this entry about files cannot be read", str(error))
+            return self._run_first(payload, context) or refused(
+                "unreadable", "this entry about files cannot be read", str(error)
+            )
         match change:
             case MakeBucket():
                 return self._make_bucket(change, context)
@@ -203,14 +241,23 @@ class IndexTables:
                 return self._reseal(change)
         return refused("unreadable", f"a {type(change).__name__} changes nothing")
 
-    def _make_bucket(self, change: MakeBucket, context: Context) -> Result:
+    def _run_first(self, payload: bytes, context: Context) -> Result | None:
+        """An entry of the first programs with files; None if it is none."""
+        from storage.first_index import number_of, read_entry
+
+        change = read_entry(payload)
+        if isinstance(change, MakeBucket):
+            return self._make_bucket(change, context, number_of(change.name))
+        return None if change is None else self._put(change, context)
+
+    def _make_bucket(self, change: MakeBucket, context: Context, number: int | None = None) -> Result:
         if not BUCKET_NAME.fullmatch(change.name):
             return wrong_bucket_name(change.name)
         if why := wrong_quota(change.quota_bytes):
             return usage("no bucket can have this quota", why)
         if self.bucket(change.name) is not None:
             return conflict(f"there is a bucket {change.name} already", "")
-        self._buckets.make(change.name, change.bucket_id, context.time_ms, change.quota_bytes)
+        self._buckets.make(change.name, change.bucket_id, context.time_ms, change.quota_bytes, number)
         return done(change.name)
 
     def _remove_bucket(self, name: str) -> Result:

@@ -20,7 +20,7 @@ from mesh.job import Job, Jobs
 from storage.bucket_keys import BucketKeys
 from storage.files import Files
 from storage.index_buckets import BucketFacts
-from storage.index_entries import StoredObject
+from storage.index_entries import FIRST_KEY, StoredObject
 
 LOOK_EVERY_S = 3600.0
 
@@ -198,5 +198,6 @@ class Rekey:
 
     def _needless(self, bucket: BucketFacts) -> frozenset[int]:
         """Generations of keys that open nothing any more, and never will."""
-        needed = {generation for generation, _ in bucket.sealed}
-        return frozenset(self._keys.generations(bucket.bucket_id)[1:]) - needed
+        kept = self._keys.generations(bucket.bucket_id)
+        needed = {kept[-1] if generation == FIRST_KEY else generation for generation, _ in bucket.sealed}
+        return frozenset(kept[1:]) - needed

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from storage import rekey as rekey_module
 from storage.files import Files
+from storage.index_entries import FIRST_KEY
 from storage.rekey import KEYS_MAX, Rekey
 from storage.versions import Versions
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger, fake_files
@@ -87,6 +89,13 @@ async def test_old_versions_are_sealed_anew_and_keep_their_places(tmp_path: Path
     await place.rekey.tidy()
     await versions.restore("photos", "a", "null", deadline=1)
     assert await contents(place.files, "a") == b"a"
+
+
+async def test_the_oldest_key_stays_for_what_does_not_say_which_opens_it(tmp_path: Path) -> None:
+    place = await made_in(tmp_path)
+    place.keys.renew(place.keys.remove_a_node())
+    bucket = replace(place.files.bucket("photos"), sealed=((FIRST_KEY, 3),))
+    assert (place.keys.generations(bucket.bucket_id), place.rekey._needless(bucket)) == ((3, 2, 1), frozenset({2}))
 
 
 async def test_a_key_that_opens_something_stays(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ import hashlib
 import os
 import shutil
 import subprocess
+import tarfile
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
@@ -23,8 +24,10 @@ import pytest
 from consensus import boot
 from consensus.beginnings import LEDGER_GROUP
 from consensus.disk import RealDisk
+from consensus.ledger_facts import Context
 from consensus.ledger_state import LedgerState
 from consensus.log_store import LogStore
+from consensus.parts import CHECK
 from consensus.raft.messages import EntryKind
 from consensus.snapshot_store import SnapshotStore
 from daemon.home import Home, load_ports, place_of
@@ -37,19 +40,24 @@ from mesh.identity import load_identity
 from query.store.entries import PART as SQL
 from query.store.tables import open_store
 from storage.chunk_store import ChunkStore
+from storage.index_entries import FIRST_KEY
 from storage.index_rules import PART as INDEX
 from storage.index_tables import open_index
 from storage.lmdb_index import LmdbIndex
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.sql import ask
 from tests.tools import homes
-from tests.tools.homes import FILES, FILES_LEVEL, HOMES, SQL_LEVEL, VERSIONS_LEVEL, level_of
+from tests.tools.homes import FILES, FILES_LEVEL, HOMES, VERSIONS_LEVEL, has_sql, level_of
 
-GIVEN_UP = HOMES / "level-2-f0b0c3c682.tar.xz"
-"""Its index of buckets is read no more (docs/decisions/versions.md); its chunks are, each in a file of its own."""
+GUESTS = sorted(HOMES.glob("guest-*.tar.xz"))
+FIXTURES = sorted(set(HOMES.glob("*.tar.xz")) - set(GUESTS))
+WITH_FILES = [fixture for fixture in (*FIXTURES, *GUESTS) if level_of(fixture) >= FILES_LEVEL]
+REKEYS = sorted(HOMES.glob("rekey-*.tar.xz"))
 
-FIXTURES = sorted(set(HOMES.glob("level-*.tar.xz")) - {GIVEN_UP})
-WITH_FILES = [GIVEN_UP, *(fixture for fixture in FIXTURES if level_of(fixture) >= FILES_LEVEL)]
+FIRST_FORMS = [HOMES / f"{name}.tar.xz" for name in ("buckets-3-82bb9f8c7a", "buckets-3-c7fd07cf83")]
+"""The index within the ledger's snapshot, and in its first tables: see `storage.first_index`."""
+
+WITHIN_THE_LEDGER = ("level-2-f0b0c3c682", "buckets-3-82bb9f8c7a")
 
 
 def short(fixture: Path) -> str:
@@ -66,8 +74,37 @@ def home(fixture: Path) -> Iterator[Home]:
     shutil.rmtree(folder, ignore_errors=True)
 
 
+@pytest.fixture
+def node(home: Home) -> Iterator[Daemon]:
+    """Today's, started on it."""
+    disk = RealDisk(home.root)
+    counter, place, follows = boot._load(disk)
+    if place:
+        boot._save(disk, counter, place_of(home), follows)  # as if it had always lain here: a copy would not vote
+    node = Daemon("n1", home.root)
+    try:
+        done = node.up()
+        assert done.status == 0, done.err
+        yield node
+    finally:
+        node.destroy()
+
+
+def check_files(node: Daemon, folder: Path) -> None:
+    folder.mkdir(exist_ok=True)
+    for name, content in FILES.items():
+        done = node.run("storage", "download", name, "--to", str(folder))
+        assert done.status == 0, done.err
+        assert (folder / name).read_bytes() == content
+
+
+def under_old_keys(node: Daemon) -> int:
+    objects: int = node.client.get("/v1/files")["under_old_keys"]
+    return objects
+
+
 def test_there_is_a_home_of_todays_feature_level() -> None:
-    assert FEATURE_LEVEL in map(level_of, FIXTURES), "commit, and run `python -m tests.tools.homes HEAD`"
+    assert FEATURE_LEVEL in map(level_of, HOMES.glob("level-*")), "commit, and run `python -m tests.tools.homes HEAD`"
 
 
 @pytest.mark.parametrize("fixture", FIXTURES, ids=short)
@@ -77,7 +114,8 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
         recovered, store_id = log.recovered(LEDGER_GROUP), log.store_id
     index = open_index(home.parts / INDEX, me.derive_key(f"part:{INDEX}:{store_id.hex()}"), has_others=False)
     tables = open_store(home.parts / SQL, me.derive_key(f"part:{SQL}:{store_id.hex()}"), has_others=False)
-    assert (index.applied > 0, tables.applied > 0) == (level_of(fixture) >= FILES_LEVEL, level_of(fixture) >= SQL_LEVEL)
+    has_tables = level_of(fixture) >= FILES_LEVEL and short(fixture) not in WITHIN_THE_LEDGER
+    assert (index.applied > 0, tables.applied > 0) == (has_tables, has_sql(fixture))
     snapshots = SnapshotStore(RealDisk(home.snapshots), me.derive_key("snapshots"), random_bytes=os.urandom)
     snapshot = snapshots.newest(LEDGER_GROUP, covering=recovered.base)
     assert snapshot is not None
@@ -87,11 +125,14 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     for entry in recovered.entries:
         if entry.index > state.applied and entry.kind is EntryKind.NORMAL:
             state.apply(entry.index, entry.term, entry.payload)
+    assert (index.applied > 0) == (level_of(fixture) >= FILES_LEVEL)
     ledger: Any = SimpleNamespace(state=state)
     secrets = SealedSecrets(ledger, KeyHolder(me))
     assert {name: secrets.plain(name).decode() for name in homes.SECRETS} == homes.SECRETS
     assert list(state.apps) == ["whereami"]
-    assert boot.next_start(RealDisk(home.root), store_id, os.urandom).follows == (state.members[me.node_id].boot,)
+    last, is_bare = state.members[me.node_id].boot, home.boot.read_bytes().startswith(boot._MAGIC_1)
+    start = boot.next_start(RealDisk(home.root), store_id, os.urandom)
+    assert start.follows == (() if is_bare else (last,))
     known = load_mesh_file(home)
     assert known is not None and state.mesh is not None
     assert (known.mesh_id, known.name) == (state.mesh.mesh_id, "n1")
@@ -102,7 +143,6 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
 
 @pytest.mark.parametrize("fixture", WITH_FILES, ids=short)
 def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: Home, fixture: Path) -> None:
-    """A guest's home has this and its mesh file, and nothing else."""
     with closing(LmdbIndex(home.chunks / "index")) as index:
         assert index.is_current
     found = []
@@ -115,29 +155,86 @@ def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: H
 
 
 @pytest.mark.parametrize("fixture", FIXTURES, ids=short)
-def test_a_daemon_starts_on_it_and_has_everything(home: Home, fixture: Path, tmp_path: Path) -> None:
-    level, disk = level_of(fixture), RealDisk(home.root)
-    counter, _, follows = boot._load(disk)
-    boot._save(disk, counter, place_of(home), follows)  # as if it had always lain here: a copy would not vote
-    node = Daemon("n1", home.root)
-    try:
-        done = node.up()
-        assert done.status == 0, done.err
-        expected = FILES if level >= FILES_LEVEL else {}
-        for name, content in expected.items():
-            done = node.run("storage", "download", name, "--to", str(tmp_path))
-            assert done.status == 0, done.err
-            assert (tmp_path / name).read_bytes() == content
-        if level >= VERSIONS_LEVEL:
-            assert node.run("storage", "cat", "letter.txt", "--version", "null").out == "dear"
-        if level >= SQL_LEVEL:
-            assert ask(node, "SELECT * FROM shown ORDER BY id", "--csv") == homes.ROWS
-            assert ask(node, "SELECT id FROM kept WHERE name = 'Ada'", "--csv") == "id\n1\n"
-            assert ask(node, "SELECT nextval('kept_id_seq') > 2 AS later", "--csv") == "later\nt\n"
-        wait_until("its app runs from the bundle that was kept", lambda: node.get("whereami")[0] == 200)
-        assert not list(home.lost_and_found.iterdir())
-    finally:
-        node.destroy()
+def test_a_daemon_starts_on_it_and_has_everything(node: Daemon, home: Home, fixture: Path, tmp_path: Path) -> None:
+    level = level_of(fixture)
+    if level >= FILES_LEVEL:
+        check_files(node, tmp_path)
+    if level >= VERSIONS_LEVEL:
+        assert node.run("storage", "cat", "letter.txt", "--version", "null").out == "dear"
+    if has_sql(fixture):
+        assert ask(node, "SELECT * FROM shown ORDER BY id", "--csv") == homes.ROWS
+        assert ask(node, "SELECT id FROM kept WHERE name = 'Ada'", "--csv") == "id\n1\n"
+        assert ask(node, "SELECT nextval('kept_id_seq') > 2 AS later", "--csv") == "later\nt\n"
+    wait_until("its app runs from the bundle that was kept", lambda: node.get("whereami")[0] == 200)
+    assert not list(home.lost_and_found.iterdir())
+
+
+@pytest.mark.parametrize("fixture", FIRST_FORMS, ids=short)
+def test_a_converted_index_has_the_rows_that_its_entries_make(home: Home, fixture: Path, tmp_path: Path) -> None:
+    """Rule C7: another replica has its snapshot at another entry, or none, and comes by the entries."""
+    me = load_identity(home.identity)
+    with closing(LogStore.open(RealDisk(home.log), me.derive_key("log"), random_bytes=os.urandom)) as log:
+        entries, key = log.recovered(LEDGER_GROUP).entries, me.derive_key(f"part:{INDEX}:{log.store_id.hex()}")
+    snapshots = SnapshotStore(RealDisk(home.snapshots), me.derive_key("snapshots"), random_bytes=os.urandom)
+    snapshot = snapshots.newest(LEDGER_GROUP, covering=0)
+    assert snapshot is not None and entries[0].index == 1
+
+    def digest_of(folder: Path, payload: bytes | None) -> bytes:
+        index = open_index(folder, key, has_others=False)
+        state = LedgerState(parts=[index])
+        if payload is not None:
+            state.check(payload)
+            state.restore(payload)
+        for entry in entries:
+            if entry.index > state.applied and entry.kind is EntryKind.NORMAL:
+                state.apply(entry.index, entry.term, entry.payload)
+        assert state.is_whole
+        with index.reading() as tables:
+            found = [(bucket.name, bucket.objects, bucket.sealed) for bucket in tables.buckets()]
+        assert found == [("avocet", 0, ()), ("files", 3, ((FIRST_KEY, 3),)), ("zebra", 1, ((FIRST_KEY, 1),))]
+        index.run(CHECK, Context(state.applied + 1, entries[-1].term, 0, me.node_id))
+        view = index.take_view()
+        assert view is not None
+        digest = view.take_digest()
+        index.rest()
+        return digest
+
+    assert digest_of(home.parts / INDEX, snapshot[1]) == digest_of(tmp_path, None)
+
+
+@pytest.mark.parametrize("fixture", FIRST_FORMS, ids=short)
+def test_a_converted_index_goes_on_through_starts_and_new_keys(node: Daemon, fixture: Path, tmp_path: Path) -> None:
+    """Its objects do not say which key opens them, and the newest one is another after a node was removed."""
+    (tmp_path / "new.txt").write_text("of today")
+    assert node.run("storage", "upload", str(tmp_path / "new.txt"), "--bucket", "avocet").status == 0
+    homes.change_keys(node, "n3")
+    node.kill_daemon()
+    assert node.up().status == 0
+    check_files(node, tmp_path / "before")
+    wait_until("each bucket has a new key", lambda: under_old_keys(node) == len(FILES) + 2)
+    assert node.run("storage", "rekey").status == 0
+    wait_until("nothing is old", lambda: not under_old_keys(node))
+    check_files(node, tmp_path / "after")
+    assert node.run("storage", "cat", "letter.txt", "--bucket", "zebra").out == "dear zebra"
+    assert node.run("storage", "cat", "new.txt", "--bucket", "avocet").out == "of today"
+
+
+@pytest.mark.parametrize("fixture", REKEYS, ids=short)
+def test_a_rekey_that_was_under_way_is_finished_unasked(node: Daemon, fixture: Path, tmp_path: Path) -> None:
+    with tarfile.open(fixture) as archive:
+        assert archive.getmember("rekey").size
+    wait_until("nothing is old", lambda: not under_old_keys(node))
+    check_files(node, tmp_path)
+
+
+@pytest.mark.parametrize("fixture", GUESTS, ids=short)
+def test_a_guest_starts_on_its_home_and_holds_what_it_held(node: Daemon, home: Home, fixture: Path) -> None:
+    known, status = load_mesh_file(home), node.status()
+    assert known is not None and sorted(member.trusted for member in known.members) == [False, True]
+    assert (status["node"]["trusted"], status["mesh"]["id"]) == (False, known.mesh_id)
+    node.kill_daemon()
+    with closing(ChunkStore.open(home.chunks, reserve_bytes=0)) as store:
+        assert len([store.get(name) for name in store.names()]) == 3
 
 
 def test_the_key_file_is_written_as_it_always_was() -> None:

@@ -1,8 +1,13 @@
-"""Makes the fixture of a home as the program of a commit leaves it: `python -m tests.tools.homes COMMIT`.
+"""Makes the fixture of a home as the program of a commit leaves it: `python -m tests.tools.homes COMMIT [KIND]`.
 
 That program's own daemon is given what it can take of `FILES` and the rest, and is stopped. The archive holds no key:
 the node's is made of a sentence that stands here, whenever it is needed. `tests/acceptance/test_old_homes.py` opens all
 of them; one that is there is never made again.
+
+    level     all of that
+    buckets   `BUCKETS` instead of SQL, and the mesh's keys were changed after the files were put
+    rekey     the same, and it was stopped while it sealed them anew
+    guest     the home of a node that is not trusted, and holds their chunks
 """
 
 from __future__ import annotations
@@ -14,6 +19,8 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from nacl.signing import SigningKey
@@ -26,7 +33,7 @@ from tests.earlier import ROOT, unpack
 
 HOMES = ROOT / "tests" / "acceptance" / "homes"
 
-KEPT = ("boot", "bundles", "chunks", "drained", "log", "mesh", "parts", "ports.json", "snapshots")
+KEPT = ("boot", "bundles", "chunks", "drained", "log", "mesh", "parts", "ports.json", "rekey", "snapshots")
 """All that a later start reads, but for the key and what belongs to one machine: its place, and what ran there."""
 
 FILES_LEVEL, VERSIONS_LEVEL, SQL_LEVEL = 2, 4, 7
@@ -41,6 +48,16 @@ def noise(size_bytes: int) -> bytes:
 
 FILES = {"letter.txt": b"dear heron", "noise.bin": noise(9_000), "herons.txt": b"heron " * 200_000}
 """Within the index, where a program can; a chunk as it is; two chunks by zstd."""
+
+BUCKETS = ("zebra", "gone", "avocet")
+"""Not made in the order of their names, and one is removed again: no snapshot tells either."""
+
+CHANGES = {
+    "consensus/group_effects.py": ("snapshot_entries: int = 10_000", "snapshot_entries: int = 12"),
+    "storage/rekey.py": ("REST = 1.0", "REST = 1e9"),
+}
+"""All that is changed of that program: a snapshot after ten thousand entries would come with a log of megabytes, and
+so few files would be sealed anew before anybody could stop it."""
 
 ROWS = 'id,name,price,seen,notes\n1,Ada,1.50,2026-01-02,"{""a"": 1}"\n2,,,,\n'
 STATEMENTS = (
@@ -88,16 +105,21 @@ def level_of(fixture: Path) -> int:
     return int(fixture.name.split("-")[1])
 
 
-def fill(node: Daemon, level: int, folder: Path) -> None:
+def has_sql(fixture: Path) -> bool:
+    """Its tables are most of an archive, so the other kinds go without."""
+    return fixture.name.startswith("level-") and level_of(fixture) >= SQL_LEVEL
+
+
+def fill(node: Daemon, kind: str, level: int, folder: Path) -> None:
     """What the test expects to find."""
 
     def do(*words: str, stdin: str = "") -> None:
         done = node.run(*words, stdin=stdin)
         assert done.status == 0, done.err
 
-    def upload(name: str, content: bytes) -> None:
+    def upload(name: str, content: bytes, *flags: str) -> None:
         (folder / name).write_bytes(content)
-        do("storage", "upload", str(folder / name))
+        do("storage", "upload", str(folder / name), *flags)
 
     do("deploy", "--manifest", str(WHEREAMI))
     if level >= VERSIONS_LEVEL:
@@ -105,37 +127,73 @@ def fill(node: Daemon, level: int, folder: Path) -> None:
         do("storage", "versioning", "files", "on")
     for name, content in FILES.items() if level >= FILES_LEVEL else ():
         upload(name, content)
-    for statement in STATEMENTS if level >= SQL_LEVEL else ():
+    for statement in STATEMENTS if level >= SQL_LEVEL and kind == "level" else ():
         do("db", "query", statement)
+    if kind in ("buckets", "rekey"):
+        for bucket in BUCKETS:
+            do("storage", "mb", bucket)
+        do("storage", "rb", "gone")
+        upload("letter.txt", b"dear zebra", "--bucket", "zebra")
+        change_keys(node)
     for name, value in SECRETS.items():
         do("secrets", "set", name, stdin=value)
+    if kind == "rekey":
+        do("storage", "rekey")
 
 
-def make(commit: str) -> Path:
+def change_keys(node: Daemon, name: str = "n2") -> None:
+    """Have another trusted node come, and be removed."""
+    with running(Daemon(name, node.home.with_name(name), environment=node.environment), node.run("invite").out):
+        done = node.run("nodes", "remove", name)
+        assert done.status == 0, done.err
+
+
+@contextmanager
+def running(node: Daemon, token: str = "") -> Iterator[None]:
+    """It makes a mesh, or joins one, and leaves its home as one that was asked to stop does."""
+    try:
+        done = node.join(token.strip()) if token else node.up()
+        assert done.status == 0, done.err
+        yield
+        node.run("down", "--now")  # one that was removed may have ended by itself
+        wait_until("it has ended", lambda: node.pid is None)
+    finally:
+        node.destroy()
+
+
+def live_as_guest(node: Daemon, level: int, folder: Path) -> None:
+    """Have it hold the chunks of a mesh that is gone afterwards."""
+    host = Daemon("host", folder / "host", environment=node.environment)
+    host.home.mkdir(mode=0o711)
+    (host.home / "freecloud.toml").write_text("[limits]\nguests_asked_after_s = 1\n")
+    with running(host):
+        fill(host, "guest", level, folder)
+        with running(node, host.run("invite", "--untrusted").out):
+            wait_until("it holds all", lambda: "it holds 3 sealed" in node.status()["warnings"][0])
+
+
+def make(commit: str, kind: str = "level") -> Path:
     """Returns the archive."""
     named = subprocess.run(["git", "rev-parse", commit], cwd=ROOT, capture_output=True, text=True, check=True)
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as temporary:
         folder = Path(temporary)
         folder.chmod(0o711)
         node = Daemon("n1", folder / "n1", environment=unpack(folder / "program", commit))
-        # The one change of that program: a snapshot after ten thousand entries would come with a log of megabytes.
-        config = folder / "program" / "consensus" / "group_effects.py"
-        config.write_text(config.read_text().replace("snapshot_entries: int = 10_000", "snapshot_entries: int = 12"))
+        for name, (before, now) in CHANGES.items():
+            if (path := folder / "program" / name).exists():
+                path.write_text(path.read_text().replace(before, now))
         (level,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (folder / "program/daemon/version.py").read_text(), re.M)
         give_key(node.home)
-        try:
-            done = node.up()
-            assert done.status == 0, done.err
-            fill(node, int(level), folder)
-            assert node.run("down", "--now").status == 0
-            wait_until("it has ended", lambda: node.pid is None)
-        finally:
-            node.destroy()
-        if (node.home / "parts" / "files").exists():
+        if kind == "guest":
+            live_as_guest(node, int(level), folder)
+        else:
+            with running(node):
+                fill(node, kind, int(level), folder)
+        if list(node.home.glob("parts/files/*.state")):
             closing = [sys.executable, "-c", CLOSE_INDEX, str(node.home)]
             subprocess.run(closing, env=os.environ | node.environment, check=True)
         HOMES.mkdir(exist_ok=True)
-        fixture = HOMES / f"level-{level}-{named.stdout[:10]}.tar.xz"
+        fixture = HOMES / f"{kind}-{level}-{named.stdout[:10]}.tar.xz"
         with tarfile.open(fixture, "x:xz") as archive:
             for name in KEPT:
                 if (node.home / name).exists():
@@ -144,4 +202,4 @@ def make(commit: str) -> Path:
 
 
 if __name__ == "__main__":
-    print(make(sys.argv[1]))
+    print(make(*sys.argv[1:]))

@@ -22,8 +22,7 @@ from mesh.http.messages import PeerGone
 from mesh.http.responses import BadAnswer
 from mesh.http.server import HttpServer, Shed
 from mesh.http.streams import BROKEN
-from mesh.http.websocket import serve_websocket
-from mesh.http.wsframes import asks_for_websocket
+from mesh.http.ws_handshake import asks_for_websocket
 
 Message = MutableMapping[str, Any]
 Scope = MutableMapping[str, Any]
@@ -57,6 +56,8 @@ def asgi_handler(application: Application) -> Handler:
     async def handle(exchange: Exchange) -> None:
         scope = scope_of(exchange)
         if exchange.request.upgrade and asks_for_websocket(exchange.request):
+            from mesh.http.websocket import serve_websocket  # with its libraries most of a megabyte
+
             await serve_websocket(exchange, application, scope)
             return
         cycle = _Cycle(exchange)

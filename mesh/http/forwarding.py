@@ -12,7 +12,7 @@ from functools import lru_cache
 from mesh.dataclass import dataclass
 from mesh.http.messages import AnswerFields, Endpoints, Framing, Headers, RequestHead, ResponseHead, tokens_of
 from mesh.http.responses import HOP_BY_HOP, encode_lines, fields_of
-from mesh.http.wsframes import asks_for_websocket, handshake_fault
+from mesh.http.ws_handshake import asks_for_websocket, handshake_fault
 
 SAFE_METHODS = frozenset(("GET", "HEAD", "OPTIONS"))
 """RFC 9110 9.2.1: asking twice is no more than asking once."""

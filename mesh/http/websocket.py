@@ -16,15 +16,12 @@ from mesh.http.exchange import Exchange, send_bounded
 from mesh.http.messages import PeerGone, StoppedReading
 from mesh.http.responses import BadAnswer, problem
 from mesh.http.streams import BROKEN, ByteStream, finish_sending
+from mesh.http.ws_handshake import accept_headers, refused_handshake, subprotocols
 from mesh.http.wsframes import (
     ABNORMAL,
     Closed,
     Received,
     WebSocketMachine,
-    accept_headers,
-    asks_for_websocket,
-    handshake_fault,
-    subprotocols,
 )
 
 Message = MutableMapping[str, Any]
@@ -44,15 +41,6 @@ async def serve_websocket(exchange: Exchange, application: Application, scope: M
     scope["subprotocols"] = subprotocols(exchange.request)
     scope["extensions"] = {**scope["extensions"], "websocket.http.response": {}}
     await _Conversation(exchange).run(application, scope)
-
-
-async def refused_handshake(exchange: Exchange) -> bool:
-    """Refuse a request that wants to become a WebSocket in the wrong way; False for any other."""
-    if not asks_for_websocket(exchange.request) or not (fault := handshake_fault(exchange.request)):
-        return False
-    headers, body = problem(400, fault, code="protocol.websocket")
-    await exchange.respond(400, [*headers, (b"sec-websocket-version", b"13")], body)
-    return True
 
 
 class _Conversation:

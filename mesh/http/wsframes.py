@@ -1,15 +1,12 @@
 """WebSocket (RFC 6455) as a machine over wsproto: bytes in, whole messages and bytes to send out. A server's side.
 
-wsproto frames and checks; added here are the strict handshake, the size of a message (judged by a frame's header,
-before memory is taken for its payload) and the answers that a protocol owes by itself: pong, close.
+wsproto frames and checks; added here are the size of a message (judged by a frame's header, before memory is taken for
+its payload) and the answers that a protocol owes by itself: pong, close.
 Absent: compression (it makes one byte into a thousand) and every other extension.
 """
 
 from __future__ import annotations
 
-import base64
-import binascii
-import hashlib
 from typing import Any
 
 from wsproto.connection import Connection, ConnectionState, ConnectionType
@@ -18,13 +15,11 @@ from wsproto.extensions import Extension
 from wsproto.frame_protocol import CloseReason, FrameDecoder, FrameProtocol, Opcode, RsvBits
 
 from mesh.dataclass import dataclass
-from mesh.http.messages import Framing, Headers, RequestHead, tokens_of
 
 SMALL_BYTES = 4096
 SMALL_FRAMES_A_TURN = 16
 """A frame of six bytes costs some 25 µs, and one read may bring ten thousand."""
 
-_GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 ABNORMAL = 1006
 """What an application is told when the connection ended without a close frame; never on the wire."""
 
@@ -38,41 +33,6 @@ class Closed:
 
 
 Received = str | bytes | Closed
-
-
-def handshake_fault(request: RequestHead) -> str:
-    """What is wrong with an opening handshake, or "" (RFC 6455 4.2.1)."""
-    versions = [value for name, value in request.headers if name == b"sec-websocket-version"]
-    keys = [value for name, value in request.headers if name == b"sec-websocket-key"]
-    if request.method != "GET" or request.framing is not Framing.NONE:
-        return "a WebSocket is opened by a GET without content"
-    if versions != [b"13"]:
-        return "this server speaks WebSocket version 13"
-    if len(keys) != 1 or not _is_key(keys[0]):
-        return "Sec-WebSocket-Key is not sixteen bytes in base64"
-    return ""
-
-
-def subprotocols(request: RequestHead) -> list[str]:
-    """What the client offers, in its order and its case."""
-    offers = [value for name, value in request.headers if name == b"sec-websocket-protocol"]
-    return [name for value in offers for part in value.split(b",") if (name := part.strip().decode("latin-1"))]
-
-
-def accept_headers(request: RequestHead) -> Headers:
-    """The fields of the 101 answer, without subprotocol and without any extension."""
-    key = request.header(b"sec-websocket-key") or b""
-    digest = hashlib.sha1(key + _GUID, usedforsecurity=False).digest()
-    return [
-        (b"upgrade", b"websocket"),
-        (b"connection", b"Upgrade"),
-        (b"sec-websocket-accept", base64.b64encode(digest)),
-    ]
-
-
-def asks_for_websocket(request: RequestHead) -> bool:
-    """Does this request want to become a WebSocket, rightly or wrongly?"""
-    return request.upgrade == b"websocket" and b"upgrade" in tokens_of(request.headers, b"connection")
 
 
 class WebSocketMachine:
@@ -221,10 +181,3 @@ class _SizeGuard(Extension):
         if payload_length > self._frame_bytes_max:
             return CloseReason.MESSAGE_TOO_BIG
         return RsvBits(False, False, False)
-
-
-def _is_key(key: bytes) -> bool:
-    try:
-        return len(base64.b64decode(key, validate=True)) == 16
-    except binascii.Error:
-        return False

@@ -20,7 +20,7 @@ from mesh.http.messages import Framing, Headers
 from mesh.http.relay import Fate, Outcome, RequestBody, Upstream, relay
 from mesh.http.responses import problem
 from mesh.http.streams import BROKEN
-from mesh.http.websocket import refused_handshake
+from mesh.http.ws_handshake import refused_handshake
 from mesh.names import NodeId
 from scheduler.ingress.accounts import End, RequestRecord
 from scheduler.ingress.hedging import PATIENCE_S_MAX, Runner

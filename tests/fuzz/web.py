@@ -19,7 +19,8 @@ from mesh.http.head import parse_request_head
 from mesh.http.http1 import RequestReader, ResponseReader
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import HttpRefused, PeerGone, Signal
-from mesh.http.wsframes import WebSocketMachine, accept_headers, handshake_fault, subprotocols
+from mesh.http.ws_handshake import accept_headers, handshake_fault, subprotocols
+from mesh.http.wsframes import WebSocketMachine
 
 LIMITS = HttpLimits(
     head_bytes_max=2048,

@@ -1,0 +1,67 @@
+"""How a WebSocket is opened (RFC 6455 section 4), strictly. Apart from its frames, whose library few nodes need."""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import hashlib
+from typing import TYPE_CHECKING
+
+from mesh.http.messages import Framing, Headers, RequestHead, tokens_of
+from mesh.http.responses import problem
+
+if TYPE_CHECKING:
+    from mesh.http.exchange import Exchange
+
+_GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
+
+
+def handshake_fault(request: RequestHead) -> str:
+    """What is wrong with an opening handshake, or "" (RFC 6455 4.2.1)."""
+    versions = [value for name, value in request.headers if name == b"sec-websocket-version"]
+    keys = [value for name, value in request.headers if name == b"sec-websocket-key"]
+    if request.method != "GET" or request.framing is not Framing.NONE:
+        return "a WebSocket is opened by a GET without content"
+    if versions != [b"13"]:
+        return "this server speaks WebSocket version 13"
+    if len(keys) != 1 or not _is_key(keys[0]):
+        return "Sec-WebSocket-Key is not sixteen bytes in base64"
+    return ""
+
+
+def subprotocols(request: RequestHead) -> list[str]:
+    """What the client offers, in its order and its case."""
+    offers = [value for name, value in request.headers if name == b"sec-websocket-protocol"]
+    return [name for value in offers for part in value.split(b",") if (name := part.strip().decode("latin-1"))]
+
+
+def accept_headers(request: RequestHead) -> Headers:
+    """The fields of the 101 answer, without subprotocol and without any extension."""
+    key = request.header(b"sec-websocket-key") or b""
+    digest = hashlib.sha1(key + _GUID, usedforsecurity=False).digest()
+    return [
+        (b"upgrade", b"websocket"),
+        (b"connection", b"Upgrade"),
+        (b"sec-websocket-accept", base64.b64encode(digest)),
+    ]
+
+
+def asks_for_websocket(request: RequestHead) -> bool:
+    """Does this request want to become a WebSocket, rightly or wrongly?"""
+    return request.upgrade == b"websocket" and b"upgrade" in tokens_of(request.headers, b"connection")
+
+
+async def refused_handshake(exchange: Exchange) -> bool:
+    """Refuse a request that wants to become a WebSocket in the wrong way; False for any other."""
+    if not asks_for_websocket(exchange.request) or not (fault := handshake_fault(exchange.request)):
+        return False
+    headers, body = problem(400, fault, code="protocol.websocket")
+    await exchange.respond(400, [*headers, (b"sec-websocket-version", b"13")], body)
+    return True
+
+
+def _is_key(key: bytes) -> bool:
+    try:
+        return len(base64.b64decode(key, validate=True)) == 16
+    except binascii.Error:
+        return False

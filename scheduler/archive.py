@@ -12,11 +12,13 @@ import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
-from typing import IO
+from typing import IO, TYPE_CHECKING
 
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FailedError, UsageError
-from scheduler.archive_entries import DAMAGED, Entry, entries, too_many
+
+if TYPE_CHECKING:  # it is loaded with the first archive: its libraries take most of a megabyte
+    from scheduler.archive_entries import Entry
 
 ENTRIES_MAX = 20_000
 BYTES_MAX = 1024 * 1024 * 1024
@@ -85,6 +87,8 @@ def inspect(archive: IO[bytes], limits: Limits = LIMITS) -> frozenset[str]:
 @contextlib.contextmanager
 def _told() -> Iterator[None]:
     """What the libraries raise, as errors of ours."""
+    from scheduler.archive_entries import DAMAGED
+
     try:
         yield
     except DAMAGED as error:
@@ -106,14 +110,16 @@ class _Reader:
 
     def read(self, archive: IO[bytes]) -> set[str]:
         """All of it; the files' paths."""
+        from scheduler.archive_entries import entries, too_many
+
         for entry in entries(archive, self._limits.entries_max):
+            self._entries += 1
+            if self._entries > self._limits.entries_max:
+                raise too_many(self._limits.entries_max)
             self._take(entry)
         return self._seen
 
     def _take(self, entry: Entry) -> None:
-        self._entries += 1
-        if self._entries > self._limits.entries_max:
-            raise too_many(self._limits.entries_max)
         self._names_bytes += len(os.fsencode(entry.name))
         if self._names_bytes > NAMES_BYTES_MAX:
             why = f"more than {NAMES_BYTES_MAX >> 20} MiB together"

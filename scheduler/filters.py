@@ -13,8 +13,7 @@ from consensus.records import Member, MemberStatus, Out
 from gossip.members import MemberState
 from gossip.record import NodeRecord
 from mesh.dataclass import dataclass
-from scheduler.manifest import Manifest, Resources
-from scheduler.manifest_fields import show_size
+from scheduler.manifest import Manifest, Resources, show_size
 from scheduler.model import NodeFacts
 
 

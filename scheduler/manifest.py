@@ -111,6 +111,14 @@ def parse(text: str) -> Manifest:
     return read_manifest(text)
 
 
+def show_size(size_bytes: float) -> str:
+    """As a manifest would say it."""
+    for unit, shift in (("Ti", 40), ("Gi", 30), ("Mi", 20), ("Ki", 10)):
+        if size_bytes >= 1 << shift:
+            return f"{size_bytes / (1 << shift):.4g}{unit}"
+    return f"{size_bytes:g} bytes"
+
+
 def encode_manifest(manifest: Manifest) -> bytes:
     """The form in which a release carries it."""
     return MANIFEST.encode(manifest)

@@ -6,6 +6,7 @@ import difflib
 import re
 from collections.abc import Callable, Collection
 
+from scheduler.manifest import show_size
 from scheduler.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, describe, mistake
 
 _DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h)")
@@ -162,13 +163,6 @@ def show_duration(seconds: float) -> str:
     if seconds >= 3600 and seconds % 3600 == 0:
         return f"{seconds / 3600:g}h"
     return f"{seconds * 1000:g}ms" if seconds < 1 else f"{seconds:g}s"
-
-
-def show_size(size_bytes: float) -> str:
-    for unit in ("Ti", "Gi", "Mi", "Ki"):
-        if size_bytes >= _BYTES[unit]:
-            return f"{size_bytes / _BYTES[unit]:.4g}{unit}"
-    return f"{size_bytes:g} bytes"
 
 
 def _seconds(node: Node, path: str, text: str) -> float:

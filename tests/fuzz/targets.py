@@ -428,7 +428,7 @@ TARGETS = (
         web.websocket,
         web.CONVERSATIONS,
         (b"\x81", b"\x80", b"\x88", b"\xfe\0\x7e", b"\xff\xff\xff\xff\xff\xff\xff\xff\xff", b"\x03\xe8", b"\xc3\x28"),
-        {"mesh/http/wsframes.py": ""},
+        {"mesh/http/wsframes.py": "", "mesh/http/ws_handshake.py": "refused_handshake"},
         0.5,
     ),
     Target(
@@ -438,7 +438,7 @@ TARGETS = (
         (*YAML, *(line.split(b":")[0] + b": " for line in MANIFEST.splitlines())),
         {
             "scheduler/manifest_reader.py": "",
-            "scheduler/manifest_fields.py": "show_size",
+            "scheduler/manifest_fields.py": "",
             "scheduler/yaml_nodes.py": "",
         },
         0.02,

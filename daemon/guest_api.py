@@ -55,18 +55,18 @@ class GuestApi:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
-            response = self._answer(scope)
+            response = await self._answer(scope)
         except FreecloudError as error:
             told = problem(error)
             response = document(told, told["status"])
             response.headers["Content-Type"] = MEDIA_TYPE
         await response(scope, receive, send)
 
-    def _answer(self, scope: Scope) -> Response:
+    async def _answer(self, scope: Scope) -> Response:
         principal_of_socket(scope.get("extensions", {}).get("freecloud.peer", {}).get("uid"))
         match scope["type"], scope.get("method"), scope["path"]:
             case "http", "GET", "/v1/status":
-                return document(self._status())
+                return document(await self._status())
             case "http", "POST", "/v1/daemon/stop":
                 return Lines[StopLine](lambda emit: self._say_and_stop(emit))
         raise RefusedError(
@@ -80,8 +80,8 @@ class GuestApi:
         await emit({"text": "stopping", "stopped": True})
         self._stop()
 
-    def _status(self) -> Status:
-        held, linked = self._shelf.statistics(), self._linked()
+    async def _status(self) -> Status:
+        held, linked = await trio.to_thread.run_sync(self._shelf.count), self._linked()
         holds = f"it holds {held.chunks} sealed pieces of files ({held.stored_bytes // MIB} MiB), and nothing else"
         warnings = [f"this node is not trusted: {holds}", *self._headroom.warnings()]
         return {

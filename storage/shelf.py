@@ -109,7 +109,13 @@ class Shelf:
         return self._opened().compact(segment)
 
     def statistics(self) -> ChunkStatistics:
+        """For the loop: it knows of nothing until the store is open."""
         return ChunkStatistics(0, 0, 0) if self._store is None else self._store.statistics()
+
+    def count(self) -> ChunkStatistics:
+        """`statistics` of what earlier starts have kept, too; after a crash it may take long to open that."""
+        self._opened_if_used()
+        return self.statistics()
 
     def close(self) -> None:
         with self._opening:

@@ -1,0 +1,26 @@
+"""What a guest says of itself."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import MagicMock
+
+from daemon.guest_api import GuestApi
+from mesh.names import NodeId
+from storage.shelf import Shelf
+from tests.unit.storage.test_upkeep import NAME, SEALED
+
+
+async def status_with(shelf: Shelf) -> str:
+    api = GuestApi(NodeId("a"), MagicMock(), "", shelf, MagicMock(), MagicMock(), linked=lambda: 1, stop=lambda: None)
+    return str(await api._status())
+
+
+async def test_what_an_earlier_start_has_kept_is_told_before_anybody_asks_for_it(tmp_path: Path) -> None:
+    with closing(Shelf(tmp_path)) as shelf:
+        assert "holds 0 sealed pieces" in await status_with(shelf)
+        assert not any(tmp_path.iterdir()), "who never held one has no index"
+        shelf.put(NAME, SEALED)
+    with closing(Shelf(tmp_path)) as shelf:
+        assert "holds 1 sealed pieces" in await status_with(shelf)

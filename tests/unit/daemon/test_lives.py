@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,7 +17,7 @@ from daemon.home import Home
 from daemon.lives import LIVES_MAX, run_node
 from daemon.ready import Ready
 from daemon.standing import StartOver
-from mesh.errors import FailedError, FencedError
+from mesh.errors import DamagedError, FailedError, FencedError
 
 
 @pytest.fixture(autouse=True)
@@ -90,3 +92,19 @@ async def test_a_home_that_is_taken_away_is_told_in_words(monkeypatch: pytest.Mo
     monkeypatch.setattr(lives, "Node", Robbed)
     with pytest.raises(FailedError, match="h is gone"):
         await run_node(Config(home=tmp_path / "h", name="n1"))
+
+
+@pytest.mark.parametrize("is_long", [False, True])
+async def test_damage_ends_the_last_life_for_good_unless_that_was_long(
+    lived: Callable[..., list[str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path, is_long: bool
+) -> None:
+    stories = lived(*[DamagedError("a page is bad", code=lives.PART_DAMAGED)] * LIVES_MAX, None)
+
+    def monotonic() -> float:
+        return lives.LONG_LIFE_S + 1 if is_long and len(stories) >= LIVES_MAX else 0.0
+
+    monkeypatch.setattr(lives, "time", SimpleNamespace(monotonic=monotonic))
+    monkeypatch.setattr(lives, "others_in", lambda home: True)
+    with nullcontext() if is_long else pytest.raises(DamagedError):
+        await run_node(Config(home=tmp_path / "h", name="n1"))
+    assert len(stories) == LIVES_MAX + is_long

@@ -27,6 +27,7 @@ from storage.shelf import Shelf
 from storage.throttle import Throttle
 from storage.upkeep import AGAIN_S, KEPT_S, KNOWN_S, SWEEP_EVERY_S, Upkeep
 from tests.unit.storage.fake_files import lone_uploads
+from tests.unit.storage.keepers import keepers
 
 MINUTE_S = 60.0
 SEALED = ChunkCipher(b"k" * 32).seal(b"content").ciphertext
@@ -200,3 +201,24 @@ async def test_a_node_without_pieces_does_not_open_the_index(tmp_path: Path) -> 
     files = Needed()
     files.needed_chunks = None  # type: ignore[assignment,method-assign]  # whoever calls it fails
     assert await upkeep_of(Shelf(tmp_path), files).sweep() == 0
+
+
+async def test_repair_goes_on_with_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """To let go of a chunk takes room, too."""
+    async with keepers(tmp_path, 4) as ((full, *others), mesh):
+        sealed = [ChunkCipher(b"k" * 32).seal(b"%d" % number).ciphertext for number in range(100)]
+        chunks, places = {name_of(each): each for each in sealed}, mesh.places(full.id)
+        surplus, lone, *_ = sorted(name for name in chunks if full.id not in places.holders(name))
+        full.shelf.put(lone, chunks[lone])
+        for keeper in (full, *others):
+            keeper.shelf.put(surplus, chunks[surplus])
+        tried = []
+
+        def delete(name: bytes, *, generation: int) -> bool:
+            tried.append(name)
+            raise NoSpace("the disk is full")
+
+        monkeypatch.setattr(full.shelf, "delete", delete)
+        assert await full.upkeep.repair() == 0
+        assert tried == [surplus]
+        assert all(keeper.holds(lone) for keeper in others)

@@ -14,27 +14,26 @@ from consensus.ledger_entries import (
     RevokeApiToken,
 )
 from consensus.ledger_facts import Context, Facts, conflict, done, missing, refused
-from consensus.records import Session
+from consensus.sessions import open_in
 from mesh.errors import Kind
 
 BOUNDED_FOR_EACH = 3
 """The feature level from which on a proposer has a bound of its own: replicas that differ in it would differ in
 what they know."""
 
+OLD_SEAL = Refused(
+    "key.old",
+    Kind.CONFLICT.value,
+    "this was sealed under an old key",
+    "a node was removed, or joined, that changed the mesh's keys",
+    "seal it anew",
+)
+
 
 def open_session(facts: Facts, entry: OpenSession, context: Context) -> Result:
-    """A new session; when there are too many, of this proposer or of all, the one unused the longest makes room."""
-    sessions, most = list(facts.sessions.values()), facts.limits.sessions
-    if facts.founded.feature_level >= BOUNDED_FOR_EACH:
-        own = [session for session in sessions if session.node_id == context.proposer]
-        if len(own) >= facts.limits.sessions_of_one:
-            sessions, most = own, facts.limits.sessions_of_one
-    if (surplus := len(sessions) - most + 1) > 0:
-        for old in sorted(sessions, key=lambda session: (session.last_index, session.session_id))[:surplus]:
-            del facts.sessions[old.session_id]
-    session_id = context.index.to_bytes(8, "big") + context.term.to_bytes(8, "big")
-    facts.sessions[session_id] = Session(session_id, context.proposer, 0, b"", context.index)
-    return done(session_id.hex())
+    limits = facts.limits
+    most_of_one = limits.sessions_of_one if facts.founded.feature_level >= BOUNDED_FOR_EACH else None
+    return done(open_in(facts.sessions, context, most=limits.sessions, most_of_one=most_of_one))
 
 
 def put_api_token(facts: Facts, entry: PutApiToken, context: Context) -> Result:
@@ -76,8 +75,7 @@ def old_seal(facts: Facts, generation: int) -> Refused | None:
     newest = facts.newest_key("data")
     if not generation or (newest is not None and newest.generation == generation and not newest.retire):
         return None
-    why = "a node was removed, or joined, that changed the mesh's keys"
-    return Refused("key.old", Kind.CONFLICT.value, "this was sealed under an old key", why, "seal it anew")
+    return OLD_SEAL
 
 
 def remove_secret(facts: Facts, entry: RemoveSecret, context: Context) -> Result:

@@ -178,6 +178,10 @@ class Group:
             self.step_down(now, why)
         self._core.read_only = why
 
+    def shed(self, index: int) -> None:
+        """See `GroupCore.shed_to`."""
+        self._core.shed_to = index
+
     def announce(self, number: int) -> int:
         """See `GroupLog.announce`."""
         return self._core.log.announce(number)
@@ -263,11 +267,7 @@ class Group:
     # --- what others ask --------------------------------------------------------------------------------------
 
     def serve_pull(self, now: float, request: PullRequest) -> PullAnswer:
-        """Committed entries for a peer that copies the log.
-
-        Raises:
-            RefusedError: It is not of this mesh, of an unknown epoch, or holds another history.
-        """
+        """Committed entries for a peer that copies the log; RefusedError if it is of another mesh or history."""
         self._core.now = now
         return self._core.serve_pull(request, leader=self.leader)
 

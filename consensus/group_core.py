@@ -77,8 +77,7 @@ class GroupCore:
         now: float,
     ) -> None:
         self.config = config
-        self.mark = me
-        self.me = me.node_id
+        self.mark, self.me = me, me.node_id
         self.group = group
         self.mesh_id = mesh_id
         self.now = now
@@ -114,6 +113,8 @@ class GroupCore:
         self._is_under_way = False  # the first of them
         self.retry_at = ASLEEP
         """When to try that again."""
+        self.shed_to = 0
+        """Up to this entry the log is to go soon, whatever is worth keeping: it is in the way of others."""
         self.tail_entries = 0
         """So many stay before the newest snapshot: no more than came since the one before it, so that what a mesh does
         in a few minutes can be copied; and no more than a few if the snapshot is sooner sent."""
@@ -237,7 +238,9 @@ class GroupCore:
     def save_if_due(self) -> None:
         """Have a snapshot saved when enough was applied since the last one."""
         config, enough, age_s = self.config, self._snapshot_entries, self.now - self._saved_at
-        if self._grown_bytes >= max(config.snapshot_bytes, self._saved_bytes):
+        if self.shed_to and self._can_shed():
+            enough = 0
+        elif self._grown_bytes >= max(config.snapshot_bytes, self._saved_bytes):
             enough = 1
         elif age_s >= config.calm_s or (
             age_s >= config.cheap_s and self._grown_bytes >= self._saved_bytes and not self.machine.has_files
@@ -245,6 +248,14 @@ class GroupCore:
             enough = min(enough, config.calm_entries)
         if self.log.wants_snapshot(self.machine.applied, enough, self.now):
             self.log.save(*self.take_snapshot())
+
+    def _can_shed(self) -> bool:
+        """Not while what is to go is kept for somebody who fetches a snapshot: the wish stands until that is over."""
+        log, fetched = self.log.mirror, self.outgoing.index
+        if fetched is not None and log.base <= fetched <= self.shed_to:
+            return False
+        # The log of one that has just installed a snapshot is about to go as a whole.
+        return log.base < self.shed_to <= self.machine.applied and self.machine.is_complete and log.reaches_snapshot
 
     def note_saved(self, save: SaveSnapshot) -> None:
         """It is durable; one from elsewhere becomes the state."""
@@ -255,6 +266,8 @@ class GroupCore:
             worth = tail_within(self.log.mirror.entries(first, save.meta.index), self._saved_bytes)
         self._saved_at, self._saved_index = self.now, save.meta.index
         self.tail_entries = min(self.config.raft.log_keep_entries, max(self.config.calm_entries, worth))
+        if 0 < self.shed_to <= min(save.meta.index, self.held_back()):
+            self.tail_entries, self.shed_to = min(self.tail_entries, save.meta.index - self.shed_to), 0
         if save.is_install:
             self.machine.restore(save.payload)
             self.note_applied()

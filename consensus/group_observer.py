@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from consensus.beginnings import epoch_number, new_epoch, opening_term, recovering_write
+from consensus.beginnings import LEDGER_GROUP, epoch_number, new_epoch, opening_term, recovering_write
 from consensus.group_core import GroupCore
 from consensus.group_effects import Fenced
 from consensus.log_records import GroupWrite
@@ -113,7 +113,9 @@ class Observer:
         ]
         newer_epoch = answer.epoch if answer.epoch > core.log.epoch else 0
         first = missing[0] if missing else log.last + 1
-        if newer_epoch and first <= log.last:
+        # A survivor's tail was never committed, or its log would have been the best. To save it costs all groups here.
+        has_survived = core.group != LEDGER_GROUP and core.log.announced >= epoch_number(newer_epoch)
+        if newer_epoch and first <= log.last and not has_survived:
             # Its log is moved aside as a whole: nothing of what the old epoch said is thrown away (rule T5).
             number = epoch_number(newer_epoch)
             core.events.append(Fenced(f"entries from {first} on were never agreed on in epoch {number}"))

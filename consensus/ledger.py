@@ -20,7 +20,7 @@ from consensus.beginnings import LEDGER_GROUP, recovered_or_founded
 from consensus.boot import Doubt, Start, fenced_error, mark_of
 from consensus.group import Group
 from consensus.group_effects import Fenced, GroupConfig, GroupOutput, GroupStatus, Mode
-from consensus.host import Host, HostStatistics
+from consensus.host import Host, HostStatistics, Seat
 from consensus.ledger_entries import CreateMesh, Entry, OpenEpoch
 from consensus.ledger_state import LedgerState
 from consensus.log_store import LogStore
@@ -107,9 +107,10 @@ class Ledger:
         for part in (parts := self.state.stored_parts).values():
             part.on_damage = self.end_with
         self._copies = PartCopies(parts, peers, server, sources=self._sources, epoch=self._epoch, complete=self._resume)
-        self._host = Host(log, snapshots, peers, server, sources=self._sources_of_copies, settle=self._copies.settle)
+        self.host = Host(log, snapshots, peers, server)  # it runs all other groups, too
         self._make_requests(server, rng, wall_ms, config.pending_max)
-        self._host.add(LEDGER_GROUP, group, self._take_output, self.proposals.settle, self.read_indexes.tell_lease)
+        told = self._take_output, self.proposals.settle, self.read_indexes.tell_lease
+        self.host.add(Seat(LEDGER_GROUP, group, *told, self._sources_of_copies, self._copies.settle))
         self._moved: trio.Event | None = None  # while somebody waits for a change
         self._watchers = Watchers()
         self._pace = Pace()
@@ -119,7 +120,7 @@ class Ledger:
         self._told_news = self.state.news
 
     def _make_requests(self, server: RpcServer, rng: random.Random, wall_ms: Callable[[], int], waiting: int) -> None:
-        me, group, peers, wake = self._me, self._group, self._peers, self._host.wake
+        me, group, peers, wake = self._me, self._group, self._peers, self.host.wake
         self.proposals = Proposals(
             me,
             group,
@@ -145,7 +146,7 @@ class Ledger:
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._copies.run)
-            await nursery.start(self._host.run)
+            await nursery.start(self.host.run)
             nursery.start_soon(self.proposals.run)
             nursery.start_soon(self._tell_later)
             task_status.started()
@@ -190,7 +191,7 @@ class Ledger:
         return raft
 
     def statistics(self) -> HostStatistics:
-        return self._host.statistics()
+        return self.host.statistics()
 
     def is_newest(self) -> bool:
         """Whether `state` has all that `read_barrier` would wait for, as only a leader with a lease can know."""
@@ -261,7 +262,7 @@ class Ledger:
             DeadlineError: It was appended, and not agreed in time.
         """
         taken = self._group.change_membership(trio.current_time(), voters, learners)
-        self._host.wake()
+        self.host.wake()
         if isinstance(taken, NotLeader | Busy):
             raise ConflictError("the voters cannot be changed now", why=taken.reason)
         if isinstance(taken, Refusal):
@@ -282,7 +283,7 @@ class Ledger:
             DeadlineError: Nobody took over in time; this node may lead on.
         """
         taken = self._group.transfer(trio.current_time())
-        self._host.wake()
+        self.host.wake()
         if isinstance(taken, NotAllowed):
             raise RefusedError(taken.reason, code="ledger.no-successor")
         if isinstance(taken, Refusal):
@@ -293,7 +294,7 @@ class Ledger:
             raft = self._group.status().raft
             if raft is not None and raft.transferring_to is None:
                 self._group.transfer(trio.current_time())  # the word for it was lost, or the other one not elected
-                self._host.wake()
+                self.host.wake()
             await self._pause(deadline)
         leader = self._group.leader
         assert leader is not None
@@ -336,7 +337,7 @@ class Ledger:
         """
         if self._group.mode is Mode.OBSERVER or self._group.is_hearsay or self._group.leader is None:
             self._group.catch_up(trio.current_time())
-            self._host.wake()
+            self.host.wake()
 
     async def keep_up_with(self, epoch: int, index: int, *, deadline: float) -> None:
         """Wait until this copy is as new as that of somebody who has applied this entry of this epoch.
@@ -365,14 +366,14 @@ class Ledger:
 
     def end_with(self, error: FreecloudError) -> None:
         """Something is wrong with what this node has of the ledger: `run` raises this."""
-        self._host.end_with(error)
+        self.host.end_with(error)
 
     def _resume(self) -> None:
         """The files of all parts are there."""
         self.state.note_fetched()
         self._seen_applied = -1  # whoever waits for that looks again
         self._group.resume(trio.current_time())
-        self._host.wake()
+        self.host.wake()
 
     def _take_output(self, output: GroupOutput) -> None:
         for event in output.events:
@@ -418,7 +419,7 @@ class Ledger:
             self._group.set_mesh(mesh.mesh_id)
         self._watchers.tell(LedgerChanged(self.state.applied))
         self.proposals.note_change()
-        self._host.refresh_sources()
+        self.host.refresh_sources()
 
     def _sources_of_copies(self) -> Sequence[NodeId]:
         """Whom the log could be copied from. Two that are linked with each other alone would never hear of anything."""
@@ -432,8 +433,7 @@ class Ledger:
 
     def _others(self) -> list[NodeId]:
         """The trusted members other than this one."""
-        members = self.state.active_members()
-        trusted = {node_id for node_id, member in members.items() if member.trusted} or set(self._contacts)
+        trusted = {node for node, member in self.state.active_members().items() if member.trusted} or {*self._contacts}
         return sorted(trusted - {self._me})
 
     # --- waiting ----------------------------------------------------------------------------------------------

@@ -182,6 +182,7 @@ class Context:
     term: int  # with the index it names an entry for ever; the index alone does not (rule T5)
     time_ms: int  # the leader's, from the proposal
     proposer: NodeId
+    feature_level: int = 0  # the mesh's, told to the ledger's stored parts alone
 
 
 def done(detail: str = "") -> Done:

@@ -3,20 +3,19 @@
 `apply` is deterministic: no clock, no chance, no environment, nothing of this node (pitfall 28). For what an entry
 says it never raises: a refusal is a result, the same on every replica (fault P2). What raises is an entry that this
 program cannot read: that stops the node, which never skips (rule T6).
-
-A proposal runs at most once: its session remembers the last sequence and its result (pitfall 27; Raft thesis §6.3).
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import AbstractContextManager, ExitStack
-from types import MappingProxyType, TracebackType
+from contextlib import AbstractContextManager
+from types import MappingProxyType
 from typing import Any
 
 from consensus import apply_apps, apply_credentials, apply_members
 from consensus.group_effects import Unfinished
+from consensus.groups.directory import Directory
 from consensus.layout.state import LayoutState
 from consensus.ledger_entries import (
     ABOUT_MEMBERS,
@@ -42,7 +41,6 @@ from consensus.ledger_entries import (
     PutRelease,
     PutSecret,
     RaiseFeatureLevel,
-    Refused,
     RegisterBoot,
     RemoveApp,
     RemoveMember,
@@ -70,6 +68,7 @@ from consensus.ledger_facts import (
     refused,
     to_snapshot,
 )
+from consensus.part_batch import PartBatch
 from consensus.parts import CHECK, MovedPart, Part, StoredPart
 from consensus.records import (
     ApiToken,
@@ -85,7 +84,8 @@ from consensus.records import (
     SecretRecord,
     Session,
 )
-from mesh.errors import DamagedError, Kind, ProtocolError, UpgradeNeeded
+from consensus.sessions import answer_without_running, remember
+from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
 from mesh.names import NodeId
 
 Apply = Callable[[Facts, Any, Context], Result]
@@ -129,45 +129,6 @@ WITHOUT_SESSION = frozenset({Noop, OpenSession, CreateMesh})
 WITHOUT_PROPOSER = frozenset({Noop, CreateMesh})
 
 
-class _Batch:
-    """Entries that are applied together, and the parts that were told something among them. Mostly there are none, and
-    it is entered with each row of changes: so it is made once, and does nothing then."""
-
-    def __init__(self) -> None:
-        self._is_open = False
-        self._parts: dict[str, AbstractContextManager[None]] = {}
-
-    def __enter__(self) -> None:
-        self._is_open = True
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._is_open = False
-        if self._parts:
-            self.end(kind, error, trace)
-
-    def begin(self, part: StoredPart) -> None:
-        """This part is told something now."""
-        if self._is_open and part.name not in self._parts and part.has_room:
-            self._parts[part.name] = batch = part.batch()
-            batch.__enter__()
-
-    def end(
-        self,
-        kind: type[BaseException] | None = None,
-        error: BaseException | None = None,
-        trace: TracebackType | None = None,
-    ) -> None:
-        """All that was told is written."""
-        parts, self._parts = self._parts, {}
-        with ExitStack() as stack:
-            for batch in parts.values():
-                stack.push(batch)
-            if error is not None:
-                raise error
-
-
 class LedgerState:
     """The agreed state at one index. Reading is free; only `apply` and `restore` change it.
 
@@ -179,7 +140,10 @@ class LedgerState:
     def __init__(self, limits: LedgerLimits = LEDGER_LIMITS, parts: Iterable[Part] = ()) -> None:
         self.layout = LayoutState()
         """Which nodes hold which part of the data; a part that every ledger has."""
-        self._parts: dict[str, Part] = {part.name: part for part in (self.layout, *parts)}
+        self.directory = Directory()
+        """Which other groups there are; another such part."""
+        own: tuple[Part, ...] = self.layout, self.directory
+        self._parts = {part.name: part for part in (*own, *parts)}
         self._facts = Facts(limits)
         self._apply = dict(APPLY)  # who tells of changes puts its own in between
         self.applied = 0
@@ -193,7 +157,7 @@ class LedgerState:
         self._read: dict[bytes, Proposal] = {}  # entries that may come, and what stands in them
         self.stored_parts = {name: part for name, part in self._parts.items() if isinstance(part, StoredPart)}
         """Those that lie in files of their own."""
-        self._batch = _Batch()
+        self._batch = PartBatch()
         self._ahead: list[StoredPart] = list(self.stored_parts.values())  # their files may be
 
     def note_read(self, proposals: Mapping[bytes, Proposal]) -> None:
@@ -281,19 +245,10 @@ class LedgerState:
         if type(proposal.entry) in WITHOUT_SESSION:
             return encode_result(self.run(proposal.entry, context))
         sessions = self._facts.sessions
-        session = sessions.get(proposal.session_id)
-        if session is None or session.node_id != proposal.proposer:
-            return encode_result(_out_of_session("unknown", "the ledger does not know this session (any more)"))
-        if proposal.sequence != session.sequence + 1:
-            if proposal.sequence == session.sequence and session.result:
-                return session.result
-            what = f"request {proposal.sequence} of this session is past or too early"
-            return encode_result(_out_of_session("sequence", what, f"the last one was {session.sequence}"))
-        result = encode_result(self.run(proposal.entry, context))
-        if session.session_id in sessions:  # not if the entry removed its own proposer
-            sessions[session.session_id] = Session(
-                session.session_id, session.node_id, proposal.sequence, result, context.index
-            )
+        result = answer_without_running(sessions, proposal)
+        if result is None:
+            result = encode_result(self.run(proposal.entry, context))
+            remember(sessions, proposal, result, context.index)
         return result
 
     def run(self, entry: Entry, context: Context) -> Result:
@@ -313,6 +268,7 @@ class LedgerState:
             if entry.payload == CHECK:
                 self._batch.end()  # all look at the state behind the same entry
             elif entry.part in self.stored_parts:
+                context.feature_level = self._facts.founded.feature_level
                 self._batch.begin(self.stored_parts[entry.part])
                 return self._parts[entry.part].run(entry.payload, context)
             self.news += 1
@@ -429,10 +385,6 @@ class LedgerState:
 
     def newest_key(self, purpose: str) -> KeyGeneration | None:
         return self._facts.newest_key(purpose)
-
-
-def _out_of_session(code: str, what: str, why: str = "") -> Refused:
-    return Refused(f"session.{code}", Kind.UNAVAILABLE.value, what, why, "")
 
 
 def is_done(result: Result) -> bool:

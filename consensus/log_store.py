@@ -15,9 +15,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from types import TracebackType
 
 from consensus.disk import Disk, File, NoSpace, read_file
+from consensus.log_health import Health
 from consensus.log_records import GroupLog, GroupWrite, Recovered
 from consensus.segments import (
     HEADER_BYTES,
@@ -35,7 +35,7 @@ from consensus.segments import (
 )
 from consensus.zeroed_files import begin_zeroed, make_zeroed, size_of_file, zero_again
 from mesh.dataclass import dataclass
-from mesh.errors import DamagedError, DiskError
+from mesh.errors import DamagedError
 
 BALLAST = "ballast"
 SUFFIX = ".log"
@@ -52,11 +52,12 @@ class LogOptions:
 
     A segment should hold several of the largest batches; small ones come back sooner at compaction. etcd takes
     64 MiB, for one busy group; a ledger writes some KiB a minute. The ballast is two segments, so that with the disk
-    full there is room to vote, to hand over and to compact.
+    full there is room to vote, to hand over and to compact. For `segments_max` see `LogStore.stragglers`.
     """
 
     segment_bytes: int = 4 * 1024 * 1024
     ballast_bytes: int = 8 * 1024 * 1024
+    segments_max: int = 8
 
 
 DEFAULT_OPTIONS = LogOptions()
@@ -90,8 +91,8 @@ class LogStore:
         self._opening = random_bytes(OPENING_BYTES)
         self._groups = _Groups()
         self._segments: list[int] = []
-        self._health = _Health()
-        self._batches = 0
+        self._health = Health()
+        self._batches, self._asked_at = 0, (0, 0)
         self._low_space = False
         self._has_spare = False
         self._lacked_room = False  # for a spare, since this segment was begun
@@ -153,7 +154,7 @@ class LogStore:
 
     def recovered(self, group: int) -> Recovered:
         """What the log held of this group when it was opened; its entries are handed over once."""
-        return self._groups[group].recovered()
+        return self._groups.get(group, GroupLog(group)).recovered()
 
     def seal(self, batch: Sequence[GroupWrite]) -> Unit:
         """What `write` would write of this batch now."""
@@ -204,6 +205,22 @@ class LogStore:
             for other in moved:
                 other.small_in = self._segments[-1]
             self._remove_segments(needless)
+
+    def stragglers(self) -> dict[int, int]:
+        """Of a log that has grown too long: which groups hold on to its older half, and up to which entry.
+
+        A group that is seldom written to would keep all that busy ones have written since.
+        """
+        if len(self._segments) <= self._options.segments_max or len(self._groups) == 1:
+            return {}
+        old = self._segments[: -self._options.segments_max // 2]
+        highest = {group: max(log.highest.get(each, 0) for each in old) for group, log in self._groups.items()}
+        return {group: index for group, index in highest.items() if index > self._groups[group].base}
+
+    def new_stragglers(self) -> dict[int, int]:
+        """The same, if a segment has come or gone since the last call."""
+        before, self._asked_at = self._asked_at, (self._segments[0], self._segments[-1])
+        return {} if before == self._asked_at else self.stragglers()
 
     def restore_space(self) -> bool:
         """Put the ballast back if there is room again; True when writes need not be held back (any more)."""
@@ -427,23 +444,6 @@ class _Groups(dict[int, GroupLog]):
     def __missing__(self, group: int) -> GroupLog:
         log = self[group] = GroupLog(group)
         return log
-
-
-class _Health:
-    """`with health: …`: a failed write or sync is the end of the store, whatever later calls would say (fault D2)."""
-
-    def __init__(self) -> None:
-        self._failure: str | None = None
-
-    def __enter__(self) -> None:
-        if self._failure is not None:
-            raise DiskError("the log failed before", why=self._failure, hint="restart the node")
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        if isinstance(error, DiskError):
-            self._failure = str(error)
 
 
 def _name(number: int) -> str:

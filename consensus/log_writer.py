@@ -7,7 +7,7 @@ are refused, leadership is handed over, the write is tried again (fault D7).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Protocol
 
@@ -39,6 +39,9 @@ class LogUser(Protocol):
 
     def written(self, groups: Iterable[int]) -> None:
         """The writes that these wanted last are durable."""
+
+    def crowded(self, stragglers: Mapping[int, int]) -> None:
+        """These groups are to do without their entries up to there (`LogStore.stragglers`)."""
 
     def set_read_only(self, why: str) -> None:
         """Take no proposals from now on; "" ends it."""
@@ -177,7 +180,12 @@ class LogWriter:
         batch, self._batch = self._batch, {}
         if self._store.wants_spare:
             self._spare_wanted.set()
+        self._mind_length()
         return batch
+
+    def _mind_length(self) -> None:
+        if stragglers := self._store.new_stragglers():
+            self._user.crowded(stragglers)
 
     async def _insist(self) -> None:
         """The disk is full: try again and again, while nothing that rests on this batch is said."""
@@ -198,6 +206,7 @@ class LogWriter:
                 await self._thread.run(partial(self._store.compact, group, index))
             except NoSpace:
                 return  # the next compaction includes this one
+            self._mind_length()
 
     async def _mind_space(self) -> None:
         """Hold proposals back while the reserve is in use."""

@@ -15,6 +15,8 @@ from dataclasses import field
 
 import trio
 
+from consensus.groups.hosted import HostedGroup
+from consensus.groups.service import Groups
 from consensus.ledger import Ledger
 from consensus.ledger_entries import ForPart
 from consensus.parts import CHECK, PartView, StoredPart
@@ -74,6 +76,7 @@ class PartChecks:
         peers: How others are asked.
         server: Where the method is registered.
         diverged: Told of a part that is another one here than with most, and why.
+        groups: Whose parts they are as well.
         check_every_s: How often a leader has all look.
     """
 
@@ -85,6 +88,7 @@ class PartChecks:
         server: RpcServer,
         *,
         diverged: Callable[[StoredPart, str], None],
+        groups: Groups | None = None,
         check_every_s: float = CHECK_EVERY_S,
     ) -> None:
         self._me = me
@@ -92,34 +96,54 @@ class PartChecks:
         self._peers = peers
         self._diverged = diverged
         self._check_every_s = check_every_s
-        self._looked = {name: _Looked() for name in ledger.state.stored_parts}
+        self._groups = groups
+        self._looked: dict[str, _Looked] = {}
         self._has_looked = trio.Event()  # at some part, since somebody waited for that
         self._threads = trio.CapacityLimiter(1)
         server.register(DIGEST, self._serve)
 
     async def run(self) -> None:
-        """Look when the log says so, until cancelled."""
+        """Look when a log says so, until cancelled."""
         async with trio.open_nursery() as nursery, self._ledger.watch() as changes:
             nursery.start_soon(self._have_all_look)
+            nursery.start_soon(self._follow_groups, nursery)
             async for _ in changes:
-                for part in self._ledger.state.stored_parts.values():
-                    if (view := part.take_view()) is not None:
-                        looked = self._looked[part.name] = _Looked(view.applied)
-                        nursery.start_soon(self._compare, part, looked, view)
-                        self._has_looked.set()
-                        self._has_looked = trio.Event()
+                self._look(nursery)
+
+    async def _follow_groups(self, nursery: trio.Nursery) -> None:
+        while self._groups is not None:
+            news = self._groups.news
+            self._look(nursery)
+            await news.wait()
+
+    def _parts(self) -> dict[str, tuple[StoredPart, Ledger | HostedGroup]]:
+        """By name, each with whose it is."""
+        hosted = () if self._groups is None else self._groups.hosted.values()
+        return {
+            **{name: (part, self._ledger) for name, part in self._ledger.state.stored_parts.items()},
+            **{group.part.name: (group.part, group) for group in hosted},
+        }
+
+    def _look(self, nursery: trio.Nursery) -> None:
+        for part, _ in self._parts().values():
+            if (view := part.take_view()) is not None:
+                looked = self._looked[part.name] = _Looked(view.applied)
+                nursery.start_soon(self._compare, part, looked, view)
+                self._has_looked.set()
+                self._has_looked = trio.Event()
 
     async def _have_all_look(self) -> None:
         while True:
             await trio.sleep(self._check_every_s)
-            for part in self._ledger.state.stored_parts.values():
-                if self._ledger.is_leader and part.applied:
+            for part, log in self._parts().values():
+                if log.is_leader and part.applied:
                     with suppress(FreecloudError):  # the next one will do
                         await self.propose(part.name)
 
     async def propose(self, part: str) -> None:
         """Have all nodes compare this part now. Raises as `Ledger.propose`."""
-        await self._ledger.propose(ForPart(part, CHECK), deadline=trio.current_time() + PROPOSE_S)
+        _, log = self._parts()[part]
+        await log.propose(ForPart(part, CHECK), deadline=trio.current_time() + PROPOSE_S)
 
     async def _compare(self, part: StoredPart, looked: _Looked, view: PartView) -> None:
         try:
@@ -150,9 +174,9 @@ class PartChecks:
     async def _serve(self, caller: Caller, ask: AskDigest) -> Digest:
         """The asker may have come by the entry a moment before this node."""
         with trio.move_on_after(WAIT_S):
-            while (looked := self._looked.get(ask.part)) is not None and looked.index < ask.index:
+            while (looked := self._looked.get(ask.part, _Looked())).index < ask.index and ask.part in self._parts():
                 await self._has_looked.wait()
-        if looked is None or looked.index != ask.index:
+        if looked.index != ask.index:
             raise MissingError(f"this node has not looked at {ask.part!r} at entry {ask.index}")
         await looked.done.wait()
         return Digest(looked.digest)

@@ -13,6 +13,7 @@ from dataclasses import field, replace
 
 import trio
 
+from consensus.asking import Answering, Asking
 from consensus.beginnings import epoch_of
 from consensus.boot import fenced_error
 from consensus.disk import NoSpace
@@ -30,8 +31,7 @@ from mesh.errors import (
 )
 from mesh.lanes import Lane
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Method, RpcServer, Shape
+from mesh.rpc import Caller, Method, Shape
 from mesh.versioned import Codec, Limits
 
 PIECE_BYTES = 256 * 1024
@@ -105,8 +105,8 @@ class PartCopies:
     def __init__(
         self,
         parts: Mapping[str, StoredPart],
-        peers: Peers,
-        server: RpcServer,
+        peers: Asking,
+        server: Answering,
         *,
         sources: Callable[[], Sequence[NodeId]],
         epoch: Callable[[], int],

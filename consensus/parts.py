@@ -143,6 +143,13 @@ class MovedPart(Protocol):
         """If a snapshot at this entry holds all of it, have its file be that. Returns the mark for `restore`."""
 
 
+class RestingPart(StoredPart, Protocol):
+    """One of a group that may sleep."""
+
+    def rest(self) -> None:
+        """Close the file; whatever needs it opens it again."""
+
+
 class PartView(Protocol):
     """What a part was at one entry."""
 

@@ -9,6 +9,7 @@ from functools import partial
 
 import trio
 
+from consensus.asking import Answering, Asking
 from consensus.detours import Detours
 from consensus.group import Group
 from consensus.group_effects import Mode, Settled
@@ -41,8 +42,7 @@ from mesh.errors import (
 )
 from mesh.mux_events import ANSWERING_S
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc import Caller, Lane, Method, Shape
 from mesh.waiting import Waiting
 
 PROPOSE = Method(
@@ -89,7 +89,7 @@ class Proposals:
 
     Args:
         me: This node.
-        group: The ledger's.
+        group: Whose.
         peers: How other nodes are asked.
         server: Where the method is registered.
         rng: For the jitter of retries.
@@ -103,8 +103,8 @@ class Proposals:
         self,
         me: NodeId,
         group: Group,
-        peers: Peers,
-        server: RpcServer,
+        peers: Asking,
+        server: Answering,
         *,
         rng: random.Random,
         wall_ms: Callable[[], int],

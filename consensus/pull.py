@@ -143,8 +143,15 @@ class Puller:
     def is_running(self) -> bool:
         return self._running
 
+    @property
+    def is_fetching(self) -> bool:
+        """Whether a snapshot is on its way."""
+        return self._pieces is not None
+
     def set_sources(self, sources: Sequence[NodeId], now: float) -> None:
         """The peers that could be asked now; whom we ask stays first while it is among them."""
+        if self._pieces is not None and self._last is not None:
+            sources = [*sources, self._last]  # who has offered a snapshot may be the only one to have it
         fresh = sorted(set(sources) - set(self._sources))
         self._rng.shuffle(fresh)
         self._sources = [node for node in self._sources if node in sources] + fresh
@@ -171,6 +178,12 @@ class Puller:
         self._asked = self._due = None
         self._answer_until = self._next_at = ASLEEP
         self._drop_pieces()
+
+    def rest(self) -> None:
+        """`stop`, and begin with another peer next time: the one that has not answered yet may never do so."""
+        if self._asked is not None:
+            self._put_last(self._asked.to)
+        self.stop()
 
     def next_deadline(self) -> float:
         return min(self._answer_until, self._next_at)

@@ -8,6 +8,7 @@ from math import inf
 
 import trio
 
+from consensus.asking import Answering, Asking
 from consensus.group import Group
 from consensus.group_effects import GroupOutput, Mode
 from consensus.ledger_entries import LEDGER
@@ -17,8 +18,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, NoQuorumError
 from mesh.mux_events import ANSWERING_S
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc import Caller, Lane, Method, Shape
 from mesh.waiting import Waiting
 
 GIVEN_UP = -1
@@ -58,7 +58,7 @@ class ReadIndexes:
     """Asks the leader, by Raft's own means where this node is a replica, else through one that is.
 
     Args:
-        group: The ledger's.
+        group: Whose.
         peers: How others are asked.
         server: Where the method is registered.
         sources: Whom an observer asks while it knows no leader.
@@ -68,8 +68,8 @@ class ReadIndexes:
     def __init__(
         self,
         group: Group,
-        peers: Peers,
-        server: RpcServer,
+        peers: Asking,
+        server: Answering,
         *,
         sources: Callable[[], Sequence[NodeId]],
         wake: Callable[[], None],
@@ -124,10 +124,11 @@ class ReadIndexes:
             self.on_lease(until)
 
     def is_newest(self, state: LedgerState) -> bool:
-        """Whether this copy has all that was acknowledged anywhere, and nobody need be asked. A lease is renewed
-        for as long as somebody wants to know (decisions/reads-ask.md)."""
-        if state.mesh is None or state.mesh.feature_level < PROMISING or not state.is_whole:
-            return False
+        """Whether the ledger's copy has all that was acknowledged anywhere, and nobody need be asked."""
+        return state.mesh is not None and state.mesh.feature_level >= PROMISING and state.is_whole and self.is_leased()
+
+    def is_leased(self) -> bool:
+        """A lease is renewed for as long as somebody wants to know (decisions/reads-ask.md)."""
         now = trio.current_time()
         left_s = self._newest_until - now
         if 0 < left_s < RENEWED_S and now >= self._renew_at:

@@ -75,6 +75,7 @@ class SqliteState:
         self._log_pages_max = LOG_PAGES_MAX
         self._last_writes: list[Callable[[], None]] = []
         self._on_opened: list[Callable[[apsw.Connection], None]] = []
+        self._on_rest: list[Callable[[], None]] = []
         self.applied = 0
         """The last entry of the log that is in the tables; 0: none."""
         self.term = 0
@@ -191,6 +192,10 @@ class SqliteState:
         if self._connection is not None:
             prepare(self._connection)
 
+    def on_rest(self, forget: Callable[[], None]) -> None:
+        """Have this called when the file is closed: whoever remembers rows lets go of them."""
+        self._on_rest.append(forget)
+
     def advance(self, index: int, term: int) -> None:
         """The entry at this index is applied. It is written down at the end of the `batch`."""
         assert self._is_changing, "the index is written with what it stands for"
@@ -232,6 +237,8 @@ class SqliteState:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
+            for forget in self._on_rest:
+                forget()
 
     # --- becoming another -------------------------------------------------------------------------------------
 

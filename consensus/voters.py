@@ -75,7 +75,7 @@ def next_step(
 
 def _wanted(me: NodeId, candidates: Mapping[NodeId, Candidate], voters: frozenset[NodeId]) -> frozenset[NodeId]:
     """The voters that the mesh should have, as few changes from today's as possible."""
-    eligible = {node: one for node, one in candidates.items() if _eligible(one)}
+    eligible = {node: one for node, one in candidates.items() if is_eligible(one.member)}
     count = voter_count(len(eligible))
     kept = [node for node in voters if node in eligible]
     spare = [node for node in eligible if node not in voters and eligible[node].alive]
@@ -116,8 +116,8 @@ def _without_zone_majority(
     return [node for node in chosen if node != leaving[-1]] + others[:1]
 
 
-def _eligible(one: Candidate) -> bool:
-    member = one.member
+def is_eligible(member: Member) -> bool:
+    """Whether it may be made a voter, of the ledger or of another group."""
     return (
         member.status is MemberStatus.ACTIVE
         and member.trusted

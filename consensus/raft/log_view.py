@@ -181,7 +181,7 @@ class LogView:
         Returns:
             The index up to which entries are gone.
         """
-        assert self.snapshot.index < snapshot.index <= self.applied, "a snapshot holds what was applied since the last"
+        assert self.snapshot.index <= snapshot.index <= self.applied, "a snapshot holds what was applied, and no less"
         self.snapshot = snapshot
         cut = min(snapshot.index, self.stable)
         kept = self.entries(max(self._base, cut - keep_entries) + 1, cut)

@@ -41,6 +41,7 @@ from consensus.raft.outputs import (
 )
 from consensus.raft.pulse import Pulse
 from consensus.raft.roles import Roles
+from consensus.raft.sleep import Sleep
 from mesh.machine import ASLEEP
 from mesh.names import NodeId
 
@@ -88,9 +89,8 @@ class Raft:
         if reached is not None:
             self._core.reached = reached
         self._roles = Roles(self._core, may_vote=may_vote)
-        self._reads = self._roles.reads
-        self._receiver = self._roles.receiver
-        self._writes = self._roles.writes
+        self._reads, self._receiver, self._writes = self._roles.reads, self._roles.receiver, self._roles.writes
+        self.sleep = Sleep(self._core, self._roles)
         self._compact_to = 0
         self._pulse: Pulse | None = None
         self._is_flushed = False  # whether the leader has said what follows from all inputs so far

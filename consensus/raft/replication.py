@@ -47,6 +47,8 @@ class Replication:
         self._thrift = Thrift(core)
         self._rhythm = Rhythm(core.config.steady_wait_s)
         self._batch: _Batch | None = None  # the last one of this flush
+        self.woken_at = -inf
+        """Nobody was asked while the group slept: from then on a quorum has a whole timeout to answer."""
         self.sync_peers()
 
     def sync_peers(self) -> None:
@@ -361,7 +363,14 @@ class Replication:
     def has_live_quorum(self) -> bool:
         """CheckQuorum: whether both majorities were heard within an election timeout (thesis §6.2, pitfall 13)."""
         since = quorum.quorum_time(self._core.members.current, self.heard_at)
-        return since > self._core.now - self._core.silence_s_max
+        return max(since, self.woken_at) > self._core.now - self._core.silence_s_max
+
+    def may_sleep(self) -> bool:
+        """Whether those who live are a quorum, have all, and know that it is committed. Who returns will say so."""
+        core = self._core
+        living = [peer for peer in self.peers.values() if self.answers(peer.node_id)]
+        has_quorum = quorum.is_quorum(core.members.current, [core.me, *(peer.node_id for peer in living)])
+        return has_quorum and all(self._has_all(peer) and peer.commit_sent == core.log.commit for peer in living)
 
     def is_caught_up(self, node_id: NodeId, behind_max: int) -> bool:
         peer = self.peers[node_id]

@@ -20,7 +20,7 @@ from consensus.beginnings import epoch_number
 from consensus.boot import next_start
 from consensus.disk import RealDisk
 from consensus.group_effects import GroupConfig, Mode
-from consensus.host import PULL_LOG
+from consensus.host_pulls import PULL_LOG
 from consensus.ledger import Ledger, LedgerChanged
 from consensus.ledger_entries import AddInvite, Admit, CreateMesh, Noop, PutApiToken
 from consensus.ledger_state import LedgerState

@@ -85,7 +85,7 @@ async def test_a_bug_that_is_met_in_the_task_of_who_proposes_ends_the_ledger_and
             ledger = mesh.members[0].ledger
             await propose(ledger, "the one before")
             await trio.testing.wait_all_tasks_blocked()
-            monkeypatch.setattr(ledger._host, "_go_on", fail)
+            monkeypatch.setattr(ledger.host, "_go_on", fail)
             try:
                 await propose(ledger, "alone")
             except KeyError:

@@ -92,6 +92,14 @@ def test_a_snapshot_is_fetched_piece_by_piece() -> None:
     assert taken == PulledSnapshot(META, payload)
 
 
+def test_a_snapshot_is_fetched_from_whoever_offered_it_though_others_are_preferred_by_now() -> None:
+    """After a recovery it alone has it, and the voters that the asker knows of are those of the old epoch."""
+    puller = running(A)
+    puller.answered(0.0, asked(puller, 0.0).number, answer(use_snapshot=True))
+    puller.set_sources([B], 0.0)
+    assert asked(puller, 0.0).to == A
+
+
 def test_a_piece_of_another_snapshot_begins_anew() -> None:
     puller = running(A)
     puller.answered(0.0, asked(puller, 0.0).number, answer(use_snapshot=True))

@@ -1,0 +1,39 @@
+"""What the shells around a group need of links, so that they do not care which group's they are.
+
+The ledger's are given `Peers` and the `RpcServer` themselves; those of any other group, `groups.calls.GroupCalls`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+from mesh.batch import Batch
+from mesh.methods import Caller, Method, RequestT, ResponseT
+from mesh.names import NodeId
+
+
+class Asking(Protocol):
+    """See `mesh.peers.Peers`."""
+
+    batch: Batch
+
+    def silent_s(self, node_id: NodeId) -> float: ...
+
+    async def call(
+        self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
+    ) -> ResponseT: ...
+
+
+class Answering(Protocol):
+    """See `mesh.rpc.RpcServer`."""
+
+    def register(
+        self, method: Method[RequestT, ResponseT], handler: Callable[[Caller, RequestT], Awaitable[ResponseT]]
+    ) -> None: ...
+
+    def register_prompt(
+        self,
+        method: Method[RequestT, ResponseT],
+        handler: Callable[[Caller, RequestT, Callable[[ResponseT], None]], None],
+    ) -> None: ...

@@ -1,0 +1,124 @@
+"""Calls about one group: the ledger's own methods, in an envelope that names it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from mesh.dataclass import dataclass
+from mesh.errors import MissingError
+from mesh.methods import RequestT, ResponseT
+from mesh.names import NodeId, Role
+from mesh.peers import Peers
+from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.versioned import Codec
+
+CALLS = Codec()
+
+
+@CALLS.message("group.request")
+@dataclass(frozen=True, slots=True)
+class GroupRequest:
+    group: int
+    method: str
+    request: bytes
+
+
+@CALLS.message("group.answer")
+@dataclass(frozen=True, slots=True)
+class GroupAnswer:
+    epoch: int  # of the group there: an index means nothing in another one
+    answer: bytes
+
+
+_SHAPE = GroupRequest, GroupAnswer, CALLS, Role.TRUSTED
+CALL = Method("group.call", *_SHAPE, Lane.CONTROL, Shape.UNARY, early=True)
+PROMPT = Method("group.prompt", *_SHAPE, Lane.CONTROL, Shape.UNARY, early=True)
+BULK = Method("group.bulk", *_SHAPE, Lane.BULK, Shape.UNARY, early=True, answers_at_length=True)
+
+
+class GroupCalls:
+    """How the shells of one group ask and answer: `asking.Asking` and `asking.Answering`.
+
+    Args:
+        number: The group's.
+        peers: Who is asked.
+        epoch: Of the group here.
+    """
+
+    def __init__(self, number: int, peers: Peers, epoch: Callable[[], int]) -> None:
+        self._number = number
+        self._epoch = epoch
+        self.newest_epoch = 0
+        """That any answer came from."""
+        self._peers = peers
+        self.batch = peers.batch
+        self.handlers: dict[tuple[str, str], tuple[Method[Any, Any], Callable[..., Any]]] = {}
+        """By the name of the envelope's method, and of their own."""
+        self._envelopes: dict[str, Method[GroupRequest, GroupAnswer]] = {}
+
+    def register(
+        self, method: Method[RequestT, ResponseT], handler: Callable[[Caller, RequestT], Awaitable[ResponseT]]
+    ) -> None:
+        self._register(BULK if method.lane is Lane.BULK else CALL, method, handler)
+
+    def register_prompt(
+        self,
+        method: Method[RequestT, ResponseT],
+        handler: Callable[[Caller, RequestT, Callable[[ResponseT], None]], None],
+    ) -> None:
+        self._register(PROMPT, method, handler)
+
+    def _register(
+        self, envelope: Method[GroupRequest, GroupAnswer], method: Method[Any, Any], handler: Callable[..., Any]
+    ) -> None:
+        assert method.role is envelope.role, "whoever may ask for the one may ask for the other"
+        self._envelopes[method.name] = envelope
+        self.handlers[envelope.name, method.name] = method, handler
+
+    def silent_s(self, node_id: NodeId) -> float:
+        return self._peers.silent_s(node_id)
+
+    async def call(
+        self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
+    ) -> ResponseT:
+        """One that is answered here, too; raises as `Peers.call`, and MissingError if the group does not run there."""
+        asked = GroupRequest(self._number, method.name, method.codec.encode(request))
+        told = await self._peers.call(node_id, self._envelopes[method.name], asked, deadline=deadline)
+        self.newest_epoch = max(self.newest_epoch, told.epoch)
+        return method.decode_response(told.answer)
+
+    def answer(self, method: Method[Any, Any], told: object) -> GroupAnswer:
+        """As it travels."""
+        return GroupAnswer(self._epoch(), method.codec.encode(told))
+
+
+class Switchboard:
+    """Brings calls to the group that they are about.
+
+    Args:
+        server: Where they arrive.
+        calls_of: Those of the group of this number; None if it does not run here.
+    """
+
+    def __init__(self, server: RpcServer, calls_of: Callable[[int], GroupCalls | None]) -> None:
+        self._calls_of = calls_of
+        server.register(CALL, lambda caller, asked: self._serve(CALL.name, caller, asked))
+        server.register(BULK, lambda caller, asked: self._serve(BULK.name, caller, asked))
+        server.register_prompt(PROMPT, self._serve_prompt)
+
+    def _find(self, envelope: str, asked: GroupRequest) -> tuple[GroupCalls, Method[Any, Any], Callable[..., Any]]:
+        calls = self._calls_of(asked.group)
+        if calls is None:
+            raise MissingError(f"this node has no part in group {asked.group}")
+        if (envelope, asked.method) not in calls.handlers:
+            raise MissingError(f"no group answers {asked.method[:100]!r}", why="it may be of an older version")
+        return calls, *calls.handlers[envelope, asked.method]
+
+    async def _serve(self, envelope: str, caller: Caller, asked: GroupRequest) -> GroupAnswer:
+        calls, method, handler = self._find(envelope, asked)
+        return calls.answer(method, await handler(caller, method.decode_request(asked.request)))
+
+    def _serve_prompt(self, caller: Caller, asked: GroupRequest, give: Callable[[GroupAnswer], None]) -> None:
+        calls, method, handler = self._find(PROMPT.name, asked)
+        handler(caller, method.decode_request(asked.request), lambda told: give(calls.answer(method, told)))

@@ -1,0 +1,229 @@
+"""One group beside the ledger as a node uses it: propose, read. What `ledger` is for the ledger, of the same shells."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Sequence
+
+import trio
+
+from consensus.boot import fenced_error
+from consensus.group_effects import Fenced, GroupOutput, Mode, Settled
+from consensus.groups.calls import GroupCalls
+from consensus.groups.directory import GroupRecord
+from consensus.groups.placement import wished_voters
+from consensus.groups.sleeping import SleepingGroup
+from consensus.groups.steward import TOKEN, Steward
+from consensus.host import Seat
+from consensus.ledger import OWN_WRITE_S, RETRY_S, Ledger
+from consensus.ledger_entries import Entry
+from consensus.outcomes import Committed, Quorum, committed, no_quorum
+from consensus.part_copies import PartCopies
+from consensus.proposals import Proposals
+from consensus.read_indexes import ReadIndexes
+from mesh.mux_events import ANSWERING_S
+from mesh.names import NodeId
+from mesh.peers import Peers
+
+ROUSE_EVERY_S = 1.0
+"""An observer that somebody waits for must not fall asleep over it."""
+
+
+class HostedGroup:
+    """This node's part in it; it runs on the ledger's host from now on.
+
+    Args:
+        record: What the ledger knows of it.
+        group: As the disk had it.
+        ledger: Whose members these are.
+        peers: How they are reached.
+        rng: For jitter.
+        wall_ms: The wall clock that goes into what is appended here.
+        waiting_max: Requests of this node that are not finished.
+        changed: Told when it has fallen asleep or woken up, others lead or vote, or all are to look at its part.
+    """
+
+    def __init__(
+        self,
+        record: GroupRecord,
+        group: SleepingGroup,
+        *,
+        ledger: Ledger,
+        peers: Peers,
+        rng: random.Random,
+        wall_ms: Callable[[], int],
+        waiting_max: int,
+        changed: Callable[[HostedGroup], None],
+    ) -> None:
+        self.slot, self.number = record.slot, record.number
+        self.group, self.state, self.part = group, group.state, group.state.part
+        self.steward = Steward(record.slot, group)
+        self.calls = calls = GroupCalls(record.number, peers, lambda: group.epoch)
+        self.noted_epoch = record.epoch
+        """In the ledger, as far as this node knows."""
+        self._me, self._ledger, self._peers, self._changed = group.mark.node_id, ledger, peers, changed
+        self._moved: trio.Event | None = None  # while somebody waits for a change
+        self._seen: tuple[object, ...] = ()
+        self._seen_applied = -1
+        self.part.on_damage = ledger.end_with
+        parts = {self.part.name: self.part}
+        self.copies = PartCopies(
+            parts, calls, calls, sources=self._anybody, epoch=lambda: group.epoch, complete=self._resume
+        )
+        self._proposals = Proposals(
+            self._me,
+            group,
+            calls,
+            calls,
+            rng=rng,
+            wall_ms=wall_ms,
+            note_read=self.state.note_read,
+            sources=self._voters,
+            wake=self.wake,
+            waiting_max=waiting_max,
+        )
+        self._reads = ReadIndexes(group, calls, calls, sources=self._voters, wake=self.wake)
+        told = self._take_output, self._settle, self._reads.tell_lease
+        ledger.host.add(Seat(record.number, group, *told, self._sources_of_copies, self.copies.settle))
+
+    async def run(self) -> None:
+        """Until cancelled. Raises as `Ledger.run`."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.copies.run)
+            nursery.start_soon(self._proposals.run)
+
+    def wake(self) -> None:
+        """Something was fed to the group."""
+        self._ledger.host.wake(self.number)
+
+    def note_members(self) -> None:
+        """The ledger says something else of them."""
+        self._ledger.host.refresh_sources(self.number)
+        self._proposals.note_change()
+
+    # --- reading and writing ----------------------------------------------------------------------------------
+
+    @property
+    def is_leader(self) -> bool:
+        return self.group.is_leader
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether this copy is known to be of an epoch that was given up (rule T5)."""
+        return self.group.epoch < max(self.noted_epoch, self.calls.newest_epoch)
+
+    def quorum(self) -> Quorum:
+        """Who decides, and which of them this node reaches."""
+        voters = self.group.configuration.all_voters()
+        reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < ANSWERING_S)
+        return Quorum(voters, reached, self.group.leader is not None, self.group.is_hearsay)
+
+    def _quorum_text(self) -> str:
+        return f"{self.quorum().text(self._ledger.state.members)} in group {self.slot}"
+
+    def is_newest(self) -> bool:
+        """See `Ledger.is_newest`."""
+        return self.state.is_whole and not self.is_outdated and self._reads.is_leased()
+
+    async def read_barrier(self, *, deadline: float) -> int:
+        """See `Ledger.read_barrier`."""
+        with trio.move_on_at(deadline):
+            while True:
+                self.rouse()
+                if (index := await self._reads.ask(deadline)) is not None:
+                    await self._catch_up(index)
+                    return self.state.applied
+                await self.wait_moved(RETRY_S)
+        raise no_quorum(self._quorum_text(), "no leader could prove in time that it leads")
+
+    async def propose(self, entry: Entry, *, deadline: float) -> Committed:
+        """See `Ledger.propose`."""
+        self.rouse()
+        done = committed(await self._proposals.propose(entry, deadline=deadline), self._quorum_text)
+        if self.state.applied < done.index:  # whoever changes something through this node finds it changed here
+            with trio.move_on_at(min(deadline, trio.current_time() + OWN_WRITE_S)):
+                await self._catch_up(done.index)
+        return done
+
+    async def wait_moved(self, seconds: float) -> None:
+        """Until the group has done something, and no longer than this."""
+        self._moved = trio.Event() if self._moved is None else self._moved
+        with trio.move_on_after(seconds):
+            await self._moved.wait()
+
+    async def _catch_up(self, index: int) -> None:
+        while self.state.applied < index or not self.state.is_whole or self.is_outdated:
+            self.rouse()
+            await self.wait_moved(ROUSE_EVERY_S)
+
+    def rouse(self) -> None:
+        """It is needed here."""
+        was_asleep = self.group.is_asleep
+        self.group.rouse(trio.current_time())
+        if was_asleep:
+            self.wake()
+
+    # --- what the group says ----------------------------------------------------------------------------------
+
+    def _resume(self) -> None:
+        """The file of its part is there."""
+        self.state.look_at_part()
+        self._seen_applied = -1  # whoever waits for that looks again
+        self.group.rouse(trio.current_time())
+        self.group.resume(trio.current_time())
+        self.wake()
+
+    def _settle(self, ends: Sequence[Settled]) -> None:
+        self._proposals.settle([end for end in ends if end.token != TOKEN])
+
+    def _take_output(self, output: GroupOutput) -> None:
+        for event in output.events:
+            if isinstance(event, Fenced):
+                raise fenced_error(event)
+        if output.settled:
+            self._settle(output.settled)
+        self._reads.take_output(output)
+        self._peers.batch.last(self._look_around)
+
+    def _look_around(self) -> None:
+        group, state = self.group, self.state
+        if self.part.wanted is not None or self.part.is_grown:
+            self.copies.look()
+        role = group.mode, group.leader, group.is_leader, group.configuration
+        seen = (role, group.is_asleep, group.epoch, state.members_at, state.checks)
+        if seen == self._seen and state.applied == self._seen_applied:
+            return
+        self._seen_applied = state.applied
+        if self._moved is not None:
+            self._moved.set()
+            self._moved = None
+        if seen != self._seen:
+            has_other_role, self._seen = self._seen[:1] != (role,), seen
+            if has_other_role:
+                self.note_members()
+            self._changed(self)
+
+    # --- whom to ask ------------------------------------------------------------------------------------------
+
+    def _sources_of_copies(self) -> Sequence[NodeId]:
+        """Replicas are told all at once, while an observer may sleep."""
+        if self.group.asks_in_vain:
+            return self._others()
+        voters, linked = self._voters(), self._peers.linked()
+        return [node_id for node_id in voters if node_id in linked] or voters
+
+    def _voters(self) -> Sequence[NodeId]:
+        """The others that vote, or are to: an observer's copy may be too old to know."""
+        voters = {*self.group.configuration.all_voters()}
+        if self.group.mode is Mode.OBSERVER:
+            voters |= wished_voters(self.slot, self._ledger.state)
+        others = self._others()
+        return [node_id for node_id in others if node_id in voters] or others
+
+    def _anybody(self) -> Sequence[NodeId]:
+        others, linked = self._others(), self._peers.linked()
+        return [node_id for node_id in others if node_id in linked] or others
+
+    def _others(self) -> list[NodeId]:
+        members = self._ledger.state.active_members()
+        return sorted(node_id for node_id, member in members.items() if member.trusted and node_id != self._me)

@@ -1,0 +1,356 @@
+"""All groups beside the ledger on one node: opened as the ledger names them, kept where they belong, put to rest.
+
+The shell of `liveness` and of the stewards, with one timer for all. The groups themselves run on the ledger's host:
+one log, one writer, one fsync for all.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from functools import partial
+
+import trio
+
+from consensus.beginnings import LEDGER_GROUP
+from consensus.boot import fenced_error
+from consensus.disk import NoSpace
+from consensus.group_core import FULL_RETRY_S
+from consensus.group_effects import Fenced, GroupConfig
+from consensus.groups.calls import GroupCalls, Switchboard
+from consensus.groups.directory import FoundGroup, GroupRecord, for_directory
+from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
+from consensus.groups.liveness import LIVENESS, Liveness, Notice
+from consensus.groups.sleeping import SleepingGroup
+from consensus.groups.state import GroupState, for_group
+from consensus.groups.steward import seals_of
+from consensus.ledger import Ledger
+from consensus.parts import RestingPart
+from consensus.raft import quorum
+from consensus.raft.messages import ReplicaMark
+from mesh.allocator import give_back
+from mesh.errors import DeadlineError, FreecloudError
+from mesh.machine import ASLEEP
+from mesh.names import NodeId, Role
+from mesh.peers import Peers
+from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.sleep import Sleep
+
+NOTICE: Method[Notice, None] = Method(
+    "groups.notice", Notice, None, LIVENESS, Role.TRUSTED, Lane.CONSENSUS, Shape.NOTICE
+)
+
+REST_AFTER_S = 10.0
+"""Asleep and unread for so long at least, a group closes its file and shortens its log."""
+
+TAIL_BYTES, AWAITING_TAIL_BYTES = 16 * 1024, 512 * 1024
+"""Of that log, all of which lies in memory. Who has missed more fetches the group's file: so more while one is out."""
+
+
+class Groups:
+    """This node's part in them.
+
+    Args:
+        me: This start of it.
+        ledger: Names them, and has their host.
+        peers: How others are reached.
+        server: Where the methods are registered.
+        open_part: Opens what the group of this record keeps on the disk; blocks.
+        config: Of each group.
+        rng: For timeouts and jitter.
+        wall_ms: The wall clock.
+    """
+
+    def __init__(
+        self,
+        me: ReplicaMark,
+        ledger: Ledger,
+        peers: Peers,
+        server: RpcServer,
+        *,
+        open_part: Callable[[GroupRecord], RestingPart],
+        config: GroupConfig,
+        rng: random.Random,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self._me, self._ledger, self._peers = me, ledger, peers
+        self._open_part, self._config, self._rng, self._wall_ms = open_part, config, rng, wall_ms
+        self._hosted: dict[int, HostedGroup] = {}
+        self.hosted: Mapping[int, HostedGroup] = self._hosted
+        """By slot: all that the ledger names, but for a moment after it has named one."""
+        self._by_number: dict[int, HostedGroup] = {}
+        self._parts: dict[int, RestingPart] = {}
+        self._liveness = Liveness(me.node_id)
+        self._sleep = Sleep()
+        self._unlooked: dict[int, HostedGroup] = {}  # their stewards have not seen what has changed
+        self._steward_at = self._rest_at = ASLEEP
+        self._used: set[int] = set()  # slots, since the last look for files to close
+        self._unrested: set[int] = set()
+        self._news = trio.Event()
+        self._is_named = False
+        server.register(NOTICE, self._take_notice)
+        Switchboard(server, self._calls_of)
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Take part until cancelled; started when all are open that the ledger names. Raises as `Ledger.run`."""
+        async with trio.open_nursery() as nursery, self._ledger.watch() as changes:
+            nursery.start_soon(self._drive)
+            nursery.start_soon(self._follow_links)
+            is_whole = await self._follow_ledger(nursery)
+            task_status.started()
+            while True:
+                with trio.move_on_after(ASLEEP if is_whole else FULL_RETRY_S):
+                    await changes.receive()
+                is_whole = await self._follow_ledger(nursery)
+
+    # --- what others ask of them ------------------------------------------------------------------------------
+
+    async def open(self, slot: int, *, deadline: float) -> HostedGroup | None:
+        """The group in this slot; None if this node's copy of the ledger names none.
+
+        Raises:
+            DeadlineError: Its files were not opened in time.
+        """
+        while slot not in self._hosted and slot in self._ledger.state.directory.groups:
+            await self.wait_news(deadline, f"group {slot} was not opened in time")
+        return self._hosted.get(slot)
+
+    async def open_all(self, *, deadline: float) -> list[HostedGroup]:
+        """All that this node's copy of the ledger names. Raises as `open`."""
+        found = [await self.open(slot, deadline=deadline) for slot in sorted(self._ledger.state.directory.groups)]
+        return [hosted for hosted in found if hosted is not None]
+
+    async def found(self, slot: int, *, deadline: float) -> HostedGroup:
+        """The same, founded if there is none: by the ledger's voters, for these are seen to have a quorum by that.
+
+        Raises:
+            FreecloudError: As `Ledger.propose`.
+        """
+        while (hosted := await self.open(slot, deadline=deadline)) is None:
+            await self._ledger.read_barrier(deadline=deadline)
+            members = self._ledger.state.active_members()
+            voters = sorted(self._ledger.status().configuration.voters & members.keys())
+            entry = for_directory(FoundGroup(slot, tuple((node, members[node].boot.store_id) for node in voters)))
+            done = await self._ledger.propose(entry, deadline=deadline)
+            await self._ledger.wait_index(done.index, deadline=deadline)
+        return hosted
+
+    def note_used(self, slot: int) -> None:
+        """Somebody reads its file, which has to be closed again some time."""
+        if slot not in self._used:
+            self._used.add(slot)
+            self._unrested.add(slot)
+            if self._rest_at == ASLEEP:
+                self._rest_at = trio.current_time() + REST_AFTER_S
+                self._sleep.wake()
+
+    async def read_barriers(self, *, deadline: float) -> dict[int, FreecloudError]:
+        """`read_barrier` of all that this node knows of, at once; returns why some failed, by slot."""
+        failures: dict[int, FreecloudError] = {}
+
+        async def ask(hosted: HostedGroup) -> None:
+            try:
+                await hosted.read_barrier(deadline=deadline)
+            except FreecloudError as error:
+                failures[hosted.slot] = error
+
+        all_hosted = await self.open_all(deadline=deadline)
+        async with trio.open_nursery() as nursery:
+            for hosted in all_hosted:
+                nursery.start_soon(ask, hosted)
+        return failures
+
+    async def retire_keys(self, hosted: HostedGroup, *, deadline: float) -> int:
+        """Have it refuse what the ledger here would (rule T7); returns the oldest generation that it takes then.
+
+        Its leader does that unasked, but nobody knows when. Raises as `Ledger.propose`.
+        """
+        done = await hosted.propose(for_group(seals := seals_of(self._ledger.state)), deadline=deadline)
+        if hosted.state.applied < done.index or hosted.is_outdated:
+            await hosted.read_barrier(deadline=deadline)
+        return seals.generation
+
+    async def retire_keys_of_all(self, *, deadline: float) -> None:
+        """`retire_keys` where that can be had: a group without a quorum takes nothing at all."""
+
+        async def retire(hosted: HostedGroup) -> None:
+            with suppress(FreecloudError):
+                await self.retire_keys(hosted, deadline=deadline)
+
+        async with trio.open_nursery() as nursery:
+            for hosted in self._hosted.values():
+                nursery.start_soon(retire, hosted)
+
+    def leaning_on(self, node_id: NodeId, living: Collection[NodeId]) -> list[int]:
+        """The slots of the groups that have a quorum of the living with this node, and none without it."""
+        others = set(living) - {node_id}
+        return [
+            slot
+            for slot, hosted in sorted(self._hosted.items())
+            if quorum.is_quorum(configuration := hosted.group.configuration, [*others, node_id])
+            and not quorum.is_quorum(configuration, [*others])
+        ]
+
+    async def until_free_of(
+        self, node_id: NodeId, living: Callable[[], Collection[NodeId]], *, deadline: float
+    ) -> list[int]:
+        """Wait until no group leans on this node; returns the slots of those that still do at the deadline."""
+        while (slots := self.leaning_on(node_id, living())) and trio.current_time() < deadline:
+            for slot in slots:
+                self._hosted[slot].rouse()  # an observer would hear of it seconds later
+            with suppress(DeadlineError):
+                await self.wait_news(min(deadline, trio.current_time() + ROUSE_EVERY_S))
+        return slots
+
+    async def until_others_lead(self, *, deadline: float) -> None:
+        """Of a node that is draining: wait until its stewards have handed over what they can, or the time is up."""
+        with suppress(DeadlineError):
+            while any(each.is_leader and each.steward.again_at < ASLEEP for each in self._hosted.values()):
+                await self.wait_news(deadline)
+
+    async def wait_news(self, deadline: float, what: str = "nothing has changed") -> None:
+        """Until the ledger has changed, or what `HostedGroup` tells of. Raises DeadlineError, which says `what`."""
+        with trio.move_on_at(deadline):
+            return await self._news.wait()
+        raise DeadlineError(what)
+
+    @property
+    def news(self) -> trio.Event:
+        """Set by the next of such changes."""
+        return self._news
+
+    # --- following the ledger ---------------------------------------------------------------------------------
+
+    async def _follow_ledger(self, nursery: trio.Nursery) -> bool:
+        """Returns False if the disk had no room to open some group."""
+        is_whole = True
+        for slot, record in sorted(self._ledger.state.directory.groups.items()):
+            try:
+                if slot not in self._hosted:
+                    nursery.start_soon((await self._open(record)).run)
+            except NoSpace:
+                is_whole = False
+        mine = self._ledger.state.members.get(self._me.node_id)
+        self._is_named = mine is not None and mine.boot.nonce == self._me.boot_nonce
+        records = {record.number: record for record in self._ledger.state.directory.groups.values()}
+        held = {*self._by_number, *(self._ledger.host.store.groups() if self._is_named else ())}
+        if strange := held - records.keys() - {LEDGER_GROUP}:
+            raise fenced_error(Fenced(f"group {min(strange)} was founded in a history that was given up"))
+        self._liveness.set_neighbours(self._neighbours())
+        for number, hosted in self._by_number.items():
+            hosted.noted_epoch = records[number].epoch
+            hosted.note_members()
+            self._changed(hosted)
+        return is_whole
+
+    async def _open(self, record: GroupRecord) -> HostedGroup:
+        host, mesh = self._ledger.host, self._ledger.state.mesh
+        assert mesh is not None, "a member has founded it"
+        part = await trio.to_thread.run_sync(self._open_part, record)
+        recovered = host.store.recovered(record.number)
+        snapshot = await trio.to_thread.run_sync(partial(host.snapshots.newest, record.number, covering=recovered.base))
+        group = SleepingGroup(
+            self._config,
+            self._me,
+            record,
+            mesh_id=mesh.mesh_id,
+            recovered=recovered,
+            snapshot=snapshot,
+            state=GroupState(part),
+            rng=self._rng,
+            now=trio.current_time(),
+        )
+        hosted = HostedGroup(
+            record,
+            group,
+            ledger=self._ledger,
+            peers=self._peers,
+            rng=self._rng,
+            wall_ms=self._wall_ms,
+            waiting_max=self._config.pending_max,
+            changed=self._changed,
+        )
+        self._hosted[record.slot] = self._by_number[record.number] = hosted
+        self._parts[record.slot] = part
+        self._liveness.add(record.number, group)
+        self.note_used(record.slot)
+        return hosted
+
+    def _changed(self, hosted: HostedGroup) -> None:
+        self._unlooked[hosted.slot] = hosted
+        self._sleep.wake()
+        if not hosted.group.is_asleep:
+            self.note_used(hosted.slot)
+        news, self._news = self._news, trio.Event()
+        news.set()
+
+    def _neighbours(self) -> list[NodeId]:
+        members = self._ledger.state.active_members()
+        return sorted(node_id for node_id in self._peers.linked() if node_id in members and members[node_id].trusted)
+
+    async def _follow_links(self) -> None:
+        with self._peers.watch_links() as links:
+            async for _ in links:
+                self._liveness.set_neighbours(self._neighbours())
+
+    # --- the loop ---------------------------------------------------------------------------------------------
+
+    async def _drive(self) -> None:
+        while True:
+            await self._sleep.until(self._due())
+            now = trio.current_time()
+            if self._unlooked or now >= self._steward_at:
+                self._look_after(now)
+            self._liveness.tick(now)
+            self._perform()
+            if now >= self._rest_at:
+                self._put_to_rest(now)
+
+    def _due(self) -> float:
+        return min(self._liveness.next_deadline(), self._steward_at, self._rest_at)
+
+    def _look_after(self, now: float) -> None:
+        ledger, unlooked, self._unlooked = self._ledger.state, self._unlooked, {}
+        for slot, hosted in self._hosted.items():
+            if slot in unlooked or now >= hosted.steward.again_at:
+                is_news = hosted.group.admit(now, is_admitted=self._is_named and not hosted.is_outdated)
+                if hosted.is_outdated:  # should it have to begin anew, then before it votes anywhere again
+                    hosted.rouse()
+                if hosted.steward.look(now, ledger, self._wall_ms()) or is_news:
+                    hosted.wake()
+        self._steward_at = min((hosted.steward.again_at for hosted in self._hosted.values()), default=ASLEEP)
+        self._liveness.look(now)
+
+    def _take_notice(self, caller: Caller, notice: Notice) -> None:
+        self._liveness.receive(trio.current_time(), caller.node_id, notice)
+        self._perform()
+        self._sleep.move(self._due())
+
+    def _perform(self) -> None:
+        output = self._liveness.take_output()
+        for to, notice in output.send:
+            self._peers.notify(to, NOTICE, notice)
+        for number in output.fed:
+            self._by_number[number].wake()
+
+    def _calls_of(self, number: int) -> GroupCalls | None:
+        if (hosted := self._by_number.get(number)) is None:
+            return None
+        self.note_used(hosted.slot)
+        return hosted.calls
+
+    def _put_to_rest(self, now: float) -> None:
+        for slot in self._unrested - self._used:
+            hosted = self._hosted[slot]
+            if not (hosted.group.is_asleep and hosted.group.is_quiet):
+                continue
+            if hosted.group.shrink(AWAITING_TAIL_BYTES if self._ledger.state.outs else TAIL_BYTES):
+                hosted.wake()
+            else:
+                self._parts[slot].rest()
+                self._unrested.remove(slot)
+        self._used.clear()
+        self._rest_at = now + REST_AFTER_S if self._unrested else ASLEEP
+        if not self._unrested:
+            give_back()  # pages and entries of all of them, long after the busy time has ended

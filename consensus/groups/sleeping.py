@@ -1,0 +1,282 @@
+"""A group beside the ledger: it takes part only while the ledger vouches for this node, and has no timer while idle.
+
+A leader falls asleep by itself, when nothing was asked of it for a while and all who live have everything. Its
+followers do so when they hear that from its node (`liveness`). An observer does when nothing has come for a while.
+Any request and any message wakes a replica; that a sleeping leader has died is noticed by `liveness`, for all its
+groups at once.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Mapping
+from dataclasses import replace
+
+from consensus.beginnings import epoch_of
+from consensus.group import Group
+from consensus.group_effects import GroupConfig, GroupOutput
+from consensus.groups.directory import GroupRecord
+from consensus.groups.state import GroupState, enrolled, genesis
+from consensus.log_records import Recovered
+from consensus.pull import PullAnswer, PullRequest
+from consensus.raft.messages import Envelope, ReadRequest, ReplicaMark, SnapshotMeta, size_of
+from consensus.raft.outputs import Beat, ReadRefused, Refusal
+from mesh.errors import UnavailableError
+from mesh.machine import ASLEEP
+from mesh.names import MeshId, NodeId
+
+IDLE_ELECTIONS = 2
+"""So many of the longest election timeouts without a request: all that its leader knows of who lives is fresh then."""
+
+OBSERVING_S = 6.0
+"""Without news; longer than a question of its stays open."""
+
+PATIENCE_S = 0.75
+"""Of a follower that was woken alone, beyond its timeout: its leader's node says more often that it sleeps on."""
+
+FIRST_STAND_S, FIRST_STANDS = 0.03, 20
+"""The founder stands again and again, until the others have heard of the group: somebody waits for it."""
+
+NEVER_MS = 2**53
+
+
+class SleepingGroup(Group):
+    """See `Group`; it begins as an observer, until `admit`.
+
+    Args:
+        record: What the ledger knows of it.
+        snapshot: The newest readable one; None if it never had one.
+    """
+
+    def __init__(
+        self,
+        config: GroupConfig,
+        me: ReplicaMark,
+        record: GroupRecord,
+        *,
+        mesh_id: MeshId,
+        recovered: Recovered,
+        snapshot: tuple[SnapshotMeta, bytes] | None,
+        state: GroupState,
+        rng: random.Random,
+        now: float,
+    ) -> None:
+        self.state = state
+        self.mark = me
+        self.is_asleep = False
+        self.sleeps_under: NodeId | None = None
+        """The leader, of a follower that sleeps."""
+        self._is_admitted = False
+        self._used_at, self._used_to = now, 0  # when it was last needed, and how far it had applied then
+        self._stands_left = FIRST_STANDS if record.founder == me.node_id else 0
+        self._stand_at = ASLEEP
+        super().__init__(
+            config,
+            me,
+            group=record.number,
+            mesh_id=mesh_id,
+            recovered=recovered,
+            snapshot=snapshot or genesis(record),
+            machine=state,
+            facts=enrolled,
+            rng=rng,
+            now=now,
+        )
+
+    # --- taking part ------------------------------------------------------------------------------------------
+
+    def admit(self, now: float, *, is_admitted: bool) -> bool:
+        """Whether this node may be a replica; returns whether that is news.
+
+        It may when the ledger has named this start, which it does for no old copy of a home (rule T3), and knows of no
+        later epoch of this group (rule T5). Until then it copies, and promises nothing.
+        """
+        if is_admitted == self._is_admitted:
+            return False
+        self._is_admitted = is_admitted
+        self.rouse(now)
+        return True
+
+    @property
+    def has_opened_epoch(self) -> bool:
+        """See `GroupCore.has_opened_epoch`."""
+        return self._core.has_opened_epoch()
+
+    @property
+    def is_quiet(self) -> bool:
+        """Nothing is on its way to the disk."""
+        return self._core.log.is_quiet
+
+    def _choose_mode(self) -> None:
+        if self.is_asleep:
+            return
+        if self._is_admitted:
+            super()._choose_mode()
+        elif self._core.log.is_quiet:
+            if self._replica is not None:
+                self._become_observer()
+            self._observer.puller.start(self._core.now)
+
+    def _become_replica(self) -> None:
+        super()._become_replica()
+        self._used_at = self._core.now
+        if self._stands_left and not self._core.log.hard_state.term:
+            self._stand_at = self._core.now
+
+    def _stand(self, now: float) -> None:
+        """As if a leader had gone; votes and promises count as ever."""
+        self._stands_left -= 1
+        if self._replica is None or self._replica.raft.term or not self._stands_left:
+            self._stand_at = ASLEEP
+        else:
+            self._replica.raft.sleep.end(now, patience_s=None)
+            self._stand_at = now + FIRST_STAND_S
+
+    def recover(self, now: float, number: int) -> int | Refusal:
+        """Whoever asks has found that there is no quorum: a leader that it still knows of is one that sleeps."""
+        self.rouse(now)
+        if self._core.log.is_quiet:
+            self._become_observer()
+            self._core.leader, self._left_behind_at = None, -1
+        return super().recover(now, number)
+
+    # --- sleeping ---------------------------------------------------------------------------------------------
+
+    def rouse(self, now: float, *, is_deserted: bool = False) -> None:
+        """It is needed; `is_deserted`: its leader's node has fallen silent."""
+        self._core.now = self._used_at = now
+        if not self.is_asleep:
+            return
+        if self._replica is not None:
+            self._replica.raft.sleep.end(now, patience_s=None if is_deserted else PATIENCE_S)
+            self._replica.raft.tick(now)
+            self._replica.started_at = now  # it has not missed its leader so far
+        self.is_asleep, self.sleeps_under = False, None
+
+    def sleep_under(self, now: float, leader: NodeId, term: int, commit: int) -> bool:
+        """This leader sleeps, having committed so much. Returns False if it has to wake, for this replica's sake."""
+        if self._replica is None:
+            if commit > self.state.applied:
+                self.rouse(now)
+            return True
+        self._core.now = now
+        if not self._is_admitted or not self._replica.raft.sleep.is_level_with(leader, term, commit):
+            self.rouse(now)
+            return False
+        self._observer.puller.stop()
+        self._core.heard_at, self._stand_at = now, ASLEEP
+        self.is_asleep, self.sleeps_under = True, leader
+        return True
+
+    def hear_leader(self, now: float) -> None:
+        """The node that it sleeps under lives."""
+        self._core.heard_at = now
+
+    @property
+    def lull(self) -> tuple[int, int] | None:
+        """Term and commit index of a leader that sleeps; None for anybody else."""
+        if self._replica is None or not (self.is_asleep and self.is_leader):
+            return None
+        return self._replica.raft.term, self._replica.raft.commit
+
+    def shrink(self, tail_bytes: int) -> bool:
+        """Let go of what its log holds beyond about so long a tail; returns whether there is any."""
+        log, applied = self.log, self.state.applied
+        if not self.state.is_complete or size_of(log.entries(log.base + 1, applied)) <= tail_bytes + tail_bytes // 4:
+            return False
+        self.shed(log.cut_before(applied, applied, tail_bytes))
+        return True
+
+    def _sleep_at(self) -> float:
+        if self._replica is None:
+            return self._used_at + OBSERVING_S
+        return self._used_at + IDLE_ELECTIONS * self._core.config.raft.election_max_s if self.is_leader else ASLEEP
+
+    def _try_to_sleep(self, now: float) -> None:
+        if self._replica is not None:
+            self.is_asleep = self._is_admitted and self.newest_until < now and self._replica.raft.sleep.may_begin()
+        elif self._core.log.is_quiet and self.state.is_whole and not self._observer.puller.is_fetching:
+            self._observer.puller.rest()
+            self.is_asleep = True
+        self._used_at = now
+
+    # --- time -------------------------------------------------------------------------------------------------
+
+    def next_deadline(self) -> float:
+        if self.is_asleep:
+            return self._other_deadline()
+        return min(super().next_deadline(), self._sleep_at(), self._stand_at)
+
+    def beat(self, now: float) -> Beat | None:
+        return None if self.is_asleep or now >= self._sleep_at() else super().beat(now)
+
+    def tick(self, now: float) -> None:
+        self._core.now = now
+        if now >= self._stand_at:
+            self._stand(now)
+        if not self.is_asleep and now >= self._sleep_at():
+            self._try_to_sleep(now)
+        if self.is_asleep:
+            self._core.log.tick(now)
+            self._core.outgoing.tick(now)
+        else:
+            super().tick(now)
+
+    def take_output(self) -> GroupOutput:
+        if not self._is_admitted:
+            self._choose_mode()  # also of one that leads: as the only voter it would never learn otherwise
+        output = super().take_output()
+        if output.applied_to != self._used_to:
+            self._used_at, self._used_to = self._core.now, output.applied_to
+        return output
+
+    # --- what wakes it ----------------------------------------------------------------------------------------
+
+    def propose(self, now: float, proposals: Mapping[int, bytes]) -> dict[int, Refusal]:
+        self.rouse(now)
+        return super().propose(now, proposals) if self._is_admitted else dict.fromkeys(proposals, self._not_leader())
+
+    def read(self, now: float, token: int) -> None:
+        self.rouse(now)
+        if self._is_admitted:
+            super().read(now, token)
+        else:
+            self._core.reads.append(ReadRefused(token, "this node only copies for now"))
+
+    def change_membership(self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
+        self.rouse(now)
+        return super().change_membership(now, voters, learners)
+
+    def transfer(self, now: float) -> NodeId | Refusal:
+        self.rouse(now)
+        return super().transfer(now)
+
+    def step_down(self, now: float, why: str) -> None:
+        if self.is_leader:
+            self.rouse(now)
+        super().step_down(now, why)
+
+    def catch_up(self, now: float) -> None:
+        self.rouse(now)
+        super().catch_up(now)
+
+    def receive(self, now: float, envelope: Envelope) -> bool:
+        was_asleep = self.is_asleep
+        if was_asleep or type(envelope.body) is ReadRequest:
+            self.rouse(now)
+        return (self._is_admitted and super().receive(now, envelope)) or was_asleep
+
+    def peer_link_closed(self, now: float, node_id: NodeId) -> None:
+        if self.sleeps_under == node_id:
+            self.rouse(now, is_deserted=True)
+        elif not self.is_asleep:
+            super().peer_link_closed(now, node_id)
+
+    def serve_pull(self, now: float, request: PullRequest) -> PullAnswer:
+        """It sleeps on. Also raises UnavailableError, while it cannot tell another history from its own."""
+        applied, term = self._core.position()
+        if request.epoch < self.epoch and request.after_index > applied and epoch_of(term) < self.epoch:
+            raise UnavailableError("this node has applied nothing of its epoch yet")
+        answer = super().serve_pull(now, request)
+        is_out_of_touch = self.is_asleep and self._replica is None  # it would not hear of news: let others be asked
+        return replace(answer, leader=None, heard_ms_ago=NEVER_MS) if is_out_of_touch else answer

@@ -1,0 +1,174 @@
+"""What the leader of a group owes it: to bring it to the voters that are wished for, one step at a time.
+
+    another memory, or removed  → out of the configuration
+    wished for                  → enrolled → learner → voter, in place of one that is not wished for
+    the leader itself is not    → it hands over, and its successor takes it out
+
+The group works all the while; every trusted node has a copy already, so a move sends next to nothing.
+A machine: it feeds the group, and says when to look again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from math import inf
+
+from consensus.group_core import HAND_OVER_S, HAND_OVER_S_MAX
+from consensus.groups.placement import wished_voters
+from consensus.groups.sleeping import SleepingGroup
+from consensus.groups.state import Enrol, Seals, for_group
+from consensus.ledger_entries import LEDGER, Proposal
+from consensus.ledger_state import LedgerState
+from consensus.proposing import NO_SESSION
+from consensus.raft.messages import Configuration
+from consensus.raft.outputs import RaftStatus
+from mesh.dataclass import dataclass
+from mesh.machine import ASLEEP
+from mesh.names import NodeId
+
+TOKEN = 0
+"""Of what a steward appends: nobody waits for it. Those of requests begin with 1."""
+
+AGAIN_S_MIN, AGAIN_S_MAX = 0.02, 1.0
+"""Nothing signals that a learner has caught up, or that a voter answers again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    voters: frozenset[NodeId]
+    learners: frozenset[NodeId]
+
+
+@dataclass(frozen=True, slots=True)
+class HandOver:
+    """To another voter."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """For learners to catch up."""
+
+
+Step = Enrol | Seals | Change | HandOver | Wait
+
+
+def seals_of(ledger: LedgerState) -> Seals:
+    """What may be sealed under, by this copy of the ledger."""
+    newest = ledger.newest_key("data")
+    generation = 0 if newest is None else newest.generation + newest.retire
+    return Seals(1 if ledger.mesh is None else ledger.mesh.epoch, generation)
+
+
+def next_step(
+    me: NodeId,
+    configuration: Configuration,
+    wish: frozenset[NodeId],
+    *,
+    stores: Mapping[NodeId, bytes],
+    enrolled: Mapping[NodeId, bytes],
+    ready: frozenset[NodeId],
+) -> Step | None:
+    """One step towards the wish; None: it is fulfilled.
+
+    Args:
+        me: The leader.
+        configuration: The committed one.
+        wish: Empty: nobody is eligible, and those stay who are there.
+        stores: The memory of each trusted member, as the ledger has it.
+        enrolled: The same as the group has it.
+        ready: Those who live and have caught up.
+    """
+    voters, learners = configuration.voters, configuration.learners
+    void = {node for node in voters | learners if node != me and stores.get(node) != enrolled.get(node)}
+    if void:
+        return Change(voters - void, learners - void)
+    missing = wish - voters
+    for node in sorted(missing - learners):
+        if enrolled.get(node) != stores[node]:
+            return Enrol(node, stores[node])
+    if learners != missing:
+        return Change(voters, missing)
+    chosen = voters | (missing & ready)
+    unwished = sorted(chosen - wish - {me}, key=lambda node: (node in ready, node))  # the dead go first
+    surplus = unwished[: max(0, len(chosen - ({me} - wish)) - len(wish))] if wish else []
+    if (chosen := chosen.difference(surplus)) != voters:
+        return Change(chosen, learners - chosen)
+    if me not in wish and voters != {me} and voters - {me} <= wish:
+        return HandOver()
+    return Wait() if missing else None
+
+
+class Steward:
+    """Of one group on one node; it does nothing unless that leads.
+
+    Args:
+        slot: The group's.
+        group: It.
+    """
+
+    def __init__(self, slot: int, group: SleepingGroup) -> None:
+        self._slot = slot
+        self._group = group
+        self._appended = (0, 0)  # term and index of its last entry
+        self._pause_s = AGAIN_S_MIN
+        self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
+        self.again_at = ASLEEP
+
+    def look(self, now: float, ledger: LedgerState, wall_ms: int) -> bool:
+        """At `again_at`, and when the ledger, or who leads or votes here, has changed. True: the group was fed."""
+        raft = self._group.status().raft if self._group.is_leader else None
+        if raft is None:
+            self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
+        step = None if raft is None else self._step(raft, ledger)
+        if raft is None or step is None or (step == Wait() and self._group.is_asleep):  # who returns will wake it
+            self.again_at, self._pause_s = ASLEEP, AGAIN_S_MIN
+            return False
+        is_taken = self._take(now, step, raft, wall_ms)
+        self._pause_s = AGAIN_S_MIN if is_taken else min(1.5 * self._pause_s, AGAIN_S_MAX)
+        self.again_at = now + self._pause_s
+        return True
+
+    def _step(self, raft: RaftStatus, ledger: LedgerState) -> Step | None:
+        me, state, configuration = self._group.mark, self._group.state, raft.configuration
+        is_changing = configuration.is_joint or raft.configuration_index > raft.applied
+        is_unapplied = raft.applied < raft.commit or (raft.term, raft.applied) < self._appended
+        if is_changing or is_unapplied or raft.transferring_to is not None:
+            return Wait()
+        if state.stores.get(me.node_id) != me.store_id:  # it has opened an epoch, and is the only voter
+            return Enrol(me.node_id, me.store_id)
+        if ((seals := seals_of(ledger)).epoch, seals.generation) > state.seals:
+            return seals
+        if seals.epoch == 1 and not ledger.members.keys() >= set(configuration.everyone()):
+            return None  # its copy of the ledger is behind; only a recovery can have made the ledger forget somebody
+        return next_step(
+            me.node_id,
+            configuration,
+            wished_voters(self._slot, ledger, configuration.voters),
+            stores={node: member.boot.store_id for node, member in ledger.active_members().items() if member.trusted},
+            enrolled=state.stores,
+            ready=frozenset(peer.node_id for peer in raft.progress if peer.may_vote),
+        )
+
+    def _take(self, now: float, step: Step, raft: RaftStatus, wall_ms: int) -> bool:
+        group = self._group
+        match step:
+            case Enrol() | Seals():
+                proposal = Proposal(group.mark.node_id, NO_SESSION, 0, wall_ms, for_group(step))
+                if group.propose(now, {TOKEN: LEDGER.encode(proposal)}):
+                    return False
+                self._appended = raft.term, raft.last_index + 1
+                return True
+            case Change(voters=voters, learners=learners):
+                return isinstance(group.change_membership(now, voters, learners), int)
+            case HandOver():
+                return now >= self._hand_over_at and self._hand_over(now)
+            case Wait():
+                return False
+
+    def _hand_over(self, now: float) -> bool:
+        """Ever more seldom: who is told may still be fetching its file, and nothing is taken while it is waited for."""
+        if not isinstance(self._group.transfer(now), str):
+            return False
+        self._hand_over_at = now + self._hand_over_s
+        self._hand_over_s = min(2 * self._hand_over_s, HAND_OVER_S_MAX)
+        return True

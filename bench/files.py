@@ -4,10 +4,10 @@ Three daemons beside a master, three volume servers and a filer with S3, three c
 The same clients put new objects and get them again over HTTP; ours wait for fsync on two nodes, theirs for none. How
 much memory the largest process took is printed as well. `--count` is the seconds of each row.
 
-Theirs are asked at the filer, ours at the node that leads when a round begins: SeaweedFS under load keeps the idle
-daemons from their processors for long enough that another one is elected. What a node that does not lead makes of the
-smaller objects is printed, too, and not counted. Both sides may serve from memory: 64 objects are got again and again,
-of which a daemon keeps 48 open, and all clients get the same large one.
+Theirs are asked at the filer, ours at the node that leads the bucket's group when a round begins: SeaweedFS under load
+keeps the idle daemons from their processors for long enough that another one is elected. What a node that does not lead
+makes of the smaller objects is printed, too, and not counted. Both sides may serve from memory: 64 objects are got
+again and again, of which a daemon keeps 48 open, and all clients get the same large one.
 """
 
 from __future__ import annotations
@@ -24,11 +24,12 @@ from pathlib import Path
 
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
 from bench.machine import ROOT
-from bench.meshes import leader_of, mesh, moment, scratch
+from bench.meshes import mesh, moment, scratch
 from bench.object_load import Connection, Done, Load, noise
 from bench.samples import NotMeasuredError, median
 from bench.seaweed import BUCKET, SeaweedCluster
 from tests.e2e.cluster import Cluster, Daemon
+from tests.e2e.groups import leader_of_bucket
 
 KIB, MIB = 1024, 1024 * 1024
 SIZES = {"4 KiB": 4 * KIB, "1 MiB": MIB, "256 MiB": 256 * MIB}
@@ -67,7 +68,7 @@ def measure(run: Run) -> None:
         first.client.call("PUT", f"/v1/buckets/{BUCKET}")
         moment("all nodes to know the bucket", lambda: all(_knows(node.client) for node in ours.nodes))
         pids = tuple(node.pid or 0 for node in ours.nodes)
-        mine = Store(lambda: leader_of(ours).addresses["http"], f"/v1/buckets/{BUCKET}/", token, pids)
+        mine = Store(lambda: leader_of_bucket(ours, BUCKET).addresses["http"], f"/v1/buckets/{BUCKET}/", token, pids)
         follower = replace(mine, address=lambda: _follower(ours).addresses["http"])
         weed = stack.enter_context(SeaweedCluster(folder / "weed"))
         theirs = Store(lambda: weed.address, f"/{BUCKET}/", "", tuple(process.pid for process in weed.processes))
@@ -83,7 +84,7 @@ def measure(run: Run) -> None:
 
 
 def _follower(ours: Cluster) -> Daemon:
-    leader = leader_of(ours)
+    leader = leader_of_bucket(ours, BUCKET)
     return next(node for node in ours.nodes if node is not leader)
 
 

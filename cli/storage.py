@@ -5,7 +5,8 @@ from __future__ import annotations
 import argparse
 import sys
 from base64 import b64encode
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli import buckets, output
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from daemon.documents.files import (
         Buckets,
         FilesStatus,
+        GroupState,
         ObjectPage,
         ObjectRemoved,
         Share,
@@ -221,6 +223,7 @@ def show_status(options: argparse.Namespace) -> int:
         {
             "copies": f"{status['copies']} of each piece" + (", as soon as there are as many nodes" if short else ""),
             "holders": holders or "-",
+            "index": _groups_text(status.get("groups", [])),
             "here": f"{status['pieces_here']} pieces, {size(status['bytes_here'])}",
             "moving": "; ".join(moves) or "nothing",
             "missing": "; ".join(missing) or "0",
@@ -231,6 +234,21 @@ def show_status(options: argparse.Namespace) -> int:
         }
     )
     return 0
+
+
+def _groups_text(groups: Sequence[GroupState]) -> str:
+    """How many agree on which objects there are, and what is out of the ordinary about them."""
+    leaders = Counter(group["leader"] for group in groups if group["leader"])
+    told = [f"{len(groups)} of 16 groups in use, {sum(group['asleep'] for group in groups)} asleep"]
+    if leaders:
+        told.append("led by " + ", ".join(f"{name} ({count})" for name, count in sorted(leaders.items())))
+    for group in groups:
+        voters = ", ".join(group["voters"])
+        if not (group["leader"] or group["asleep"]):
+            told.append(f"group {group['group']} has no leader among {voters}")
+        elif group["moving"]:
+            told.append(f"group {group['group']} moves on from {voters}")
+    return "; ".join(told)
 
 
 def size(size_bytes: int) -> str:

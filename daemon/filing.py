@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import trio
 
+from consensus.groups.service import Groups
 from consensus.ledger import Ledger
 from consensus.ledger_entries import ChangeMember
 from consensus.part_checks import PartChecks
@@ -35,6 +36,7 @@ from storage.expiry import Expirer
 from storage.files import Files
 from storage.guest_copies import GuestCopies
 from storage.holders import Holder
+from storage.indexes import Indexes
 from storage.moves import Moves
 from storage.objects import Objects
 from storage.offering import MIB, Offering
@@ -62,6 +64,7 @@ class Filing:
         home: Home,
         *,
         ledger: Ledger,
+        groups: Groups,
         gossip: Gossip,
         peers: Peers,
         server: RpcServer,
@@ -86,7 +89,7 @@ class Filing:
         keys = SealedBucketKeys(ledger, secrets)
         uploads = Uploads(peers, server, members=self._trusted, boottime=boottime)
         self._objects = Objects(self._copies)
-        self.files = Files(ledger, keys, self._objects, uploads, boottime=boottime)
+        self.files = Files(ledger, Indexes(ledger, groups), keys, self._objects, uploads, boottime=boottime)
         clock = VotersClock(me, ledger, peers, wall_ms)
         self.expirer = Expirer(self.files, ledger, clock.now_ms, jobs, note, boottime=boottime)
         self.rekey = Rekey(self.files, ledger, keys, jobs, note, KeptNames(home.rekey))
@@ -109,7 +112,7 @@ class Filing:
         self.debts = Debts(peers, server, self.upkeep, self._moves)
         self._offering = Offering(me, ledger, self.chunks, free_bytes=self._room_bytes, wait=pulse.reader())
         self._scrub = Scrub(self.chunks, self._copies, jobs, note)
-        self._checks = PartChecks(me, ledger, peers, server, diverged=self._part_diverged)
+        self._checks = PartChecks(me, ledger, peers, server, diverged=self._part_diverged, groups=groups)
         self._compaction = Compaction(self.chunks, jobs)
 
     def _make_copies(self, peers: Peers, server: RpcServer) -> Copies:

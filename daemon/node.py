@@ -14,11 +14,16 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.boot import mark_of
 from consensus.disk import RealDisk
 from consensus.duty_loop import DutyLoop
+from consensus.groups.directory import GroupRecord
+from consensus.groups.recovery import GroupRecovery
+from consensus.groups.service import Groups
 from consensus.leader_duties import KeyMaker
 from consensus.ledger import Ledger
 from consensus.log_store import LogStore
+from consensus.parts import RestingPart
 from consensus.snapshot_store import SnapshotStore
 from daemon.api.clock import wall_ms
 from daemon.bucket_keys import reseal
@@ -55,7 +60,7 @@ from mesh.rpc import Caller, RpcServer
 from mesh.trust import TrustStore
 from query.store.entries import PART as SQL_PART
 from query.store.tables import open_store
-from storage.index_rules import PART
+from storage.index_rules import PART, part_of
 from storage.index_tables import open_index
 
 if TYPE_CHECKING:
@@ -93,6 +98,7 @@ class Node:
         await self._open_memory()
         self._make_mesh()
         self._make_ledger()
+        self._make_groups()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_signals)
             nursery.start_soon(Journal(self._events, self._home.daemon_log).run)
@@ -283,6 +289,26 @@ class Node:
             note=lambda kind, text: self._events.add(kind, with_names(text, self._ledger.state.members)),
         )
 
+    def _make_groups(self) -> None:
+        registration = self._registration
+        self._groups = Groups(
+            mark_of(self.identity.node_id, self._boot, registration.start.follows),
+            self._ledger,
+            self._peers,
+            self._server,
+            open_part=self._open_index,
+            config=for_ledger(self._config.limits),
+            rng=self._rng,
+            wall_ms=wall_ms,
+        )
+        self._group_recovery = GroupRecovery(
+            self._groups, self._ledger, self._peers, self._server, is_copy=lambda: registration.doubt.doubted
+        )
+
+    def _open_index(self, record: GroupRecord) -> RestingPart:
+        name = part_of(record.slot)
+        return open_index(self._home.parts / name, self._part_key(name), name=name, has_others=others_in(self._home))
+
     async def _start_ledger(self, nursery: trio.Nursery) -> None:
         await nursery.start(self._ledger.run)
         if self._founding:
@@ -293,6 +319,8 @@ class Node:
         nursery.start_soon(self._in_step.keep_mesh_file)
         nursery.start_soon(self._registration.run, self._ledger, self._pulse, self._stop_with)
         nursery.start_soon(self._duties.run)
+        await nursery.start(self._groups.run)
+        nursery.start_soon(self._group_recovery.run)
 
     async def _found(self, deadline: float) -> None:
         """Make the mesh, unless an earlier start of this home got that far, or the log knows one."""
@@ -333,6 +361,8 @@ class Node:
             server=self._server,
             gossip=self._gossip,
             ledger=self._ledger,
+            groups=self._groups,
+            group_recovery=self._group_recovery,
             keys=self._keys,
             secrets=self._secrets,
             store=self._store,

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from consensus.groups.recovery import GroupRecovery
+from consensus.groups.service import Groups
 from consensus.ledger import Ledger
 from daemon.app_databases import AppDatabases
 from daemon.config import Config
@@ -50,6 +52,8 @@ class Services:
     peers: Peers
     gossip: Gossip
     ledger: Ledger
+    groups: Groups
+    group_recovery: GroupRecovery
     succession: Succession
     leaders_clock: LeadersClock
     keys: KeyHolder

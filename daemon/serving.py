@@ -12,6 +12,8 @@ from functools import partial
 
 import trio
 
+from consensus.groups.recovery import GroupRecovery
+from consensus.groups.service import Groups
 from consensus.ledger import Ledger
 from consensus.sqlite_part import SqlitePart
 from daemon.api.app import Api
@@ -81,6 +83,8 @@ class MeshSide:
     server: RpcServer
     gossip: Gossip
     ledger: Ledger
+    groups: Groups
+    group_recovery: GroupRecovery
     keys: KeyHolder
     secrets: SealedSecrets
     store: SqlitePart[StoreTables]
@@ -111,6 +115,7 @@ class Serving:
             self._me,
             mesh.home,
             ledger=mesh.ledger,
+            groups=mesh.groups,
             gossip=mesh.gossip,
             peers=mesh.peers,
             server=mesh.server,
@@ -288,6 +293,8 @@ class Serving:
                 peers=mesh.peers,
                 gossip=mesh.gossip,
                 ledger=mesh.ledger,
+                groups=mesh.groups,
+                group_recovery=mesh.group_recovery,
                 succession=Succession(mesh.ledger, mesh.peers, mesh.server, mesh.pulse),
                 leaders_clock=LeadersClock(mesh.ledger, mesh.peers, mesh.server, wall_ms),
                 keys=mesh.keys,

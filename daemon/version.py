@@ -2,7 +2,8 @@
 
 VERSION = "0.1.0"
 
-FEATURE_LEVEL = 8
+FEATURE_LEVEL = 9
 """Raised with each release that writes something an older program cannot read, or applies something otherwise: 3 knows
 files, and bounds the sessions of each proposer; 4 knows old versions of objects; 5 knows untrusted members; 6 has small
-objects in the index; 7 knows SQL tables; 8 has several transactions in one entry, and voters that promise."""
+objects in the index; 7 knows SQL tables; 8 has several transactions in one entry, and voters that promise; 9
+has groups beside the ledger."""

@@ -80,6 +80,14 @@ class Keyring:
             return key
         raise _renewing(bucket)
 
+    def has_all(self, bucket: BucketFacts) -> bool:
+        """Whether this node has its keys, as far as its objects need them: an index may be ahead of the ledger."""
+        try:
+            newest = self._keys.generations(bucket.bucket_id)[0]
+        except MissingError:
+            return False
+        return all(generation <= newest for generation, _ in bucket.sealed)
+
     def opening(self, bucket: BucketFacts, generation: int) -> BucketKey:
         """The key of this generation. Raises UnavailableError if this node does not have it."""
         try:

@@ -9,7 +9,6 @@ what is put under a leader whose clock is behind counts from the last look (`Buc
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 
 import trio
 
@@ -103,7 +102,7 @@ class Expirer:
             MissingError: There is none of this name.
         """
         self._files.check_level(VERSIONS_LEVEL)
-        await self._files.change(SetExpiry(bucket_name, expiry), deadline)
+        await self._files.change(bucket_name, SetExpiry(bucket_name, expiry), deadline)
         self._asked.set()
 
     async def run(self) -> None:
@@ -127,15 +126,24 @@ class Expirer:
             FreecloudError: Not now; what is left is there the next time.
         """
         removed = 0
+        failure: FreecloudError | None = None
         wanted, now_ms = await self._look()
         for bucket in wanted:
             text = f"removing what has expired in the bucket {bucket.name}"
             total = bucket.objects + bucket.old_versions
-            with self._jobs.running("files.expire", text, total) as job, suppress(MissingError):  # the bucket has gone
-                expired = await self._expire(bucket, now_ms, job)
-                removed += expired
-                if expired:
-                    self._note("files.expired", f"{expired} objects and old versions in {bucket.name} have expired")
+            try:
+                with self._jobs.running("files.expire", text, total) as job:
+                    expired = await self._expire(bucket, now_ms, job)
+            except MissingError:
+                continue  # the bucket has gone
+            except FreecloudError as error:
+                failure = error  # the next one may lie in a group that has a quorum
+                continue
+            removed += expired
+            if expired:
+                self._note("files.expired", f"{expired} objects and old versions in {bucket.name} have expired")
+        if failure is not None:
+            raise failure
         return removed
 
     async def _look(self) -> tuple[list[BucketFacts], int]:
@@ -146,10 +154,10 @@ class Expirer:
 
     async def _expire(self, bucket: BucketFacts, now_ms: int, job: Job) -> int:
         after, removed = ("", 0), 0
-        await self._files.change(Expire(bucket.name, (), now_ms), trio.current_time() + CHANGE_S)
+        await self._files.change(bucket.name, Expire(bucket.name, (), now_ms), trio.current_time() + CHANGE_S)
         while True:
             await trio.lowlevel.checkpoint()  # there may be millions, and few of them due
-            with self._files.index() as index:
+            with self._files.index(bucket.name) as index:
                 page = index.versions(bucket, after=after, limit=PAGE)
                 places = [
                     (each.past.key, each.number) for each in page if may_be_due(bucket.settings.expiry, each, now_ms)
@@ -158,7 +166,7 @@ class Expirer:
             for first in range(0, len(due), AT_ONCE):
                 began = trio.current_time()
                 change = Expire(bucket.name, tuple(due[first : first + AT_ONCE]), now_ms)
-                done = await self._files.change(change, began + CHANGE_S)
+                done = await self._files.change(bucket.name, change, began + CHANGE_S)
                 removed += int(done.detail)
                 await trio.sleep(REST * (trio.current_time() - began))
             job.done += len(page)

@@ -15,9 +15,7 @@ from functools import partial
 import trio
 
 from consensus.ledger import Ledger
-from consensus.ledger_entries import ForPart
 from consensus.outcomes import Committed
-from consensus.sqlite_part import SqlitePart
 from mesh.errors import (
     ConflictError,
     DeadlineError,
@@ -33,7 +31,6 @@ from storage.content import WITHIN_BYTES_MAX
 from storage.incoming import Upload, beginning, error_of, streamed, within_quota
 from storage.index_buckets import BucketFacts
 from storage.index_entries import (
-    FILES,
     Change,
     Content,
     DeleteObject,
@@ -47,8 +44,9 @@ from storage.index_entries import (
     Versioning,
 )
 from storage.index_objects import Page
-from storage.index_rules import PART, WEIGHT_MAX, unmet_condition, wrong_key
+from storage.index_rules import WEIGHT_MAX, unmet_condition, wrong_key
 from storage.index_tables import KEYS_MAX, IndexTables
+from storage.indexes import FRESH_S, Indexes
 from storage.needed import NeededNames, needed_by
 from storage.objects import Emit, Objects, Written, written_within
 from storage.shares import is_proof, proof_of
@@ -67,11 +65,7 @@ WITHIN_LEVEL = 6
 WITHIN_WEIGHT_MAX = WEIGHT_MAX // 4
 """Of all that stands in the index; beyond it small objects lie in chunks like others, and leave room for names."""
 
-FRESH_S = 2.0
-"""For the leader to say how new a copy has to be. It does so in milliseconds, or there is none."""
-
-FRESH_S_MAX = 8.0
-"""As long as this node knows one: a loaded machine, or one whose leader has just died."""
+CATCH_UP_S = 10.0
 
 OLD_KEY = "key.old"
 """The ledger's word for what was sealed under a key that a removed node may know (`ForPart`)."""
@@ -81,7 +75,8 @@ class Files:
     """The files of the mesh, from this node.
 
     Args:
-        ledger: Where the index is agreed on.
+        ledger: Has the mesh's level, and its keys.
+        indexes: Where it is agreed which objects there are.
         keys: Of buckets.
         objects: How bytes are written and read.
         uploads: Told of what is on its way.
@@ -91,6 +86,7 @@ class Files:
     def __init__(
         self,
         ledger: Ledger,
+        indexes: Indexes,
         keys: BucketKeys,
         objects: Objects,
         uploads: Uploads,
@@ -99,47 +95,24 @@ class Files:
     ) -> None:
         self._boottime = boottime
         self._ledger = ledger
+        self.indexes = indexes
         self._keys = keys
         self._keyring = Keyring(ledger, keys)
         self._objects = objects
         self._uploads = uploads
 
-    def index(self) -> AbstractContextManager[IndexTables]:
-        """This node's copy.
+    def index(self, bucket_name: str) -> AbstractContextManager[IndexTables]:
+        """This node's copy of the one that this bucket is in; see `Indexes.of`."""
+        return self.indexes.of(bucket_name)
 
-        Raises:
-            UnavailableError: It has none for now.
-        """
-        part = self._part()
-        if part.wanted is not None:
-            why = "it fetches the index of all files from another one"
-            raise UnavailableError("this node does not know which files there are", why=why, hint="ask another node")
-        return part.reading()
-
-    def _part(self) -> SqlitePart[IndexTables]:
-        part = self._ledger.state.part(PART)
-        assert isinstance(part, SqlitePart), "the part of this name is the index"
-        return part
-
-    async def refresh(self) -> None:
-        """Bring the copy up to what was finished before this call, or let it be if no leader is known.
-
-        Raises:
-            UnavailableError: There is one, and it did not answer. Nobody would be told that what he reads is old.
-        """
-        if self._ledger.is_newest():
+    async def refresh(self, bucket_name: str | None = None) -> None:
+        """Bring this node's copy of a bucket and its keys, or of all buckets, up to date; see `Indexes.refresh`."""
+        if bucket_name is None:
+            await self.indexes.refresh_all()
             return
-        last = trio.current_time() + FRESH_S_MAX
-        while True:
-            try:
-                await self._ledger.read_barrier(deadline=min(last, trio.current_time() + FRESH_S))
-            except UnavailableError:
-                if self._ledger.leader is None:
-                    return
-                if trio.current_time() >= last:
-                    raise
-            else:
-                return
+        await self.indexes.refresh(bucket_name)
+        if (bucket := self._if_known(bucket_name)) is not None and not self._keyring.has_all(bucket):
+            await self.indexes.refresh_ledger()
 
     # --- buckets ----------------------------------------------------------------------------------------------
 
@@ -158,7 +131,7 @@ class Files:
         bucket_id = secrets.token_hex(16)
         await self._keys.make(bucket_id, deadline=deadline)
         try:
-            await self.change(MakeBucket(name, bucket_id, quota_bytes), deadline)
+            await self.change(name, MakeBucket(name, bucket_id, quota_bytes), deadline)
         except (ConflictError, UsageError, RefusedError):
             # Only now is it certain that there will be no such bucket. After any other failure somebody may use it
             # already, and a key too many costs nothing.
@@ -168,23 +141,32 @@ class Files:
 
     async def set_quota(self, name: str, quota_bytes: int, *, deadline: float) -> None:
         """Change how much a bucket may hold; what is in it stays. Raises as `make_bucket`, MissingError without it."""
-        await self.change(SetQuota(name, quota_bytes), deadline)
+        await self.change(name, SetQuota(name, quota_bytes), deadline)
 
     async def remove_bucket(self, name: str, *, deadline: float) -> None:
         """Raises ConflictError unless it is empty."""
-        removed = await self.change(RemoveBucket(name), deadline)
+        removed = await self.change(name, RemoveBucket(name), deadline)
         with suppress(FreecloudError):  # it is gone all the same
             await self._keys.drop(removed.detail, deadline=deadline)
 
     def buckets(self) -> list[BucketFacts]:
-        """All of them, by name; where nobody has ever made one, the index stays closed."""
-        with self.index() as index:
-            return list(index.buckets()) if self._part().applied else []
+        """All of them, by name."""
+        found: list[BucketFacts] = []
+        for opened in self.indexes.each():
+            with opened() as index:
+                found += index.buckets()
+        return sorted(found, key=lambda bucket: bucket.name)
 
     def bucket(self, name: str) -> BucketFacts:
         """Raises MissingError if there is none."""
-        with self.index() as index:
+        with self.index(name) as index:
             return index.known_bucket(name)
+
+    def _if_known(self, name: str) -> BucketFacts | None:
+        try:
+            return self.bucket(name)
+        except (MissingError, UnavailableError):
+            return None
 
     # --- objects ----------------------------------------------------------------------------------------------
 
@@ -194,7 +176,7 @@ class Files:
         """Store a stream as this object; it is safe, and every node finds it, when this returns what was stored.
 
         Args:
-            change_s: For the ledger to take it, once all bytes are kept.
+            change_s: For the index to take it, once all bytes are kept.
 
         Raises:
             UsageError: No object can have this key.
@@ -204,12 +186,12 @@ class Files:
         """
         if why := wrong_key(key):
             raise UsageError("this cannot be an object's key", why=why)
-        if upload.size_bytes <= WITHIN_BYTES_MAX and self._has_room_within():
+        if upload.size_bytes <= WITHIN_BYTES_MAX and await self._has_room_within(bucket_name):
             first, pieces = await beginning(pieces, WITHIN_BYTES_MAX + 1)
             if 0 < len(first) <= WITHIN_BYTES_MAX:
                 with suppress(MissingError):  # else this copy may not know the bucket yet, or know the one before it
                     return await self._put_within(bucket_name, key, first, upload, change_s)
-                await self.refresh()
+                await self.refresh(bucket_name)
                 return await self._put_within(bucket_name, key, first, upload, change_s)
         elif self._certain_to_take(bucket_name, upload) is not None:
             whole = b"".join([piece async for piece in pieces])
@@ -217,7 +199,7 @@ class Files:
                 with suppress(MissingError):  # else this copy knew the bucket before the one that has its name now
                     return await self._put_chunks(bucket, key, streamed(whole), upload, change_s)
             pieces = streamed(whole)
-        await self.refresh()
+        await self.refresh(bucket_name)
         return await self._put_chunks(self.bucket(bucket_name), key, pieces, upload, change_s)
 
     def _certain_to_take(self, bucket_name: str, upload: Upload) -> BucketFacts | None:
@@ -225,11 +207,10 @@ class Files:
         and it is one chunk, which can be held for a second try."""
         if not 0 < upload.size_bytes <= CHUNK_BYTES or upload.if_match or upload.if_none_match:
             return None
-        if self._part().wanted is not None or self._ledger.age() > FRESH_S:  # it may not know who holds chunks now
+        if self._ledger.age() > FRESH_S:  # it may not know who holds chunks now
             return None
-        with self.index() as index:
-            bucket = index.bucket(bucket_name)
-        return None if bucket is None or bucket.quota_bytes else bucket
+        bucket = self._if_known(bucket_name)
+        return None if bucket is None or bucket.quota_bytes or not self._keyring.has_all(bucket) else bucket
 
     async def _put_chunks(
         self, bucket: BucketFacts, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
@@ -248,18 +229,20 @@ class Files:
             written = await self._in_time(begun, write)
             return await self._put_written(bucket, key, written, seal, upload, begun=begun, change_s=change_s)
 
-    def _has_room_within(self) -> bool:
-        """Whether small objects may lie in the index itself."""
+    async def _has_room_within(self, bucket_name: str) -> bool:
+        """Whether small objects may lie in this bucket's index itself."""
         mesh = self._ledger.state.mesh
         if mesh is None or mesh.feature_level < WITHIN_LEVEL:
             return False
-        with self.index() as index:
+        if (bucket := self._if_known(bucket_name)) is None or not self._keyring.has_all(bucket):
+            await self.refresh(bucket_name)
+        with self.index(bucket_name) as index:
             return index.weight < WITHIN_WEIGHT_MAX
 
     async def _put_within(
         self, bucket_name: str, key: str, plaintext: bytes, upload: Upload, change_s: float
     ) -> StoredObject:
-        """One entry of the ledger brings the bytes, too; conditions and quotas are looked at where it is applied."""
+        """One entry brings the bytes, too; conditions and quotas are looked at where it is applied."""
         bucket = self.bucket(bucket_name)
         seal = await self._keyring.sealing(bucket, wait_s=change_s)
         written = written_within(plaintext, seal.cipher())
@@ -337,9 +320,9 @@ class Files:
         """
         content = Content(content.size_bytes, content.depth, content.refs, seal.generation)
         while True:
-            change = ForPart(PART, FILES.encode(wanted(content)), seal.generation)
+            change, deadline = wanted(content), trio.current_time() + change_s
             try:
-                await self._ledger.propose(change, deadline=trio.current_time() + change_s)
+                await self.indexes.change(bucket.name, change, sealed_under=seal.generation, deadline=deadline)
             except ConflictError as error:
                 if error.stable_code != OLD_KEY:
                     raise
@@ -367,14 +350,14 @@ class Files:
 
     def find(self, bucket_name: str, key: str) -> StoredObject:
         """The object as this node's copy has it; raises MissingError if there is none."""
-        with self.index() as index:
+        with self.index(bucket_name) as index:
             stored = index.find(index.known_bucket(bucket_name), key)
         if stored is None:
             raise MissingError(f"no object {key!r} in {bucket_name}", code="object.missing")
         return stored
 
     def _known(self, bucket: BucketFacts, key: str) -> StoredObject | None:
-        with self.index() as index:
+        with self.index(bucket.name) as index:
             return index.find(bucket, key)
 
     async def read(
@@ -401,31 +384,33 @@ class Files:
 
     def check_share(self, bucket_name: str, key: str, until_ms: int, proof: str) -> None:
         """Raises RefusedError unless this node's mesh has made that link; what does not exist is refused alike."""
-        with self.index() as index:
-            bucket = index.bucket(bucket_name)
+        bucket = None
+        with suppress(MissingError):
+            bucket = self.bucket(bucket_name)
         if bucket is None or not is_proof(proof, self._keyring.for_links(bucket), key, until_ms):
             why = "it was changed, what it led to is gone, or a node was removed since"
             raise RefusedError("this link leads nowhere", why=why, hint="ask for another one", code="share.altered")
 
     async def delete(self, bucket_name: str, key: str, if_match: tuple[str, ...] = (), *, deadline: float) -> None:
         """Raises MissingError if there is none, ConflictError if it is another one."""
-        await self.change(DeleteObject(bucket_name, key, if_match), deadline)
+        await self.change(bucket_name, DeleteObject(bucket_name, key, if_match), deadline)
 
     def page(self, bucket_name: str, *, prefix: str, delimiter: str, after: str, limit: int) -> Page:
         """Some of a bucket's objects; see `IndexTables.list_page`."""
         if "\U0010ffff" in delimiter:
             raise UsageError("this cannot be a delimiter", why="nothing sorts behind it")
         bucket, limit = self.bucket(bucket_name), min(limit, KEYS_MAX)
-        with self.index() as index:
+        with self.index(bucket_name) as index:
             return index.list_page(bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit)
 
     async def needed_chunks(self) -> NeededNames:
-        """The names of all chunks that any version of an object needs.
+        """The names of all chunks that any version of an object needs; behind a barrier of the ledger.
 
         Raises:
-            FreecloudError: A list of chunks could not be read.
+            FreecloudError: The copy of a group may be behind, or a list of chunks could not be read.
         """
-        return await needed_by(self.buckets(), self.index, self._listed_chunks)
+        await self.indexes.catch_up_groups(deadline=trio.current_time() + CATCH_UP_S)
+        return await needed_by(self.buckets(), self.indexes.each(), self._listed_chunks)
 
     async def _listed_chunks(self, bucket: BucketFacts, content: Content) -> AsyncIterator[bytes]:
         """The names of all chunks of one object, those included that list others."""
@@ -433,11 +418,11 @@ class Files:
         async for ref in self._objects.refs_of(content, cipher):
             yield ref.name
 
-    # --- the ledger -------------------------------------------------------------------------------------------
+    # --- agreement --------------------------------------------------------------------------------------------
 
-    async def change(self, change: Change, deadline: float) -> Committed:
-        """Have the index take this. Raises as `Ledger.propose`."""
-        return await self._ledger.propose(ForPart(PART, FILES.encode(change)), deadline=deadline)
+    async def change(self, bucket_name: str, change: Change, deadline: float) -> Committed:
+        """Have the index of this bucket take this. Raises as `Ledger.propose`."""
+        return await self.indexes.change(bucket_name, change, deadline=deadline)
 
     def check_level(self, level: int) -> None:
         """Raises RefusedError unless every node knows the entries of this feature level."""

@@ -10,7 +10,7 @@ from mesh.errors import Kind
 from storage.index_entries import Past, StoredObject, Versioning
 
 PART = "files"
-"""Of the ledger."""
+"""Of the ledger; that of a group has its slot behind it (`part_of`)."""
 
 BUCKET_NAME = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
 """What every client of S3 takes, without the dots that certificates do not."""
@@ -19,7 +19,7 @@ KEY_BYTES_MAX = 1024
 """As S3 has it."""
 
 WEIGHT_MAX = 1024 * 1024 * 1024
-"""Of the records of all objects, as `weight_of` counts them: some four million small files."""
+"""Of the records of all objects of one group, as `weight_of` counts them: some four million small files."""
 
 OBJECT_OVERHEAD_BYTES = 200
 
@@ -30,6 +30,11 @@ VERSION_NAME = re.compile(r"[0-9a-f]{12}")
 
 SIZE_MAX = 2**63 - 1
 """Of all contents of a bucket: what a column holds."""
+
+
+def part_of(slot: int) -> str:
+    """The name of a group's index, in its log and on the disk."""
+    return f"{PART}.{slot}"
 
 
 def no_bucket(name: str) -> Refused:
@@ -50,7 +55,7 @@ def wrong_bucket_name(name: str) -> Refused:
 
 def too_many(weight_max: int) -> Refused:
     why = f"their names and places may take {weight_max >> 20} MiB"
-    return Refused("limit.objects", Kind.EXHAUSTED.value, "the mesh holds too many objects", why, "")
+    return Refused("limit.objects", Kind.EXHAUSTED.value, "the index of this bucket holds too many objects", why, "")
 
 
 def over_quota(name: str, quota_bytes: int) -> Refused:
@@ -101,7 +106,7 @@ def wrong_key(key: str) -> str:
 
 
 def version_number(versioning: Versioning, index: int) -> int:
-    """Of what is put or removed by this entry: the ledger's indexes rise, so later versions have higher numbers.
+    """Of what is put or removed by this entry: a log's indexes rise, so later versions have higher numbers.
 
     An even number has no name of its own: an object has at most one such version, and the next one takes its place.
     """

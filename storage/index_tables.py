@@ -1,4 +1,4 @@
-"""The index of all buckets: which objects there are, and where their bytes lie. A part of the ledger, on every trusted
+"""An index of buckets: which objects there are, and where their bytes lie. The part of one group, on every trusted
 node's disk, so that each can answer alone, and more objects may be there than memory holds.
 """
 
@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from consensus.groups.directory import GROUPS_LEVEL
 from consensus.ledger_entries import Result
 from consensus.ledger_facts import Context, conflict, done, missing, refused, usage
 from consensus.sqlite_part import ANSWER_TABLES, SqlitePart
@@ -74,9 +75,9 @@ WHOLE_INDEX = b"\x93\xabfiles.index"
 """How a snapshot began that held the index itself; no mark does."""
 
 
-def open_index(folder: Path, key: bytes, *, has_others: bool = True) -> SqlitePart[IndexTables]:
-    """The part of the ledger that is kept there; blocks. For `has_others` and what is raised see `SqlitePart`."""
-    return _IndexPart(PART, folder, partial(_open_state, key=key), IndexTables, has_others=has_others)
+def open_index(folder: Path, key: bytes, *, name: str = PART, has_others: bool = True) -> SqlitePart[IndexTables]:
+    """The part that is kept there; blocks. For `has_others` and what is raised see `SqlitePart`."""
+    return _IndexPart(name, folder, partial(_open_state, key=key), IndexTables, has_others=has_others)
 
 
 def _open_state(folder: Path, key: bytes) -> SqliteState:
@@ -257,6 +258,8 @@ class IndexTables:
             return usage("no bucket can have this quota", why)
         if self.bucket(change.name) is not None:
             return conflict(f"there is a bucket {change.name} already", "")
+        if context.feature_level >= GROUPS_LEVEL:  # this is the ledger's
+            return refused("bucket.elsewhere", "new buckets lie in groups of their own", hint="try again")
         self._buckets.make(change.name, change.bucket_id, context.time_ms, change.quota_bytes, number)
         return done(change.name)
 

@@ -10,8 +10,7 @@ from __future__ import annotations
 
 import random
 import struct
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 
 import trio
 
@@ -19,7 +18,7 @@ from storage.chunks import CHUNK_BYTES
 from storage.content import unpack_refs
 from storage.index_buckets import BucketFacts
 from storage.index_entries import Content, StoredObject
-from storage.index_tables import IndexTables
+from storage.indexes import Opened
 
 OBJECTS_AT_ONCE = 200
 """Are looked at in one turn of the loop."""
@@ -62,25 +61,33 @@ class NeededNames:
 
 async def needed_by(
     buckets: Sequence[BucketFacts],
-    opened: Callable[[], AbstractContextManager[IndexTables]],
+    indexes: Iterable[Opened],
     listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]],
 ) -> NeededNames:
     """The names of all chunks that any version of an object needs; raises what `listed` raises.
 
     Args:
         buckets: All of them, to know about how many there are.
-        opened: The index, for a moment.
+        indexes: That they are in.
         listed: The names of the chunks of an object that has too many to name them in the index.
     """
     about = sum(each.objects + each.old_versions + each.size_bytes // CHUNK_BYTES for each in buckets)
     needed = NeededNames(about, random.Random())
+    for opened in indexes:
+        await _add_all(needed, opened, listed)
+    return needed
+
+
+async def _add_all(
+    needed: NeededNames, opened: Opened, listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]]
+) -> None:
     after = "", "", 0
     while True:
         await trio.lowlevel.checkpoint()  # there may be millions
         with opened() as index:
             versions = index.all_versions(after=after, limit=OBJECTS_AT_ONCE)
         if not versions:
-            return needed
+            return
         after = versions[-1][0].name, versions[-1][1].past.key, versions[-1][1].number
         for bucket, version in versions:
             if not isinstance(version.past, StoredObject):

@@ -15,7 +15,7 @@ import trio
 
 from consensus.disk import NoSpace
 from consensus.ledger import Ledger
-from mesh.errors import ConflictError, FreecloudError, MissingError
+from mesh.errors import FreecloudError, MissingError
 from mesh.job import Job, Jobs
 from storage.bucket_keys import BucketKeys
 from storage.files import Files
@@ -125,12 +125,17 @@ class Rekey:
         """Seal a bucket anew; whether nothing is left to do."""
         try:
             await self._ledger.read_barrier(deadline=trio.current_time() + BEGIN_S)
-            found = [bucket.name for bucket in self._files.buckets() if bucket.bucket_id == bucket_id]
-            if found:
+            if not self._named(bucket_id):  # or its group has not told this node of it yet
+                await self._files.indexes.catch_up_groups(deadline=trio.current_time() + BEGIN_S)
+            if found := self._named(bucket_id):
+                await self._files.refresh(found[0])
                 await self.reseal(found[0])
             return not found or not self.old([self._files.bucket(found[0])])
         except FreecloudError:
             return False
+
+    def _named(self, bucket_id: str) -> list[str]:
+        return [bucket.name for bucket in self._files.buckets() if bucket.bucket_id == bucket_id]
 
     async def reseal(self, name: str) -> int:
         """Seal all objects of a bucket under its newest key that are not; returns how many were."""
@@ -155,7 +160,7 @@ class Rekey:
         while True:
             await trio.lowlevel.checkpoint()  # there may be millions, and few of them old
             bucket = self._files.bucket(name)
-            with self._files.index() as index:
+            with self._files.index(name) as index:
                 page = index.versions(bucket, after=after, limit=PAGE)
             newest = self._keys.generations(bucket.bucket_id)[0]
             for version in page:
@@ -181,19 +186,19 @@ class Rekey:
             buckets = self._files.buckets()
             await self.ask(bucket for bucket in buckets if len(bucket.sealed) > KEYS_MAX)
             for bucket in buckets:
-                with suppress(ConflictError, MissingError):  # it got another key meanwhile, or is gone
+                with suppress(FreecloudError):  # it got another key meanwhile, is gone, or its group has no quorum
                     if self._needless(bucket):
                         await self._forget(bucket.name)
 
     async def _forget(self, name: str) -> None:
-        """Of what an older key opens there is only ever less, for the ledger takes nothing that was sealed under it.
+        """Of what an older key opens there is only ever less, once the index takes nothing that was sealed under it.
         What is restored lies as its version does, which is there, too: it is never the first that a key opens.
 
-        So it is enough that this copy has all that there was when its newest key was made.
+        So it is enough that this copy has all that there was by then.
         """
-        await self._ledger.read_barrier(deadline=trio.current_time() + ASK_S)
+        taken_from = await self._files.indexes.retire_keys(name, deadline=trio.current_time() + ASK_S)
         bucket = self._files.bucket(name)  # nothing is awaited from here on, until the keys have been looked at
-        if needless := self._needless(bucket):
+        if needless := frozenset(each for each in self._needless(bucket) if each < taken_from):
             await self._keys.forget(bucket.bucket_id, needless, deadline=trio.current_time() + ASK_S)
 
     def _needless(self, bucket: BucketFacts) -> frozenset[int]:

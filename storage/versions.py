@@ -31,7 +31,7 @@ class Versions:
 
     async def keep(self, bucket_name: str, *, on: bool, deadline: float) -> None:
         """Have a bucket keep what its objects were from now on, or no longer; old versions stay."""
-        await self._change(SetVersioning(bucket_name, Versioning.ON if on else Versioning.OFF), deadline)
+        await self._change(bucket_name, SetVersioning(bucket_name, Versioning.ON if on else Versioning.OFF), deadline)
 
     def page(self, bucket_name: str, *, prefix: str, after: str, limit: int) -> tuple[list[Version], str]:
         """Some of a bucket's versions, as `IndexTables.versions` tells them, and `after` what to ask for more.
@@ -43,7 +43,7 @@ class Versions:
         if after and not (slash and number.isascii() and number.isdigit() and len(number) < NUMBER_DIGITS):
             raise UsageError("this is not what another page ended with", why=f"{after[:100]!r} was never told")
         bucket, limit = self._files.bucket(bucket_name), min(limit, KEYS_MAX)
-        with self._files.index() as index:
+        with self._files.index(bucket_name) as index:
             found = index.versions(bucket, prefix=prefix, after=(key, int(number or 0)), limit=limit)
         last = found[-1] if len(found) == limit else None
         return found, "" if last is None else f"{last.number}/{last.past.key}"
@@ -67,12 +67,12 @@ class Versions:
             ExhaustedError: The bucket may not hold so much.
         """
         _, number = self._find(bucket_name, key, name)
-        await self._change(RestoreVersion(bucket_name, key, number), deadline)
+        await self._change(bucket_name, RestoreVersion(bucket_name, key, number), deadline)
 
     async def remove(self, bucket_name: str, key: str, name: str, *, deadline: float) -> None:
         """For good. If it was the newest, the object is again what it was before that."""
         _, number = self._find(bucket_name, key, name)
-        await self._change(DeleteVersion(bucket_name, key, number), deadline)
+        await self._change(bucket_name, DeleteVersion(bucket_name, key, number), deadline)
 
     def _find(self, bucket_name: str, key: str, name: str) -> tuple[Past, int]:
         bucket = self._files.bucket(bucket_name)
@@ -80,12 +80,12 @@ class Versions:
             number = number_of(name)
         except ValueError as error:
             raise UsageError(f"{name[:100]!r} is the name of no version", hint=SEE) from error
-        with self._files.index() as index:
+        with self._files.index(bucket_name) as index:
             found = index.find_version(bucket, key, number)
         if found is None:
             raise error_of(no_version(key, bucket_name))
         return found
 
-    async def _change(self, change: Change, deadline: float) -> None:
+    async def _change(self, bucket_name: str, change: Change, deadline: float) -> None:
         self._files.check_level(VERSIONS_LEVEL)
-        await self._files.change(change, deadline)
+        await self._files.change(bucket_name, change, deadline)

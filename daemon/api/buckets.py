@@ -17,6 +17,7 @@ from daemon.api.auth import check_alive
 from daemon.api.body import check, json_of
 from daemon.api.conditions import matches, range_of, tags_of
 from daemon.api.digests import checked, digests_of
+from daemon.api.groups import group_states
 from daemon.api.operations import ARCHIVE, Call, Operation, schema
 from daemon.api.patience import CHANGE_S, change_deadline
 from daemon.documents.files import (
@@ -89,6 +90,7 @@ async def list_buckets(call: Call) -> Buckets:
             {
                 "name": bucket.name,
                 "created_at": when(bucket.created_ms),
+                "group": files.indexes.group_of(bucket.name),
                 "objects": bucket.objects,
                 "old_versions": bucket.old_versions,
                 "versioning": bucket.settings.versioning.value,
@@ -141,7 +143,7 @@ def _expiry_of(told: dict[str, Any]) -> Expiry:
 
 async def remove_bucket(call: Call) -> BucketChanged:
     name = call.path("bucket")
-    await call.services.files.refresh()
+    await call.services.files.refresh(name)
     await call.services.files.remove_bucket(name, deadline=change_deadline(call.services))
     return {"name": name}
 
@@ -156,7 +158,7 @@ def limit_of(call: Call) -> int:
 
 async def list_objects(call: Call) -> ObjectPage:
     limit, files = limit_of(call), call.services.files
-    await files.refresh()
+    await files.refresh(call.path("bucket"))
     page = files.page(
         call.path("bucket"),
         prefix=call.query("prefix"),
@@ -199,7 +201,7 @@ async def _check_room(services: Services, announced_bytes: int) -> None:
     offers = services.ledger.state.layout.offers
     if announced_bytes < LARGE_BYTES or not offers:
         return
-    await services.files.refresh()
+    await services.files.indexes.refresh_ledger()  # the copies of groups are seconds old at most, and this is a guess
     all_bytes = sum(offer.weight for offer in offers.values()) * MIB // min(COPIES, len(offers))
     # What compresses, and what is there twice, takes less than its size; and all nodes are about as full as this one.
     held_bytes = sum(bucket.size_bytes for bucket in services.files.buckets())
@@ -237,7 +239,7 @@ async def contents(call: Call, bucket: str, key: str, version: str | None = None
     """An object's bytes, or a part of them, or those of an old version; a HEAD is answered by the same, without."""
     headers = call.headers
     files = call.services.files
-    await files.refresh()
+    await files.refresh(bucket)
     stored = files.find(bucket, key) if version is None else call.services.versions.find(bucket, key, version)
     size = stored.content.size_bytes
     wanted = tags_of(headers.get("if-match"))
@@ -283,7 +285,7 @@ async def remove_object(call: Call) -> ObjectRemoved:
     if version is not None:
         if expected:
             raise UsageError("a version is removed on no condition", why="it never changes")
-        await services.files.refresh()
+        await services.files.refresh(bucket)
         await services.versions.remove(bucket, key, version, deadline=change_deadline(services))
     else:
         await services.files.delete(bucket, key, expected, deadline=change_deadline(services))
@@ -294,7 +296,7 @@ async def rekey(call: Call) -> Rekeying:
     """Of the bucket that is named, or of all."""
     name = (await json_of(call, REKEY)).get("bucket")
     files, work = call.services.files, call.services.rekey
-    await files.refresh()
+    await files.refresh(name or None)
     old = [bucket for bucket in ([files.bucket(name)] if name else files.buckets()) if work.old([bucket])]
     await work.ask(old)
     return {"buckets": [bucket.name for bucket in old], "objects": work.old(old)}
@@ -311,6 +313,7 @@ async def files_status(call: Call) -> FilesStatus:
     return {
         "copies": COPIES,
         "holders": holders,
+        "groups": group_states(services),
         "moving": 0 if table is None else len(table.moving()),
         "pieces_here": here.chunks,
         "bytes_here": here.stored_bytes,

@@ -7,13 +7,14 @@ from consensus.ledger_entries import RemoveMember
 from consensus.records import Member
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
+from daemon.api.clock import deadline_in
 from daemon.api.nodes import change_of
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
-from daemon.api.views import find_member, observed
+from daemon.api.views import find_member, living_in, observed
 from daemon.documents.nodes import NodeDraining, NodeLeaving, NodeRemoved
 from daemon.services import Services
-from mesh.errors import RefusedError
+from mesh.errors import RefusedError, UnavailableError
 from mesh.names import NodeId
 from storage.places import ENOUGH, others_in
 
@@ -21,6 +22,9 @@ DRAIN = schema(("on",), on="boolean")
 REMOVE = schema((), force="string")
 
 HERE = ("alive", "suspect")
+
+GROUPS_S = 3.0
+"""For a group to answer, an election included; one that does not has no quorum to lose."""
 
 
 async def drain_node(call: Call) -> NodeDraining:
@@ -80,9 +84,15 @@ async def remove_node(call: Call) -> NodeRemoved:
         )
     relies_on: frozenset[NodeId] = frozenset()
     if call.query("force") != member.node_id:
-        relies_on = frozenset(await _leave_a_quorum(services, member)) | _leave_the_files(services, member)
+        relies_on = frozenset(await _leave_a_quorum(services, member))
+        # A copy that sleeps may know the voters of before, and none of the files.
+        unknown = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
+        if unknown or any(bucket.objects or bucket.old_versions for bucket in services.files.buckets()):
+            relies_on |= _leave_the_files(services, member)
+        relies_on |= await _leave_the_groups(services, member)
     entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
     await services.ledger.propose(entry, deadline=change_deadline(services))
+    await services.groups.retire_keys_of_all(deadline=deadline_in(GROUPS_S))
     return {"name": member.name, "id": member.node_id}
 
 
@@ -109,6 +119,27 @@ async def _leave_a_quorum(services: Services, member: Member) -> tuple[NodeId, .
     return tuple(alive)
 
 
+async def _leave_the_groups(services: Services, member: Member) -> frozenset[NodeId]:
+    """The same for the groups beside the ledger, which have voters of their own.
+
+    Raises:
+        UnavailableError: Some still need it; it goes on draining.
+    """
+    deadline, groups = change_deadline(services), services.groups
+    if not _could_vote(services, member):
+        return frozenset()  # the ledger refuses to lose its last trusted member
+    if groups.leaning_on(member.node_id, living_in(services)):
+        await services.ledger.propose(change_of(member.node_id, draining=True), deadline=deadline)
+    if slots := await groups.until_free_of(member.node_id, lambda: living_in(services), deadline=deadline):
+        raise UnavailableError(
+            f"{member.name} is still needed for the quorum of group {slots[0]}, and was not removed",
+            why="its voters were not changed in time",
+            hint=f"it is draining: try again, or take it back with `freecloud nodes drain {member.name} --off`",
+        )
+    voters = {voter for hosted in groups.hosted.values() for voter in hosted.quorum().voters}
+    return frozenset(voters & living_in(services) - {member.node_id}) if member.node_id in voters else frozenset()
+
+
 def _could_vote(services: Services, but: Member) -> list[NodeId]:
     """Who would take the place of the only voter."""
     others = services.ledger.state.active_members().values()
@@ -124,7 +155,7 @@ def _leave_the_files(services: Services, member: Member) -> frozenset[NodeId]:
         RefusedError: Files would be left in too few places (rule F3).
     """
     table = services.ledger.state.layout.table
-    if table is None or not any(bucket.objects or bucket.old_versions for bucket in services.files.buckets()):
+    if table is None:
         return frozenset()
     others = [other for other in services.ledger.state.active_members().values() if other.trusted]
     here = {other.node_id for other in others if observed(services, other.node_id).state in HERE}

@@ -6,7 +6,13 @@ that was shown, so that two people who act at once open one epoch, not two.
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
+import trio
+
 from consensus.beginnings import epoch_number, term_in_epoch
+from consensus.groups.directory import SLOT_BITS
+from consensus.groups.recovery import Remains
 from consensus.recovery import Survivor
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
@@ -17,7 +23,7 @@ from daemon.services import Services
 from mesh.errors import RefusedError
 from mesh.names import NodeId
 
-RECOVER = schema(("mesh_id", "epoch"), mesh_id="string", epoch="integer")
+RECOVER = schema(("mesh_id", "epoch"), mesh_id="string", epoch="integer", groups="integer[]")
 
 LOOK_S = 5.0
 """Each survivor has three seconds to answer."""
@@ -28,8 +34,38 @@ RECOVER_S = 30.0
 
 async def look(call: Call) -> RecoveryPlan:
     services = call.services
-    survivors = await services.ledger.survivors(deadline=deadline_in(LOOK_S))
-    return plan_document(services, survivors)
+    survivors, lost = await _look_around(services)
+    plan = plan_document(services, survivors)
+    plan["groups"] = sorted(map(_slot_of, lost))
+    if lost and not plan["leaderless"]:
+        what = f"{_groups(lost)} of the index of files {'has' if len(lost) == 1 else 'have'} no quorum"
+        then = "each would go on from the best copy that answers; what only the absent hold is given up"
+        plan["leaderless"], plan["text"] = True, f"{_absent(services, survivors)}. The ledger works, but {what}: {then}"
+    elif lost:
+        plan["text"] += f". So would {_groups(lost)} of the index of files, each from its own best copy"
+    return plan
+
+
+async def _look_around(services: Services) -> tuple[tuple[Survivor, ...], dict[int, list[Remains]]]:
+    """The survivors of the ledger, and those of the other groups that are lost; each takes seconds."""
+    survivors: list[Survivor] = []
+
+    async def ask() -> None:
+        survivors.extend(await services.ledger.survivors(deadline=deadline_in(LOOK_S)))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ask)
+        lost = await services.group_recovery.lost(deadline=deadline_in(LOOK_S))
+    return tuple(survivors), lost
+
+
+def _slot_of(number: int) -> int:
+    return number % (1 << SLOT_BITS)
+
+
+def _groups(numbers: Collection[int]) -> str:
+    slots = ", ".join(str(slot) for slot in sorted(map(_slot_of, numbers)))
+    return f"group {slots}" if len(numbers) == 1 else f"groups {slots}"
 
 
 def plan_document(services: Services, survivors: tuple[Survivor, ...]) -> RecoveryPlan:
@@ -54,6 +90,7 @@ def plan_document(services: Services, survivors: tuple[Survivor, ...]) -> Recove
         "epoch": epoch_number(best.epoch),
         "next_epoch": next_epoch,
         "leaderless": hearing is None,
+        "groups": [],
         "survivors": [_row(services, survivor, best) for survivor in survivors],
         "text": text,
     }
@@ -107,7 +144,20 @@ async def recover(call: Call) -> Recovered:
     mesh = services.ledger.state.mesh
     if mesh is None or wanted["mesh_id"] != mesh.mesh_id:
         raise RefusedError("that is not the id of this mesh", hint="see `freecloud status --json`", code="recover.mesh")
-    best = await services.ledger.recover(wanted["epoch"], deadline=deadline_in(RECOVER_S))
+    deadline = deadline_in(RECOVER_S)
+    survivors, lost = await _look_around(services)
+    shown = (wanted.get("groups") or ()) if wanted["epoch"] == epoch_number(survivors[0].epoch) + 1 else ()
+    lost = {number: remains for number, remains in lost.items() if _slot_of(number) in shown}
+    leader = next((survivor.leader for survivor in survivors if survivor.leader is not None), None)
+    stays = survivors[0].node_id if leader is None else None
+    for remains in lost.values():  # first: a copied home takes part in them again as soon as the ledger has named it
+        await services.group_recovery.recover(remains, stays=stays, deadline=deadline)
+    if lost and leader is not None:
+        await services.group_recovery.see_through(lost, deadline=deadline)
+        text = f"{_groups(lost)} of the index of files went on; the ledger is as it was"
+        return {"epoch": epoch_number(mesh.epoch), "leader": _name(services, leader), "text": text}
+    best = await services.ledger.recover(wanted["epoch"], deadline=deadline)
+    await services.group_recovery.see_through(lost, deadline=deadline)
     opened = services.ledger.state.mesh
     epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
     text = f"epoch {epoch} is open, from the log of {_name(services, best)}"

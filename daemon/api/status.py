@@ -9,9 +9,10 @@ from math import inf
 import trio
 
 from consensus.beginnings import epoch_number
+from consensus.raft.quorum import is_quorum
 from consensus.records import Member, MemberStatus, ReleaseState
 from daemon.api.operations import Call, Operation
-from daemon.api.views import app_summary, observed, state_of
+from daemon.api.views import app_summary, living_in, observed, state_of
 from daemon.documents.apps import AppSummary
 from daemon.documents.status import DatabaseUse, Quorum, SeenNode, Status
 from daemon.filing import LIED
@@ -126,6 +127,22 @@ def _trouble(app: AppSummary) -> Iterator[str]:
         yield f"{app['healthy']} of {app['replicas']} replicas healthy; {see}"
 
 
+def _of_groups(services: Services) -> Iterator[str]:
+    """What is wrong with the groups beside the ledger, and not with that as well."""
+    hosted = sorted(services.groups.hosted.items())
+    living = list(living_in(services)) if hosted else []
+    lost = [str(slot) for slot, each in hosted if not is_quorum(each.group.configuration, living)]
+    if lost and services.ledger.leader is not None:
+        yield (
+            f"too few voters answer of group {', '.join(lost)}: the buckets there can be neither read nor changed; "
+            "see `freecloud storage status` (if they are lost for good: `freecloud recover`)"
+        )
+    for slot, each in hosted:
+        if not each.state.is_complete:
+            why = each.copies.why or "it is on its way"
+            yield f"this node fetches the index of files of group {slot} from another one: {why}"
+
+
 def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     state = services.ledger.state
     found = []
@@ -169,6 +186,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(services.headroom.warnings())
     if why := services.ledger.lacking():
         found.append(f"this node fetches the index of files from another one, and takes no part until it has it: {why}")
+    found.extend(_of_groups(services))
     if services.ledger.statistics().read_only:
         found.append("the disk of this node is full: it takes no changes; with some space freed it goes on by itself")
     if services.sandbox == "none":

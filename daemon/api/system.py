@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import trio
 
+from consensus.groups.directory import SLOTS
+from consensus.groups.placement import wished_voters
 from consensus.ledger_entries import ChangeMember
 from consensus.records import MemberStatus
 from daemon.api.answers import LINES, Emit, Lines
@@ -11,7 +13,7 @@ from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import CHANGE_S, change_deadline
-from daemon.api.views import observed
+from daemon.api.views import living_in, observed
 from daemon.documents.system import Job, Jobs, StopLine
 from daemon.returning import forget_drained, note_drained
 from daemon.services import Services
@@ -80,7 +82,12 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> N
             await services.ledger.transfer_leadership(deadline=deadline_in(5))
         except FreecloudError as error:
             await emit(_line(f"leadership was not taken over: {error}"))
-    await _leave_one_voter(services, deadline_in(VOTERS_S))
+    deadline = deadline_in(VOTERS_S)
+    await _leave_one_voter(services, deadline)
+    if others and services.ledger.leader is not None and wished_voters(SLOTS[0], services.ledger.state) - {me}:
+        await services.groups.until_others_lead(deadline=deadline)
+        if slots := await services.groups.until_free_of(me, lambda: living_in(services), deadline=deadline):
+            await emit(_line(f"the buckets of group {', '.join(map(str, slots))} have no quorum until it is back"))
 
 
 async def _set_draining(services: Services, on: bool, deadline: float) -> None:

@@ -19,7 +19,7 @@ RESTORE = schema(("key", "version"), key="string", version="string")
 
 async def list_versions(call: Call) -> VersionPage:
     limit = limit_of(call)
-    await call.services.files.refresh()
+    await call.services.files.refresh(call.path("bucket"))
     found, after = call.services.versions.page(
         call.path("bucket"), prefix=call.query("prefix"), after=call.query("after"), limit=limit
     )
@@ -40,7 +40,7 @@ def _document(version: Version) -> ObjectVersion:
 
 async def restore_version(call: Call) -> ObjectRestored:
     services, wanted = call.services, await json_of(call, RESTORE)
-    await services.files.refresh()
+    await services.files.refresh(call.path("bucket"))
     bucket, key, version = call.path("bucket"), wanted["key"], wanted["version"]
     await services.versions.restore(bucket, key, version, deadline=change_deadline(services))
     return {"bucket": bucket, "key": key, "version": version}

@@ -224,3 +224,9 @@ def app_urls(services: Services, name: str) -> list[str]:
     address = services.addresses["ingress"]
     port = address.rpartition(":")[2]
     return [f"http://{name}.localhost:{port}/", f"http://{address}/apps/{name}/"]
+
+
+def living_in(services: Services) -> set[NodeId]:
+    """The members that answer, as far as this node can tell."""
+    members = services.ledger.state.active_members()
+    return {node_id for node_id in members if observed(services, node_id).state in ("alive", "suspect")}

@@ -20,6 +20,7 @@ class Bucket(TypedDict):
     name: str  # what it is called
     created_at: str  # when it was made: ISO 8601, UTC
     objects: int  # how many it holds
+    group: int  # that agrees on its objects, 1 to 16; 0: the ledger, for it is older than groups
     old_versions: int  # what these were, and others that were removed
     versioning: Literal["never", "on", "off"]  # whether such are kept from now on; "never": and there are none
     expiry: list[Expiry]  # what goes by itself; each for another prefix
@@ -109,6 +110,23 @@ class HolderState(TypedDict):
     answers: bool  # False: its partitions may have a copy less, until it is back or they were made anew elsewhere
 
 
+class GroupState(TypedDict):
+    """One of the Raft groups that agree on which objects there are, as this node's copy of it has it."""
+
+    group: int  # 1 to 16; a bucket's name says which one it lies in
+    leader: str | None  # its name; null: there is none, or this node only copies and has not asked lately
+    voters: list[str]  # by name
+    moving: bool  # they are not yet those that the ring gives it
+    asleep: bool  # here: it has no timer
+    index: int  # of the last entry that is applied here
+
+
+class Groups(TypedDict):
+    """The groups that a bucket was ever made in."""
+
+    groups: list[GroupState]  # by their numbers
+
+
 class Rekeying(TypedDict):
     """What is sealed anew from now on, in the background."""
 
@@ -121,6 +139,7 @@ class FilesStatus(TypedDict):
 
     copies: int  # that each piece is to have
     holders: list[HolderState]  # which nodes hold them now, or will
+    groups: list[GroupState]  # those that a bucket was ever made in
     moving: int  # partitions of which a copy is on its way to another node
     pieces_here: int  # copies on this node
     bytes_here: int  # that they take

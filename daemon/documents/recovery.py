@@ -22,7 +22,8 @@ class RecoveryPlan(TypedDict):
     mesh_id: str | None  # to be typed by whoever wants it; null until this node has learnt it
     epoch: int  # the present one
     next_epoch: int  # the one that it would open
-    leaderless: bool  # false: a survivor hears a leader, and there is nothing to recover
+    leaderless: bool  # false: the ledger and all other groups have their quorums, and there is nothing to recover
+    groups: list[int]  # beside the ledger, that have lost their majority; only those that are named again go on
     survivors: list[Survivor]  # the best copy of the ledger first
     text: str  # all this in a sentence
 

@@ -9,19 +9,23 @@ from typing import Any
 
 from consensus.beginnings import LEDGER_GROUP
 from consensus.disk import RealDisk
+from consensus.group_effects import StateMachine
+from consensus.groups.state import GroupState, genesis
 from consensus.ledger_state import LedgerState
 from consensus.log_store import LogStore
 from consensus.raft.messages import EntryKind
 from consensus.snapshot_store import SnapshotStore
+from consensus.sqlite_part import SqlitePart
 from daemon.bucket_keys import SealedBucketKeys
 from daemon.home import Home
 from daemon.keys import KeyHolder
 from daemon.sealed_secrets import SealedSecrets
 from mesh.identity import load_identity
 from storage.bucket_keys import BucketKey
+from storage.index_buckets import BucketFacts
 from storage.index_entries import StoredObject
-from storage.index_rules import PART
-from storage.index_tables import open_index
+from storage.index_rules import PART, part_of
+from storage.index_tables import IndexTables, open_index
 from storage.shelf import Shelf
 
 
@@ -32,19 +36,19 @@ class OpenedHome:
         home = Home(folder)
         identity = load_identity(home.identity)
         log = LogStore.open(RealDisk(home.log), identity.derive_key("log"), random_bytes=os.urandom)
-        self._index = open_index(home.parts / PART, identity.derive_key(f"part:{PART}:{log.store_id.hex()}"))
-        self._state = LedgerState(parts=[self._index])
-        recovered = log.recovered(LEDGER_GROUP)
         snapshots = SnapshotStore(RealDisk(home.snapshots), identity.derive_key("snapshots"), random_bytes=os.urandom)
-        if (snapshot := snapshots.newest(LEDGER_GROUP, covering=recovered.base)) is not None:
-            self._state.restore(snapshot[1])
-        for entry in recovered.entries:
-            if entry.index <= self._state.applied:
-                continue
-            if entry.kind is EntryKind.NORMAL:
-                self._state.apply(entry.index, entry.term, entry.payload)
-            else:
-                self._state.advance(entry.index)
+
+        def index(name: str) -> SqlitePart[IndexTables]:
+            return open_index(home.parts / name, identity.derive_key(f"part:{name}:{log.store_id.hex()}"), name=name)
+
+        self._indexes = [index(PART)]
+        self._state = LedgerState(parts=self._indexes)
+        _replay(self._state, LEDGER_GROUP, log, snapshots)
+        for slot, record in self._state.directory.groups.items():
+            self._indexes.append(index(part_of(slot)))
+            state = GroupState(self._indexes[-1])
+            state.restore(genesis(record)[1])
+            _replay(state, record.number, log, snapshots)
         ledger: Any = SimpleNamespace(state=self._state)
         self._keys = SealedBucketKeys(ledger, SealedSecrets(ledger, KeyHolder(identity)))
         self.chunks = Shelf(home.chunks)
@@ -52,20 +56,39 @@ class OpenedHome:
 
     def close(self) -> None:
         """Let its daemon have it again."""
-        self._index.rest()
+        for index in self._indexes:
+            index.rest()
         self.chunks.close()
 
     def bucket_keys(self, bucket: str) -> list[BucketKey]:
         """All keys of the bucket that this node can open."""
-        with self._index.reading() as index:
-            facts = index.bucket(bucket)
-        assert facts is not None
+        _, facts = self._bucket(bucket)
         generations = self._keys.generations(facts.bucket_id)
         return [BucketKey(each, self._keys.open(facts.bucket_id, each)) for each in generations]
 
     def find(self, bucket: str, key: str) -> StoredObject:
-        with self._index.reading() as index:
-            facts = index.bucket(bucket)
-            stored = None if facts is None else index.find(facts, key)
+        part, facts = self._bucket(bucket)
+        with part.reading() as index:
+            stored = index.find(facts, key)
         assert stored is not None
         return stored
+
+    def _bucket(self, name: str) -> tuple[SqlitePart[IndexTables], BucketFacts]:
+        for part in self._indexes:
+            with part.reading() as index:
+                if part.applied and (facts := index.bucket(name)) is not None:
+                    return part, facts
+        raise AssertionError(f"no index has a bucket {name}")
+
+
+def _replay(state: StateMachine, group: int, log: LogStore, snapshots: SnapshotStore) -> None:
+    recovered = log.recovered(group)
+    if (snapshot := snapshots.newest(group, covering=recovered.base)) is not None:
+        state.restore(snapshot[1])
+    for entry in recovered.entries:
+        if entry.index <= state.applied:
+            continue
+        if entry.kind is EntryKind.NORMAL:
+            state.apply(entry.index, entry.term, entry.payload)
+        else:
+            state.advance(entry.index)

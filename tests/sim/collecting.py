@@ -248,7 +248,7 @@ class Schedule:
 
 def _versions(life: Life) -> list[Version]:
     """Of all objects, as they are now and as they were."""
-    with life.files.index() as index:
+    with life.files.index(BUCKET) as index:
         bucket = index.bucket(BUCKET)
         assert bucket is not None, "it was made first"
         return index.versions(bucket, limit=10 * STEPS_MAX)

@@ -35,6 +35,7 @@ from storage.files import Files
 from storage.guest_copies import GuestCopies
 from storage.guest_store import GuestStore
 from storage.holders import Holder
+from storage.indexes import Indexes
 from storage.objects import Objects
 from storage.packed_segments import PackedSegments
 from storage.places import Places
@@ -286,7 +287,9 @@ class Life(_Server):
             check_copy=lambda: None,
         )
         self.uploads = Uploads(peers, server, members=lambda: members, boottime=trio.current_time)
-        self.files = Files(ledger, world.keys, Objects(self.copies), self.uploads, boottime=trio.current_time)
+        self.files = Files(
+            ledger, Indexes(ledger), world.keys, Objects(self.copies), self.uploads, boottime=trio.current_time
+        )
         self.upkeep = Upkeep(
             me,
             shelf,

@@ -78,11 +78,12 @@ from storage.index_tables import open_index
 home = Path(sys.argv[1])
 me = load_identity(home / "identity")
 log = LogStore.open(RealDisk(home / "log"), me.derive_key("log"), random_bytes=os.urandom)
-key = me.derive_key(f"part:files:{log.store_id.hex()}")
-index = open_index(home / "parts/files", key, has_others=False)
-index.settle()
-index.rest()
-connect(index._state._path, index._state._key).wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+for folder in (home / "parts").glob("files*"):
+    if any(folder.iterdir()):
+        index = open_index(folder, me.derive_key(f"part:{folder.name}:{log.store_id.hex()}"), has_others=False)
+        index.settle()
+        index.rest()
+        connect(index._state._path, index._state._key).wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
 """
 """For that program, too. The write-ahead log of the index would be half of the archive; that of SQL stays."""
 

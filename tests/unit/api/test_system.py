@@ -44,6 +44,7 @@ async def test_a_node_whose_copy_of_the_ledger_does_not_name_it_yet_can_be_stopp
         ledger=SimpleNamespace(
             state=SimpleNamespace(active_members=lambda: {first.node_id: first}),
             is_leader=False,
+            leader=None,
             quorum=lambda: SimpleNamespace(has_leader=False, voters=(first.node_id,)),
         ),
         gossip=SimpleNamespace(view=lambda: {first.node_id: view}),

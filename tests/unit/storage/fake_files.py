@@ -22,6 +22,7 @@ from storage.chunks import ChunkCipher
 from storage.files import VERSIONS_LEVEL, Files
 from storage.index_entries import Content
 from storage.index_tables import open_index
+from storage.indexes import Indexes
 from storage.objects import Written
 from storage.uploads import Uploads
 
@@ -163,7 +164,7 @@ def fake_files(folder: Path, objects: Any = None) -> tuple[Files, FakeLedger, Fa
     told: Any = ledger
     kept: Any = objects or FakeObjects()
     uploads = lone_uploads(lambda: ledger.slept_s)
-    return Files(told, keys, kept, uploads, boottime=lambda: ledger.slept_s), ledger, keys
+    return Files(told, Indexes(told), keys, kept, uploads, boottime=lambda: ledger.slept_s), ledger, keys
 
 
 def lone_uploads(boottime: Callable[[], float] = trio.current_time) -> Uploads:

@@ -171,7 +171,9 @@ async def test_a_clock_that_jumps_costs_nothing(tmp_path: Path, monkeypatch: pyt
 async def test_whoever_comes_to_lead_knows_which_jump_is_new(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with place_in(tmp_path, monkeypatch) as place, trio.open_nursery() as nursery:
         await place.put("a")
-        await place.files.change(SetExpiry("photos", (Expiry("", 7 * DAY_S, None, 0),)), 1)  # through another node
+        await place.files.change(
+            "photos", SetExpiry("photos", (Expiry("", 7 * DAY_S, None, 0),)), 1
+        )  # through another node
         place.ledger.is_leader = False
         nursery.start_soon(place.expirer.run)
         await trio.sleep(LOOK_EVERY_S + 1)

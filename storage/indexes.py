@@ -1,0 +1,216 @@
+"""Where a bucket's index lies: in one of sixteen groups, by its name (rule F2), so that all about it has one order.
+
+Buckets that were made before there were groups stay where they are, in the ledger's own log. No more come there, so a
+copy of the ledger that knows of groups knows all of those.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from functools import lru_cache, partial
+from math import inf
+
+import trio
+
+from consensus.apply_credentials import OLD_SEAL
+from consensus.groups.directory import GROUPS_LEVEL, SLOTS
+from consensus.groups.hosted import HostedGroup
+from consensus.groups.placement import ARC
+from consensus.groups.service import Groups
+from consensus.groups.steward import seals_of
+from consensus.layout.table import partition_of
+from consensus.ledger import Ledger
+from consensus.ledger_entries import ForPart
+from consensus.outcomes import Committed
+from consensus.sqlite_part import SqlitePart
+from mesh.errors import FreecloudError, UnavailableError
+from storage.incoming import error_of
+from storage.index_buckets import FOUND_MAX
+from storage.index_entries import FILES, Change, MakeBucket
+from storage.index_rules import PART, no_bucket
+from storage.index_tables import IndexTables
+
+FRESH_S = 2.0
+"""For the leader to say how new a copy has to be. It does so in milliseconds, or there is none."""
+
+FRESH_S_MAX = 8.0
+"""As long as this node knows one: a loaded machine, or one whose leader has just died."""
+
+Log = Ledger | HostedGroup
+Opened = Callable[[], AbstractContextManager[IndexTables]]
+"""One index of this node, for a moment. Raises UnavailableError if it has none for now."""
+
+
+@lru_cache(FOUND_MAX)
+def slot_of(bucket_name: str) -> int:
+    """Of the group that a bucket of this name lies in, for ever: the one on whose arc of the ring the name falls."""
+    return SLOTS[partition_of(bucket_name.encode(errors="surrogatepass")) // ARC]
+
+
+class Indexes:
+    """All of them, from this node.
+
+    Args:
+        ledger: Has the old one, and names the groups.
+        groups: Have the others; None: this mesh is of before there were any.
+    """
+
+    def __init__(self, ledger: Ledger, groups: Groups | None = None) -> None:
+        self._ledger = ledger
+        self._groups = groups
+
+    # --- this node's copies -----------------------------------------------------------------------------------
+
+    def of(self, bucket_name: str) -> AbstractContextManager[IndexTables]:
+        """The one that a bucket of this name is in, if there is such a bucket.
+
+        Raises:
+            MissingError: There is no such index, and hence no such bucket.
+            UnavailableError: This node has no copy for now.
+        """
+        log = self._log_of(bucket_name)
+        if log is None and slot_of(bucket_name) in self._ledger.state.directory.groups:
+            raise UnavailableError("this node has not opened the index of this bucket yet", hint="ask another node")
+        if log is None:
+            raise error_of(no_bucket(bucket_name))
+        return self._opened(log)
+
+    def each(self) -> Iterator[Opened]:
+        """Those that have ever had anything; the others stay closed."""
+        logs: list[Log] = [self._ledger, *(() if self._groups is None else self._groups.hosted.values())]
+        parts = [(log, self._part_of(log)) for log in logs]
+        return (partial(self._opened, log) for log, part in parts if part.applied or part.wanted is not None)
+
+    def group_of(self, bucket_name: str) -> int:
+        """The slot of the group that a bucket lies in; 0: in the ledger."""
+        return 0 if self._log_of(bucket_name) is self._ledger else slot_of(bucket_name)
+
+    def _log_of(self, bucket_name: str) -> Log | None:
+        """As this node knows it; None: a group that was not founded."""
+        mesh = self._ledger.state.mesh
+        if self._groups is None or mesh is None or mesh.feature_level < GROUPS_LEVEL:
+            return self._ledger
+        if (old := self._part_of(self._ledger)).applied or old.wanted is not None:
+            with self._opened(self._ledger) as index:
+                if index.bucket(bucket_name) is not None:
+                    return self._ledger
+        return self._groups.hosted.get(slot_of(bucket_name))
+
+    def _part_of(self, log: Log) -> SqlitePart[IndexTables]:
+        part = log.part if isinstance(log, HostedGroup) else log.state.part(PART)
+        assert isinstance(part, SqlitePart), "the part of this name is an index"
+        return part
+
+    def _opened(self, log: Log) -> AbstractContextManager[IndexTables]:
+        part = self._part_of(log)
+        if part.wanted is not None:
+            why = "it fetches the index of all files from another one"
+            raise UnavailableError("this node does not know which files there are", why=why, hint="ask another node")
+        if self._groups is not None and isinstance(log, HostedGroup):
+            self._groups.note_used(log.slot)
+        return part.reading()
+
+    # --- bringing them up to date -----------------------------------------------------------------------------
+
+    async def refresh(self, bucket_name: str) -> None:
+        """Bring a bucket up to what was finished before this call, or let it be if the mesh has no leader.
+
+        Raises:
+            UnavailableError: It has one, and the bucket's did not answer. What is read would be old, untold.
+        """
+        log = self._at_hand(bucket_name)
+        if not isinstance(log, HostedGroup):
+            await self.refresh_ledger()
+            log = await self._group_of(bucket_name, trio.current_time() + FRESH_S_MAX)
+        if log is not None:
+            await self._refresh(log)
+
+    async def refresh_ledger(self) -> None:
+        """The same for the ledger, and the keys in it."""
+        await self._refresh(self._ledger)
+
+    async def refresh_all(self) -> None:
+        """The same for all buckets."""
+        await self.refresh_ledger()
+        last = trio.current_time() + FRESH_S_MAX
+        while self._groups is not None and self._ledger.leader is not None:
+            failures = await self._groups.read_barriers(deadline=min(last, trio.current_time() + FRESH_S))
+            if not failures:
+                return
+            if trio.current_time() >= last:
+                raise failures[min(failures)]
+
+    async def catch_up_groups(self, *, deadline: float) -> None:
+        """Behind a barrier of the ledger, one of all groups; raises as that. For who may not go by an old copy."""
+        if self._groups is not None and (failures := await self._groups.read_barriers(deadline=deadline)):
+            raise failures[min(failures)]
+
+    async def _refresh(self, log: Log) -> None:
+        if log.is_newest():
+            return
+        last = trio.current_time() + FRESH_S_MAX
+        while True:
+            try:
+                await log.read_barrier(deadline=min(last, trio.current_time() + FRESH_S))
+            except UnavailableError:
+                if self._ledger.leader is None:
+                    return
+                if trio.current_time() >= last:
+                    raise
+            else:
+                return
+
+    def _at_hand(self, bucket_name: str) -> Log | None:
+        """`_log_of`; the ledger while its own index is being fetched, for that is what has to be waited for."""
+        try:
+            return self._log_of(bucket_name)
+        except UnavailableError:
+            return self._ledger
+
+    async def _group_of(self, bucket_name: str, deadline: float) -> HostedGroup | None:
+        """Of a bucket that is not in the ledger; it may have been named just now."""
+        if self._groups is None or self._at_hand(bucket_name) is self._ledger:
+            return None
+        return await self._groups.open(slot_of(bucket_name), deadline=deadline)
+
+    # --- changing ---------------------------------------------------------------------------------------------
+
+    async def change(self, bucket_name: str, change: Change, *, sealed_under: int = 0, deadline: float) -> Committed:
+        """Have the index of this bucket take this. Raises as `Ledger.propose`; for `sealed_under` see `ForPart`."""
+        payload, log = FILES.encode(change), self._at_hand(bucket_name)
+        if log is self._ledger:
+            try:
+                return await self._ledger.propose(ForPart(PART, payload, sealed_under), deadline=deadline)
+            except FreecloudError as error:
+                if self._groups is None or error.stable_code not in ("bucket.missing", "bucket.elsewhere"):
+                    raise
+                await self._ledger.read_barrier(deadline=deadline)  # it was removed there, or groups have come since
+                if self._at_hand(bucket_name) is self._ledger:
+                    raise
+        if not isinstance(log, HostedGroup):
+            log = await self._find_group(bucket_name, founds=isinstance(change, MakeBucket), deadline=deadline)
+        if 0 < sealed_under < seals_of(self._ledger.state).generation:  # its leader may not have heard of that yet
+            raise error_of(OLD_SEAL)
+        return await log.propose(ForPart(log.part.name, payload, sealed_under), deadline=deadline)
+
+    async def _find_group(self, bucket_name: str, *, founds: bool, deadline: float) -> HostedGroup:
+        assert self._groups is not None, "without them all lies in the ledger"
+        if founds:
+            return await self._groups.found(slot_of(bucket_name), deadline=deadline)
+        await self._ledger.read_barrier(deadline=deadline)
+        hosted = await self._groups.open(slot_of(bucket_name), deadline=deadline)
+        if hosted is None:
+            raise error_of(no_bucket(bucket_name))
+        return hosted
+
+    async def retire_keys(self, bucket_name: str, *, deadline: float) -> float:
+        """Have this copy know all that will ever lie under the keys before the generation that is returned.
+
+        The ledger takes nothing under an old key by itself, so there a barrier is enough for all but the newest.
+        """
+        await self._ledger.read_barrier(deadline=deadline)
+        hosted = await self._group_of(bucket_name, deadline)
+        if self._groups is None or hosted is None:
+            return inf
+        return await self._groups.retire_keys(hosted, deadline=deadline)

@@ -1,0 +1,176 @@
+"""Where the index of a bucket lies, with real ledgers and groups on the loopback."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from consensus.boot import mark_of
+from consensus.group_effects import GroupConfig
+from consensus.groups import service
+from consensus.groups.directory import GROUPS_LEVEL, GroupRecord
+from consensus.groups.service import Groups
+from consensus.ledger_entries import ChangeMember, RaiseFeatureLevel, RotateKey
+from consensus.part_checks import PartChecks
+from consensus.parts import StoredPart
+from consensus.records import KeyGeneration, KeyShare
+from consensus.sqlite_part import SqlitePart
+from mesh.errors import FreecloudError, MissingError
+from storage.index_entries import Change, MakeBucket, RemoveBucket
+from storage.index_rules import part_of
+from storage.index_tables import IndexTables, open_index
+from storage.indexes import Indexes, slot_of
+from tests.unit.consensus.test_ledger import LedgerNode, Mesh, mesh_of, soon, wall_ms
+from tests.unit.storage.test_index_in_the_ledger import with_index
+from tests.unit.storage.test_index_model import put
+
+SLOT = slot_of("photos")
+
+
+class Filer:
+    """A node with its groups."""
+
+    def __init__(self, member: LedgerNode) -> None:
+        self.member, node = member, member.node
+        self.part: SqlitePart[IndexTables]
+        self.groups = Groups(
+            mark_of(node.id, member.boot),
+            member.ledger,
+            node.peers,
+            node.server,
+            open_part=self._open,
+            config=GroupConfig(),
+            rng=random.Random(node.id),
+            wall_ms=wall_ms,
+        )
+        self.indexes = Indexes(member.ledger, self.groups)
+
+    def _open(self, record: GroupRecord) -> SqlitePart[IndexTables]:
+        name = part_of(record.slot)
+        self.part = open_index(self.member.home / name, bytes(32), name=name)
+        return self.part
+
+    async def change(self, change: Change, sealed_under: int = 0) -> None:
+        await self.indexes.change("photos", change, sealed_under=sealed_under, deadline=soon())
+
+    async def keys(self) -> list[str]:
+        await self.indexes.refresh("photos")
+        with self.indexes.of("photos") as index:
+            return [version.past.key for _, version in index.all_versions(limit=100)]
+
+
+async def allow_groups(mesh: Mesh) -> None:
+    ledger = mesh.members[0].ledger
+    for member in mesh.members:
+        entry = ChangeMember(member.node.id, None, None, None, None, None, None, None, GROUPS_LEVEL)
+        await ledger.propose(entry, deadline=soon())
+    await ledger.propose(RaiseFeatureLevel(GROUPS_LEVEL), deadline=soon())
+
+
+@asynccontextmanager
+async def filers(folder: Path, count: int) -> AsyncIterator[tuple[Mesh, list[Filer]]]:
+    async with mesh_of(folder, count, voters=min(count, 3), state=with_index) as mesh:
+        made = [Filer(member) for member in mesh.members]
+        async with trio.open_nursery() as nursery:
+            for filer in made:
+                await nursery.start(filer.groups.run)
+            yield mesh, made
+            nursery.cancel_scope.cancel()
+
+
+async def test_an_old_bucket_stays_in_the_ledger_until_it_is_made_anew(tmp_path: Path) -> None:
+    async with filers(tmp_path, 3) as (mesh, (one, two, three)):
+        await one.change(MakeBucket("photos", "0"))
+        await allow_groups(mesh)
+        assert await two.keys() == []
+        with pytest.raises(FreecloudError, match="already"):
+            await two.change(MakeBucket("photos", "1"))
+        assert (two.indexes.group_of("photos"), dict(two.groups.hosted)) == (0, {})
+        await one.change(RemoveBucket("photos"))
+        await two.change(MakeBucket("photos", "1"))
+        await three.change(put("a", "1"))
+        for filer in (one, two, three):
+            assert (await filer.keys(), filer.indexes.group_of("photos")) == (["a"], SLOT)
+
+
+async def test_a_node_that_was_away_finds_a_bucket_in_a_group_that_is_new_to_it(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path, 2, voters=1, state=with_index) as mesh, trio.open_nursery() as nursery:
+        first, away = Filer(mesh.members[0]), mesh.members[1]
+        await nursery.start(first.groups.run)
+        await away.stop()
+        await allow_groups(mesh)
+        with pytest.raises(MissingError):
+            await first.change(put("a", "1"))
+        assert not first.groups.hosted, "only a new bucket founds one"
+        await first.change(MakeBucket("photos", "1"))
+        await first.change(put("a", "1"))
+        await away.start(mesh.nursery)
+        late = Filer(away)
+        await nursery.start(late.groups.run)
+        assert await late.keys() == ["a"]
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_group_takes_nothing_under_a_retired_key(tmp_path: Path) -> None:
+    async with filers(tmp_path, 1) as (mesh, (one,)):
+        await allow_groups(mesh)
+        await one.change(MakeBucket("photos", "1"))
+        for generation in (1, 2):
+            shares = (KeyShare("data", generation, one.member.node.id, b"s"),)
+            key = KeyGeneration("data", generation, wall_ms(), shares, False)
+            await one.member.ledger.propose(RotateKey(key), deadline=soon())
+            assert await one.indexes.retire_keys("photos", deadline=soon()) == generation
+            await one.change(put(str(generation), "1"), generation)
+        with pytest.raises(FreecloudError) as refusal:
+            await one.change(put("late", "1"), 1)
+        assert refusal.value.stable_code == "key.old"
+        assert await one.keys() == ["1", "2"]
+
+
+async def test_a_row_that_was_changed_in_one_copy_of_a_group_is_found(tmp_path: Path) -> None:
+    told, found = [], trio.Event()
+
+    def diverged(filer: Filer, part: StoredPart, why: str) -> None:
+        told.append((filer, part.name))
+        found.set()
+
+    async with filers(tmp_path, 3) as (mesh, all_three):
+        await allow_groups(mesh)
+        await all_three[0].change(MakeBucket("photos", "1"))
+        await all_three[0].change(put("a", "1"))
+        for filer in all_three:
+            node, tell = filer.member.node, partial(diverged, filer)
+            checks = PartChecks(
+                node.id, filer.member.ledger, node.peers, node.server, diverged=tell, groups=filer.groups
+            )
+            mesh.nursery.start_soon(checks.run)
+            assert await filer.keys() == ["a"]
+        state = all_three[1].part._state
+        with state.batch():
+            state.run("DELETE FROM objects WHERE key = ?", (b"a",))
+        await checks.propose(part_of(SLOT))
+        with trio.fail_after(20):
+            await found.wait()
+        assert told == [(all_three[1], part_of(SLOT))]
+
+
+async def test_an_idle_group_closes_its_file_each_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service, "REST_AFTER_S", 0.05)
+    async with filers(tmp_path, 1) as (mesh, (one,)):
+        await allow_groups(mesh)
+        await one.change(MakeBucket("photos", "1"))
+        await one.change(put("a", "1"))
+        rest, (tell, rested) = one.part.rest, trio.open_memory_channel[None](10)
+        monkeypatch.setattr(one.part, "rest", lambda: (rest(), tell.send_nowait(None)))
+        for _ in range(2):
+            with trio.fail_after(20):
+                await rested.receive()
+            assert one.part._state._connection is None
+            with one.indexes.of("photos") as index:
+                assert len(list(index.all_versions(limit=10))) == 1

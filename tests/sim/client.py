@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Protocol
+from typing import Any, Protocol
 
 from consensus.ledger_entries import Entry
 from consensus.ledger_state import LedgerState
@@ -25,6 +25,7 @@ class Answer:
     revision: int
     text: str
     epoch: int = 0  # of the ledger that the revision is of
+    group: int = 0  # or of the group of this number
 
 
 class Api(Protocol):
@@ -37,6 +38,9 @@ class Api(Protocol):
 
     def read(self, timeout_s: float, done: Callable[[Answer], None]) -> None:
         """A barrier: when `done` is called, `state` is as new as any write finished before. The revision is its."""
+
+    def of_slot(self, slot: int) -> Any:
+        """The same three for the group in this slot; its state is None as long as there is none."""
 
     def waiting(self) -> int:
         """How many requests have no answer yet."""
@@ -87,7 +91,7 @@ class Clients:
             else:
                 (by or api.propose)(made, self._world.options.request_s, finish)
 
-        self._send(host, arrive, finish)
+        self._send(host, operation.slot, arrive, finish)
 
     def read(
         self, host: Host, operation: Operation, look: Callable[[LedgerState], str], done: Callable[[], None]
@@ -96,28 +100,27 @@ class Clients:
         finish = self._finisher(operation, done)
 
         def arrive(api: Api) -> None:
-            state = api.state
-
             def looked(answer: Answer) -> None:
-                text = look(state) if answer.outcome is Outcome.DONE else answer.text
+                text = look(api.state) if answer.outcome is Outcome.DONE else answer.text
                 finish(replace(answer, text=text))
 
             api.read(self._world.options.request_s, looked)
 
-        self._send(host, arrive, finish)
+        self._send(host, operation.slot, arrive, finish)
 
-    def _send(self, host: Host, arrive: Callable[[Api], None], finish: Callable[[Answer], None]) -> None:
+    def _send(self, host: Host, slot: int, arrive: Callable[[Api], None], finish: Callable[[Answer], None]) -> None:
         api = self.api(host)
         if api is None:
             self._refuse(finish)
             return
         # A process that stands still gets it when it goes on, as from a socket's buffer.
-        self._world.later(host, 0.0, lambda: arrive(api))
+        self._world.later(host, 0.0, lambda: arrive(api.of_slot(slot) if slot else api))
         self._give_up_later(finish, Outcome.UNKNOWN)
 
-    def begin(self, client: str, kind: str, key: str, argument: str = "") -> Operation:
+    def begin(self, client: str, kind: str, key: str, argument: str = "", *, slot: int = 0) -> Operation:
         """Note that a client sends this."""
         operation = self.history.begin(self._world.agenda.now, client, kind, key, argument)
+        operation.slot = slot
         self._world.note(client, "op", f"{operation.number} {kind} {key} {argument}")
         return operation
 
@@ -135,6 +138,7 @@ class Clients:
                 return  # the client has given up already, or is told twice
             now = self._world.agenda.now
             operation.finish(now, answer.outcome, revision=answer.revision, answer=answer.text, epoch=answer.epoch)
+            operation.group = answer.group
             detail = f"{operation.number} {operation.kind} {operation.key} {answer.outcome.value} {answer.text}"
             self._world.note(operation.client, "done", detail, index=answer.revision)
             done()

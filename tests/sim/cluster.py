@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
+from consensus.beginnings import LEDGER_GROUP
 from consensus.ledger_entries import (
     LEDGER,
     AddInvite,
@@ -24,10 +25,12 @@ from consensus.ledger_entries import (
 )
 from consensus.ledger_state import LedgerState
 from consensus.records import Invite, KeyGeneration, KeyShare, Member, MeshRecord, Release
+from consensus.voters import voter_count
 from mesh.names import NodeId
 from storage import index_rules
 from storage.index_entries import FILES, DeleteObject, PutObject
-from tests.sim.agreeing import FOUNDER, MESH
+from tests.sim.agreeing import FOUNDER
+from tests.sim.all_groups import AllGroups
 from tests.sim.checkers.liveness import CoreView
 from tests.sim.checkers.violation import Violation
 from tests.sim.checkers.witness import ABSENT
@@ -39,7 +42,8 @@ from tests.sim.identities import member, node_id
 from tests.sim.network import CALM
 from tests.sim.node import Node
 from tests.sim.options import Options
-from tests.sim.oracle import Oracle
+from tests.sim.oracle import Branch, Oracle
+from tests.sim.seated import MESH
 from tests.sim.workloads.apps import APPS
 from tests.sim.workloads.registers import ADDRESS
 from tests.sim.workloads.tokens import PRESENT
@@ -62,6 +66,8 @@ class Cluster:
         self.world = World(options, names, self._start)
         self.world.doubtful = self.doubtful
         self.clients = Clients(self.world)
+        self.groups = AllGroups(self.world, self.oracle, self._newest)
+        self.world.groups_bear = self.groups.bear
 
     def _start(self, world: World, host: Host) -> Node:
         return Node(world, host, self.oracle, self.names, founder=host.name == FOUNDER and host.lives == 1)
@@ -120,10 +126,17 @@ class Cluster:
         node = self.node(name)
         assert node is not None
         number = int(name[1:])
-        joined = member(name, may_vote=number <= self.world.options.voters, boot=node.agreeing.boot)
+        joined = member(name, may_vote=number <= self._eligible(), boot=node.agreeing.boot)
         if not self.world.options.follow_apps:
             return joined
         return replace(joined, zone=ZONES[number % len(ZONES)], labels=LABELS[number % len(LABELS)])
+
+    def _eligible(self) -> int:
+        """Groups move only where there is a choice: so as many as there can be without the voters becoming more."""
+        options = self.world.options
+        if not options.slots or options.is_of_files:
+            return options.voters
+        return max(count for count in range(options.nodes + 1) if voter_count(count) <= options.voters)
 
     def _agree(self, bound_s: float, entry: Entry, refusal: str = "") -> None:
         answers: list[Answer] = []
@@ -221,22 +234,32 @@ class Cluster:
 
     def undo_what_was_given_up(self) -> int:
         """Requests whose answers rest on what only a lost majority held, refusals too; returns how many there are."""
+        named = self._named_groups()
         given_up = [
             operation
             for operation in self.clients.history.operations
             if operation.outcome in (Outcome.DONE, Outcome.REFUSED)
-            and self.oracle.is_given_up(operation.epoch, operation.revision)
+            and (
+                operation.group not in named
+                or self.oracle.of(operation.group).is_given_up(operation.epoch, operation.revision)
+            )
         ]
         for operation in given_up:
             operation.undo()
         return len(given_up)
+
+    def _named_groups(self) -> list[int]:
+        """The ledger's own, and those that it names in the end: one whose founding was given up has gone with that."""
+        return [LEDGER_GROUP, *(record.number for record in self.final_state().directory.groups.values())]
 
     def place_writes(self) -> None:
         """Give each write the index at which the agreed log holds its first effect: what its answer could not know.
 
         A retry is answered with the index of the retry; an unknown write has no index at all.
         """
-        places = self._first_effects()
+        places: dict[tuple[str, str], int] = {}
+        for number in self._named_groups():
+            places |= self._first_effects(self.oracle.of(number).newest)
         for operation in self.clients.history.of_kind("write"):
             index = places.get((operation.key, operation.argument))
             if index is not None:
@@ -244,13 +267,12 @@ class Cluster:
             elif operation.outcome is Outcome.DONE:
                 raise Violation("committed", f"write {operation.number} was acknowledged and is nowhere in the log")
 
-    def _first_effects(self) -> dict[tuple[str, str], int]:
+    def _first_effects(self, present: Branch) -> dict[tuple[str, str], int]:
         """Key and value of every write in the agreed log, with the index of the first one that was done.
 
         No value is written twice to one key, and nothing is removed twice.
         """
         found: dict[tuple[str, str], int] = {}
-        present = self.oracle.newest
         for index in sorted(present.results):
             agreed = present.log.entries[index]
             if agreed.kind != "normal" or not isinstance(LEDGER.decode(present.results[index]), Done):

@@ -11,6 +11,11 @@ def is_quorum(names: Iterable[str], voters: frozenset[str]) -> bool:
     return len(voters & frozenset(names)) > len(voters) // 2
 
 
+def bears(configurations: Iterable[frozenset[str]], doubtful: frozenset[str]) -> bool:
+    """True if each set of voters has a majority without these."""
+    return all(is_quorum(voters - doubtful, voters) for voters in configurations)
+
+
 def choose_core(
     rng: random.Random,
     names: Sequence[str],

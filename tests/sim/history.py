@@ -31,6 +31,8 @@ class Operation:
     answer: str = ""
     epoch: int = 0  # of the ledger that the revision is of
     expected: str | None = None  # of a write: what the register must hold, or it is refused; None: whatever
+    slot: int = 0  # of the group that its key lies in; 0: in the ledger
+    group: int = 0  # the number of the one that epoch and revision are of; the ledger says that a slot is empty
 
     def finish(self, time: float, outcome: Outcome, *, revision: int = 0, answer: str = "", epoch: int = 0) -> None:
         """Note the answer; `UNKNOWN` leaves the end open, as it may take effect any time later."""

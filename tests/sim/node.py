@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from consensus.group_effects import Mode
+from consensus.beginnings import LEDGER_GROUP
+from consensus.groups.liveness import Notice
 from consensus.ledger_entries import Entry, RegisterBoot
 from consensus.ledger_state import LedgerState
 from consensus.raft.messages import Envelope
@@ -21,6 +22,7 @@ from tests.sim.agreeing import Agreeing
 from tests.sim.client import Answer
 from tests.sim.duties import LeaderDuties
 from tests.sim.gossiping import Gossiping, address_of
+from tests.sim.grouping import Grouping, InSlot
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.identities import node_id
@@ -29,18 +31,15 @@ from tests.sim.keeping import Keeping
 from tests.sim.oracle import Oracle
 from tests.sim.own_record import OwnRecord
 from tests.sim.proposing import Proposing
+from tests.sim.reading import Reading
 from tests.sim.rpc import Call, Reply, Rpc
 from tests.sim.scheduling import Scheduling
 from tests.sim.twins import judge
 from tests.sim.world import World
 
 REGISTER_S = 5.0
-READ_S = 1.0
 REFRESH_S = 4.0
 """How often a node looks at what its record tells; the daemon's ten seconds are most of a run."""
-
-LEASED_SHARE = 0.7
-"""Of the reads that need not ask; the others do so all the same."""
 
 TICK_S = 0.5
 """How often a node looks whether something has changed that its loops wait for, and whom it may ask for the log."""
@@ -50,6 +49,7 @@ class Node:
     """The process that the world drives."""
 
     gossiping: type[Gossiping] = Gossiping
+    groups: Grouping | None = None
 
     def __init__(self, world: World, host: Host, oracle: Oracle, names: Mapping[NodeId, str], *, founder: bool) -> None:
         self.life = f"{host.name}.{host.lives}"
@@ -72,23 +72,31 @@ class Node:
         self._publish_at = host.clock.monotonic()
         self._told: tuple[ReplicaReport, ...] = ()
         self.proposing = Proposing(world, host, self._rpc, self.agreeing, self._names)
+        self._reading = Reading(world, host, self._rpc, self.agreeing, self._names)
         self.duties = LeaderDuties(world, host, self.agreeing, self.gossip, self._names, self.propose, self._pulse)
         self.scheduling = Scheduling(
-            world, host, self.agreeing, self.gossip, oracle.instances, self.propose, self._try_read, self._pulse
+            world,
+            host,
+            self.agreeing,
+            self.gossip,
+            oracle.instances,
+            self.propose,
+            self._reading.try_until,
+            self._pulse,
         )
         self.pieces = oracle.pieces
         self.keeping = Keeping(
             world, host, self._rpc, self.agreeing, self.gossip, oracle.pieces, self.propose, self._read_quietly
         )
-        self._reads_waiting = 0
-        self._chance = world.random(f"leases:{self.life}")
         self._registering = False
         self._register_at = host.clock.monotonic()
         self._heard_stranger = False
         self._is_named = False
         self._look_at = host.clock.monotonic()
-        self._rpc.register("ledger.barrier", self._serve_barrier)
-        self._barriers: list[tuple[int, Callable[[], None]]] = []
+        if world.options.slots:
+            self.groups = Grouping(
+                world, host, self._rpc, oracle, names, self.agreeing, self.propose, self._read_quietly
+            )
         self._changed()
 
     @property
@@ -103,14 +111,19 @@ class Node:
             return
         self.gossip.link_used(source)
         self._heard_stranger |= node_id(source) not in self.state.members
-        if isinstance(message, Envelope):
+        if isinstance(message, Envelope) and message.group == LEDGER_GROUP:
             self.agreeing.receive(message)
+        elif isinstance(message, Envelope | Notice):
+            assert self.groups is not None
+            self.groups.receive(source, message)
         else:
             assert isinstance(message, Call | Reply)
             self._rpc.receive(source, message)
 
     def link_closed(self, peer: str) -> None:
         self.agreeing.link_closed(peer)
+        if self.groups is not None:
+            self.groups.link_closed(peer)
         self.gossip.link_closed(peer)
 
     def wake(self) -> None:
@@ -124,6 +137,8 @@ class Node:
         if now >= self._look_at:
             self._look_at = now + TICK_S
             self.agreeing.refresh_sources()
+            if self.groups is not None:
+                self.groups.look()
             if self._heard_stranger:
                 self._heard_stranger = False
                 self.agreeing.catch_up()
@@ -135,6 +150,8 @@ class Node:
                 self.scheduling.look()
             if self._is_named and "pieces" in self._world.options.workloads:
                 self.keeping.look(now)
+        if self.groups is not None:
+            self.groups.wake()
         reports = self.scheduling.reports()
         if reports != self._told:
             self._pulse.beat()
@@ -143,7 +160,8 @@ class Node:
             self.gossip.publish(self._own.build(self.state.applied, self.agreeing.group.leader or "", reports))
 
     def next_deadline(self) -> float:
-        return min(self.agreeing.due, self.gossip.due, self.proposing.due, self._look_at)
+        due = min(self.agreeing.due, self.gossip.due, self.proposing.due, self._look_at)
+        return due if self.groups is None else min(due, self.groups.next_deadline())
 
     def start_mark(self) -> BootMark:
         return self.agreeing.boot
@@ -169,57 +187,18 @@ class Node:
         self.proposing.propose(entry, timeout_s, done)
 
     def read(self, timeout_s: float, done: Callable[[Answer], None]) -> None:
-        deadline = self._host.clock.monotonic() + timeout_s
-        self._reads_waiting += 1
-
-        def finished(answer: Answer) -> None:
-            self._reads_waiting -= 1
-            done(answer)
-
-        self._try_read(deadline, finished)
+        self._reading.read(timeout_s, done)
 
     def _read_quietly(self, timeout_s: float, done: Callable[[Answer], None]) -> None:
         """For itself: nobody waits for it."""
-        self._try_read(self._host.clock.monotonic() + timeout_s, done)
+        self._reading.try_until(self._host.clock.monotonic() + timeout_s, done)
+
+    def of_slot(self, slot: int) -> InSlot:
+        assert self.groups is not None, "only seeds with groups put anything there"
+        return InSlot(self.groups, slot)
 
     def waiting(self) -> int:
-        return self.proposing.waiting + self._reads_waiting
-
-    def _try_read(self, deadline: float, done: Callable[[Answer], None]) -> None:
-        def answered(index: int | None) -> None:
-            if index is not None:
-                self._when_applied(index, lambda: done(Answer(Outcome.DONE, self.state.applied, "", self.epoch())))
-            elif self._host.clock.monotonic() + 0.1 < deadline:
-                self._world.later(self._host, 0.1, lambda: self._try_read(deadline, done))
-            else:
-                done(Answer(Outcome.NOTHING, 0, "no-quorum"))
-
-        group = self.agreeing.group
-        if self.agreeing.is_newest() and self._chance.random() < LEASED_SHARE:
-            self._world.later(self._host, 0.0, lambda: self.agreeing.read(lambda ready: None))  # for those who follow
-            answered(self.state.applied)
-        elif group.mode is Mode.REPLICA:
-            self.agreeing.read(lambda ready: answered(self.state.applied if ready else None))
-        elif group.leader is None:
-            answered(None)
-        else:
-            request = "barrier"
-            self._rpc.call(
-                self._names[group.leader],
-                "ledger.barrier",
-                request,
-                READ_S,
-                lambda response: answered(response if isinstance(response, int) else None),
-            )
-
-    def _serve_barrier(self, source: str, request: object, answer: Callable[[object], None]) -> None:
-        self.agreeing.read(lambda ready: answer(self.state.applied if ready else None))
-
-    def _when_applied(self, index: int, action: Callable[[], None]) -> None:
-        if self.state.applied >= index and self.state.is_whole:
-            action()
-        else:
-            self._barriers.append((index, action))
+        return self.proposing.waiting + self._reading.waiting
 
     # --- what follows the ledger ------------------------------------------------------------------------------
 
@@ -229,12 +208,9 @@ class Node:
         self.proposing.note_change()
         self._judge_standing()
         self._in_step.apply(self.state)
-        if not self.state.is_whole:
-            return
-        due = [barrier for barrier in self._barriers if barrier[0] <= self.state.applied]
-        self._barriers = [barrier for barrier in self._barriers if barrier[0] > self.state.applied]
-        for _, action in due:
-            action()
+        if self.groups is not None:
+            self.groups.note_ledger()
+        self._reading.note_change()
 
     def _judge_standing(self) -> None:
         """Once the ledger has named this very start, any other name in its place is a later one of another copy."""

@@ -10,6 +10,7 @@ import random
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 
+from consensus.groups.directory import SLOTS
 from consensus.ledger_facts import LEDGER_LIMITS, LedgerLimits
 from tests.sim.network import NetworkOptions
 
@@ -94,6 +95,9 @@ APPS_MOVE = "deployments"
 FILES_FROM = 1_000_000
 """From this seed on five nodes are asked for nothing but files, and what happens to them is mostly to be killed."""
 
+NO_GROUPS_SHARE, OLD_BUCKETS_SHARE = 0.1, 0.25
+"""Of the seeds with objects."""
+
 KILLS = ("crash", "crash_at_effect", "leader_crash", "power_loss")
 KILL_SHARE, BESIDE_KILLS_SHARE = 0.5, 0.15
 
@@ -153,6 +157,7 @@ class Options:
     constants: Constants
     follow_apps: bool = False  # in the calm, until what runs is what is wanted
     is_of_files: bool = False  # see `FILES_FROM`
+    slots: tuple[int, ...] = ()  # of the groups that buckets lie in, by turns; 0: the ledger, where old ones stay
 
     def text(self) -> str:
         """One line a field, for the head of a printed trace."""
@@ -169,8 +174,21 @@ def draw(seed: int) -> Options:
     """The options of this seed."""
     drawn = _draw(seed)
     if seed >= FILES_FROM:
-        return of_files(drawn)
-    return patient(drawn) if seed % PATIENT_EVERY == PATIENT_FIRST else drawn
+        return with_groups(of_files(drawn))
+    if seed % PATIENT_EVERY == PATIENT_FIRST:
+        return patient(drawn)
+    return with_groups(drawn) if "objects" in drawn.workloads else drawn
+
+
+def with_groups(options: Options) -> Options:
+    """Buckets lie in two or three groups; in some seeds a part of them is still in the ledger, in a few all are."""
+    rng = random.Random(f"options:{options.seed}:groups")
+    if rng.random() < NO_GROUPS_SHARE:
+        return options
+    slots = rng.sample(SLOTS, rng.choice((2, 2, 3)))
+    if rng.random() < OLD_BUCKETS_SHARE:
+        slots[rng.randrange(len(slots))] = 0
+    return replace(options, slots=tuple(slots))
 
 
 def patient(options: Options) -> Options:

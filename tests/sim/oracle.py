@@ -6,6 +6,7 @@ what the best survivor holds, and whoever still lives in the old one is compared
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from math import inf
@@ -45,6 +46,18 @@ class Oracle:
         self.branches: dict[int, Branch] = {1: Branch()}
         self._from: dict[int, tuple[int, int]] = {}  # epoch → the one that it goes on from, and how far that is kept
         self.instances = Instances(self.is_given_up)
+        self.groups: dict[int, Oracle] = {}
+        """Each group beside the ledger has terms, indexes and epochs of its own; by number."""
+        self.in_force: dict[str, tuple[int, tuple[frozenset[str], ...]]] = {}
+        """Of such a group: each host's epoch, and the sets of voters that it goes by, or did when it died."""
+        self.seen: Counter[str] = Counter()
+        """Of such a group: what it went through, so that nobody takes a run for proof of what never happened."""
+
+    def of(self, number: int) -> Oracle:
+        """That of this group; itself for the ledger's."""
+        if number and number not in self.groups:
+            self.groups[number] = Oracle()
+        return self.groups[number] if number else self
 
     @property
     def newest(self) -> Branch:

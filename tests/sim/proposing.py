@@ -29,11 +29,11 @@ from consensus.proposing import (
 from mesh.errors import ExhaustedError
 from mesh.names import NodeId
 from tests.sim import client
-from tests.sim.agreeing import Agreeing
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.identities import node_id
 from tests.sim.rpc import Rpc
+from tests.sim.seated import Seated
 from tests.sim.world import World
 
 Tell = Callable[[client.Answer], None]
@@ -51,25 +51,26 @@ class Told:
 
 
 class Proposing:
-    """One life's requests, and those of others that arrive here."""
+    """One life's requests to one group, and those of others that arrive here."""
 
-    def __init__(self, world: World, host: Host, rpc: Rpc, agreeing: Agreeing, names: Mapping[NodeId, str]) -> None:
-        self._world, self._host, self._rpc, self._agreeing, self._names = world, host, rpc, agreeing, names
+    def __init__(self, world: World, host: Host, rpc: Rpc, seat: Seated, names: Mapping[NodeId, str]) -> None:
+        self._world, self._host, self._rpc, self._seat, self._names = world, host, rpc, seat, names
         self._me = node_id(host.name)
-        rng = random.Random(f"{world.options.seed}:proposer:{agreeing.life}")
+        rng = random.Random(f"{world.options.seed}:proposer:{seat.life}")
         self.proposer = Proposer(rng, waiting_max=world.options.constants.waiting_max)
         self._detours = Detours(
-            agreeing.group,
-            sources=agreeing.sources,
-            answers=lambda other: agreeing.is_linked(names[other]),
+            seat.group,
+            sources=seat.helpers,
+            answers=lambda other: seat.is_linked(names[other]),
         )
         self._tokens = 0
         self._arrived: list[tuple[NodeId, ProposeRequest, Callable[[object], None]]] = []
         self._told: dict[int, Tell] = {}
         self._answered_in = 0  # the epoch of the newest answer
         self.due = self.proposer.next_deadline()  # as of the last `_perform`
-        rpc.register("ledger.propose", self._serve)
-        rpc.register("ledger.relay", self._serve_relayed)
+        self._propose_method, self._relay_method = f"{seat.calls}.propose", f"{seat.calls}.relay"
+        rpc.register(self._propose_method, self._serve)
+        rpc.register(self._relay_method, self._serve_relayed)
 
     @property
     def waiting(self) -> int:
@@ -79,7 +80,7 @@ class Proposing:
     def propose(self, entry: Entry, timeout_s: float, done: Tell) -> None:
         """Have the entry applied once; `done` tells what is known of it, at the deadline at the latest."""
         self._tokens += 1
-        now = self._agreeing.now()
+        now = self._seat.now()
         try:
             self.proposer.submit(now, self._tokens, entry, now + timeout_s)
         except ExhaustedError as error:
@@ -90,14 +91,14 @@ class Proposing:
 
     def note_change(self) -> None:
         """The leader, or this node's part in the group, may be another."""
-        now = self._agreeing.now()
-        group = self._agreeing.group
+        now = self._seat.now()
+        group = self._seat.group
         self.proposer.set_leader(now, group.leader)
-        self.proposer.set_candidates(now, () if group.mode is Mode.REPLICA else self._agreeing.sources())
+        self.proposer.set_candidates(now, () if group.mode is Mode.REPLICA else self._seat.helpers())
         self._perform()
 
     def wake(self) -> None:
-        self.proposer.tick(self._agreeing.now())
+        self.proposer.tick(self._seat.now())
         self._perform()
 
     def _perform(self) -> None:
@@ -114,7 +115,7 @@ class Proposing:
         via = attempt.to if attempt.to == self._me else self._detours.way_to(attempt.to)
 
         def answered(response: object | None) -> None:
-            now = self._agreeing.now()
+            now = self._seat.now()
             if isinstance(response, Told):
                 self._answered_in = response.epoch
                 self.proposer.answered(now, attempt.number, response.answer.answer)
@@ -126,12 +127,12 @@ class Proposing:
             # Not within the call that made the attempt: the machine is in the middle of its own thoughts.
             self._world.later(self._host, 0.0, lambda: self.take(self._me, attempt.request, answered))
         else:
-            timeout_s = max(0.0, attempt.deadline - self._agreeing.now())
+            timeout_s = max(0.0, attempt.deadline - self._seat.now())
             if via == attempt.to:
-                self._call(via, "ledger.propose", attempt.request, timeout_s, answered)
+                self._call(via, self._propose_method, attempt.request, timeout_s, answered)
             else:
                 relayed = RelayedRequests(self._me, (attempt.request,))
-                self._call(via, "ledger.relay", relayed, timeout_s, answered)
+                self._call(via, self._relay_method, relayed, timeout_s, answered)
 
     def _call(
         self, via: NodeId, method: str, request: object, timeout_s: float, done: Callable[[object], None]
@@ -148,7 +149,7 @@ class Proposing:
         if onward is None or onward == self._me:
             self.take(relayed.proposer, relayed.requests[0], answer)
         else:
-            self._call(onward, "ledger.relay", relayed, ATTEMPT_S, answer)
+            self._call(onward, self._relay_method, relayed, ATTEMPT_S, answer)
 
     def _serve(self, source: str, request: object, answer: Callable[[object], None]) -> None:
         assert isinstance(request, ProposeRequest)
@@ -162,7 +163,7 @@ class Proposing:
 
     def _append(self) -> None:
         arrived, self._arrived = self._arrived, []
-        group = self._agreeing.group
+        group = self._seat.group
         told = [partial(self._tell, answer) for _, _, answer in arrived]
         if not group.is_leader:
             leader = group.leader if group.leader != self._me else None
@@ -171,20 +172,20 @@ class Proposing:
             return
         payloads = [self._payload(proposer, request) for proposer, request, _ in arrived]
         settles = [partial(self._settle, tell) for tell in told]
-        for tell, refusal in zip(told, self._agreeing.propose(*zip(payloads, settles, strict=True)), strict=True):
+        for tell, refusal in zip(told, self._seat.propose(*zip(payloads, settles, strict=True)), strict=True):
             if refusal is not None:
                 tell(not_taken(refusal))
 
     def _payload(self, proposer: NodeId, request: ProposeRequest) -> bytes:
         payload, proposal = proposal_of(proposer, request, self._host.clock.wall_ms())
-        self._agreeing.state.note_read({payload: proposal})
+        self._seat.state.note_read({payload: proposal})
         return payload
 
     def _settle(self, tell: Callable[[Answer], None], index: int, result: bytes | None) -> None:
         tell(settled_answer(index, result))
 
     def _tell(self, answer: Callable[[object], None], one: Answer) -> None:
-        answer(Told(ProposeAnswer(one), self._agreeing.epoch()))
+        answer(Told(ProposeAnswer(one), self._seat.epoch()))
 
 
 def answer_of(ending: Ending, epoch: int) -> client.Answer:

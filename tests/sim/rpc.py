@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from mesh.errors import RefusedError
+from mesh.errors import MissingError, RefusedError
 from tests.sim.host import Host
 from tests.sim.world import World
 
@@ -72,6 +72,9 @@ class Rpc:
         def answer(response: object) -> None:
             self._world.network.send(self._host.name, source, Reply(message.number, message.life, response))
 
+        if message.method not in self._handlers:  # of a group that this node has not heard of
+            answer(MissingError(f"nobody answers {message.method} here"))
+            return
         try:
             self._handlers[message.method](source, message.request, answer)
         except RefusedError as error:  # a failed disk is no answer: it ends the process

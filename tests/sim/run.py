@@ -36,6 +36,7 @@ class Summary:
     struck_in: Counter[str] = field(default_factory=Counter)
     deaths: Counter[str] = field(default_factory=Counter)
     outcomes: Counter[str] = field(default_factory=Counter)
+    groups: Counter[str] = field(default_factory=Counter)
     settled_s_max: float = 0.0
     wgl_gave_up: int = 0
     excused: int = 0
@@ -50,6 +51,7 @@ class Summary:
         self.struck_in.update(fault for fault, times in report.struck.items() if times)
         self.deaths.update(report.deaths)
         self.outcomes.update(report.outcomes)
+        self.groups.update(report.groups)
         self.settled_s_max = max(self.settled_s_max, report.settled_s)
         self.wgl_gave_up += report.wgl_gave_up
         self.excused += bool(report.excused)
@@ -129,6 +131,7 @@ def print_summary(summary: Summary, seconds: float) -> None:
     print(f"{summary.excused} seeds ended with a lost majority, which is excused from liveness")
     print("requests: " + ", ".join(f"{count} {what}" for what, count in sorted(summary.outcomes.items())))
     print("deaths: " + ", ".join(f"{count} {what}" for what, count in sorted(summary.deaths.items())))
+    print("groups: " + ", ".join(f"{count} {what}" for what, count in sorted(summary.groups.items())))
     print(f"{'fault':<16} {'strikes':>8} {'in seeds':>9}")
     for fault in FAULTS:
         print(f"{fault:<16} {summary.struck[fault]:>8} {summary.struck_in[fault]:>9}")

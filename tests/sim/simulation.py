@@ -63,6 +63,7 @@ class Report:
     struck: dict[str, int] = field(default_factory=dict)
     deaths: dict[str, int] = field(default_factory=dict)
     outcomes: dict[str, int] = field(default_factory=dict)
+    groups: dict[str, int] = field(default_factory=dict)  # what those beside the ledger went through
     leaders: int = 0
     committed: int = 0
     settled_s: float = 0.0  # how long the core took to finish its work
@@ -120,8 +121,9 @@ class Simulation:
             self._run_until(world.agenda.now + 1.0)
         self.director.stop()
         self._finish_recovery()
+        in_force = sorted(world.configurations() | cluster.groups.configurations(), key=sorted)
         core = choose_core(
-            world.random("core"), list(world.hosts), sorted(world.configurations(), key=sorted), cluster.doubtful()
+            world.random("core"), list(world.hosts), in_force, cluster.doubtful() | cluster.groups.doubtful()
         )
         world.calm(core)
         began = world.agenda.now
@@ -134,6 +136,8 @@ class Simulation:
             self._agree_on_members(core)
             if self.options.follow_apps:
                 CalmApps(cluster, core, self._run_until).follow()
+            if self.options.slots:
+                cluster.groups.settle(core, self._run_until, LIVENESS_S_MAX)
         self._check_histories(report)
 
     def tell(self, report: Report) -> None:
@@ -146,6 +150,7 @@ class Simulation:
         report.outcomes = history.counts()
         report.leaders = self.cluster.oracle.leaders.terms()
         report.committed = self.cluster.oracle.newest.log.last
+        report.groups = self.cluster.groups.counts()
         report.story = self._story()
 
     def departs_from(self, story: Story) -> bool:

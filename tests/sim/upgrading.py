@@ -72,6 +72,7 @@ def options_of(seed: int) -> Options:
         faults=tuple(sorted({"crash", "partition", *drawn.faults} - set(FORGETTING))),
         workloads=tuple(name for name in drawn.workloads if name in WORKLOADS),
         follow_apps=False,
+        slots=(),
     )
 
 

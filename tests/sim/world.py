@@ -15,6 +15,7 @@ from math import inf
 from mesh.errors import DamagedError, DiskError, FencedError, FreecloudError, MissingError
 from tests.sim.checkers.violation import Violation
 from tests.sim.clock import Agenda, NodeClock
+from tests.sim.core_choice import bears
 from tests.sim.disk import ProcessDied
 from tests.sim.host import Host, Process
 from tests.sim.network import Network
@@ -50,6 +51,7 @@ class World:
         self.suspects: set[str] = set()  # hosts whose memory may be less than what they once promised
         self.operators = 0  # people at work on something that has to be finished before the calm
         self.doubtful: Callable[[], frozenset[str]] = lambda: frozenset(self.suspects)  # those not made whole again
+        self.groups_bear: Callable[[str], bool] = lambda name: True  # `may_lose_memory` of those beside the ledger
         self.calm_core: frozenset[str] = frozenset()
         self.deaths: dict[str, int] = {}
         self.tolerant = False  # an assertion in a core ends its process alone: so that a checker sees what follows
@@ -220,7 +222,7 @@ class World:
     def may_lose_memory(self, host: Host) -> bool:
         """True if every configuration in force anywhere still has a majority with whole memories without it."""
         doubtful = self.doubtful() | {host.name}
-        return all(len(voters & doubtful) <= (len(voters) - 1) // 2 for voters in self.configurations())
+        return bears(self.configurations(), doubtful) and self.groups_bear(host.name)
 
     def configurations(self) -> set[frozenset[str]]:
         """Every set of voters that some host, dead or alive, holds for one whose majority is needed.

@@ -60,6 +60,11 @@ def picture(state: LedgerState) -> Picture:
     return Picture(state.mesh, dict(state.sessions), tables)
 
 
+def picture_of_index(index: Part, sessions: Mapping[bytes, Session]) -> Picture:
+    """Of a group beside the ledger, which has nothing else."""
+    return Picture(None, dict(sessions), {**{name: {} for name in TABLES}, PART: _files(index)})
+
+
 def _files(index: Part) -> dict[str, Any]:
     assert isinstance(index, IndexModel)
     return {name: (bucket.bucket_id, bucket.versioning, dict(bucket.pasts)) for name, bucket in index.buckets.items()}

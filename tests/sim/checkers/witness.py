@@ -11,6 +11,7 @@ A write on a condition that was done is a read as well: it says what the registe
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from math import inf
 
 from tests.sim.checkers.violation import Violation
@@ -26,7 +27,17 @@ def check_witness(operations: Iterable[Operation]) -> int:
     An unknown write takes part with the revision that the agreed log gave it (the world looks it up), and without
     an end. One that has none may still surface at the first read that returns it: the log may have been cut off.
     """
-    known = [o for o in operations if o.kind in ("write", "read")]
+    by_slot: dict[int, list[Operation]] = {}
+    for operation in operations:
+        if operation.kind in ("write", "read"):
+            # That there is no group is the ledger's word, and comes before all that is ever done in that group.
+            is_before = operation.slot and not operation.group and operation.kind == "read"
+            by_slot.setdefault(operation.slot, []).append(replace(operation, revision=0) if is_before else operation)
+    return sum(map(_check_one_log, by_slot.values()))
+
+
+def _check_one_log(known: list[Operation]) -> int:
+    """Each group counts its own revisions."""
     placed = [o for o in known if o.outcome is Outcome.DONE or (_is_unknown_write(o) and o.revision)]
     ordered = sorted(placed, key=lambda o: (o.revision, o.kind == "read", o.number))
     _check_real_time(ordered)

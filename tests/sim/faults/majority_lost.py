@@ -3,20 +3,23 @@
 The operator does what `freecloud recover` asks for: waits until every survivor answers and none hears a leader, has all
 note the next epoch and the best one open it, begins anew if that is lost as well, and brings the lost machines back
 when all survivors live in it. Some of them come back with their old homes after all.
+
+Groups beside the ledger that are lost go on first, each from its own best survivor. Where one has other voters than
+the ledger, it may be its majority alone that is destroyed.
 """
 
 from __future__ import annotations
 
 import random
 from dataclasses import dataclass
-from functools import partial
 
-from consensus.beginnings import epoch_number
 from consensus.ledger_entries import OpenEpoch
 from tests.sim.client import Answer
+from tests.sim.core_choice import bears
 from tests.sim.faults.chance import outage
 from tests.sim.node import Node
 from tests.sim.platter import Platter
+from tests.sim.recovering import Openings, knows_epochs
 from tests.sim.world import World
 
 LOOK_S = 0.25
@@ -32,8 +35,8 @@ class Recovery:
     rng: random.Random
     victims: tuple[str, ...]
     returning: frozenset[str]  # of the victims: with their old homes
-    given_up: int  # the epoch whose majority is lost
-    number: int = 0  # of the epoch that all survivors are told of now; 0: none
+    given_up: int  # the epoch whose majority is lost; 0: the ledger has kept its own
+    openings: Openings
     asked: str = ""  # the life that was asked to tell everyone
 
 
@@ -45,6 +48,9 @@ def strike(world: World, rng: random.Random) -> str | None:
     if len(voters) < VOTERS_MIN or any(host.faults.lying for host in world.hosts.values()):
         return None
     victims = tuple(rng.sample(voters, len(voters) // 2 + 1))
+    given_up = max(host.epoch for host in world.hosts.values())
+    if spared := _majority_of_a_group(world, rng):
+        victims, given_up = spared, 0
     if not set(world.hosts) - set(victims) - world.suspects:
         return None  # where nobody is left who remembers the mesh, there is nothing to recover
     returning = frozenset(rng.sample(victims, rng.randint(0, len(victims))))
@@ -53,9 +59,20 @@ def strike(world: World, rng: random.Random) -> str | None:
         world.suspects.add(name)
         world.kill(world.hosts[name], "destroyed")
     world.operators += 1
-    recovery = Recovery(world, rng, victims, returning, max(host.epoch for host in world.hosts.values()))
+    recovery = Recovery(world, rng, victims, returning, given_up, Openings(world))
     world.agenda.after(outage(world, rng), _look, recovery)
     return f"{' '.join(victims)}; old homes of {' '.join(sorted(returning)) or 'none'} are found again"
+
+
+def _majority_of_a_group(world: World, rng: random.Random) -> tuple[str, ...]:
+    """One that the ledger can do without; () if the one that is drawn is none such."""
+    nodes = [host.process for host in world.alive() if isinstance(host.process, Node)]
+    hosted = [each for node in nodes if node.groups is not None for each in node.groups.hosted.values()]
+    if not hosted:
+        return ()
+    voters = sorted(rng.choice(hosted).configurations()[0])
+    victims = tuple(rng.sample(voters, len(voters) // 2 + 1))
+    return victims if bears(world.configurations(), world.doubtful().union(victims)) else ()
 
 
 def _survivors(recovery: Recovery) -> list[Node]:
@@ -67,39 +84,25 @@ def _survivors(recovery: Recovery) -> list[Node]:
 
 def _look(recovery: Recovery) -> None:
     survivors = _survivors(recovery)
-    if survivors and all(_is_told(node, recovery.given_up) for node in survivors):
+    has_lost_groups = recovery.openings.recover_groups(survivors)
+    is_told = not recovery.given_up or all(_is_told(node, recovery.given_up) for node in survivors)
+    if survivors and is_told and not has_lost_groups and knows_epochs(survivors):
         _bring_back(recovery)
         return
     leading = [node for node in survivors if node.agreeing.group.is_leader and node.epoch() > recovery.given_up]
-    if leading and recovery.asked != leading[0].life:
+    if not recovery.given_up or has_lost_groups:
+        pass  # the groups first: a copied home takes part in them again as soon as the ledger has named it
+    elif leading and recovery.asked != leading[0].life:
         recovery.asked = leading[0].life
         recovery.world.later(recovery.world.hosts[leading[0].name], 0.0, lambda: _tell(recovery, leading[0]))
     elif survivors and all(node.agreeing.group.leader is None for node in survivors):
-        _go_on(recovery, survivors)
+        recovery.openings.go_on([node.agreeing for node in survivors])
     recovery.world.agenda.after(LOOK_S, _look, recovery)
 
 
 def _is_told(node: Node, given_up: int) -> bool:
     """Whether it lives in a later epoch, and its ledger names that."""
     return node.epoch() > given_up and node.state.mesh is not None and node.state.mesh.epoch == node.epoch()
-
-
-def _go_on(recovery: Recovery, survivors: list[Node]) -> None:
-    """As the command does when the operator has said yes: the number first, then the epoch; nobody hears a leader."""
-    world = recovery.world
-    heard = [node.agreeing.group.status().announced for node in survivors]
-    if recovery.number and min(heard) >= recovery.number:
-        recovery.number = 0
-        best = max(survivors, key=lambda node: node.agreeing.rank())
-        # Whoever still wants the file of a part holds a log without its state.
-        others = [node for node in survivors if node.state.is_complete and best.state.is_complete]
-        held = {node.name: node.agreeing.held() for node in {best, *others}}
-        world.later(world.hosts[best.name], 0.0, lambda: best.agreeing.open_epoch(held))
-        return
-    recovery.number = max([epoch_number(max(node.epoch() for node in survivors)), *heard]) + 1
-    for node in survivors:
-        announce = partial(node.agreeing.announce_epoch, recovery.number)
-        world.later(world.hosts[node.name], 0.0, announce)
 
 
 def _tell(recovery: Recovery, node: Node) -> None:

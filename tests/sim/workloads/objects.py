@@ -5,6 +5,9 @@ away. Both make room for fresh ones after a while, sooner after unknown writes, 
 
 Every second bucket keeps versions at times. What is done with those changes no register: old ones are removed, and the
 versions of another object beside it are restored and removed, and expire. `laws` see to it that none goes unasked.
+
+A bucket lies in a group beside the ledger or in the ledger itself (`Options.slots`). Where there are groups and time
+enough, all clients rest together now and then, for so long that those fall asleep.
 """
 
 from __future__ import annotations
@@ -12,6 +15,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from consensus.groups.sleeping import IDLE_ELECTIONS, OBSERVING_S
+from consensus.groups.state import GroupState
 from consensus.ledger_entries import Entry, ForPart
 from consensus.ledger_state import LedgerState
 from storage.index_entries import (
@@ -37,6 +42,8 @@ from tests.sim.history import Operation, Outcome
 from tests.sim.workloads.workload import Workload, pick_weighted
 from tests.tools.index_model import Bucket, IndexModel
 
+State = LedgerState | GroupState | None
+
 OBJECTS = 2
 OPERATIONS_AN_OBJECT = 30
 KEY = "the/only one"
@@ -48,6 +55,7 @@ EXPIRY = Expiry(BESIDE, after_s=4, old_after_s=1, old_kept=1)
 CHOICES = (("put", 0.45), ("look", 0.35), ("delete", 0.15), ("remove", 0.05))
 WITH_VERSIONS = (*CHOICES, ("versions", 0.4))
 LIST_SHARE = 0.1
+BUSY_S = (1.5, 5.0)
 HASTE = 4
 """So many times as often as for pieces, where nothing else is asked: a piece costs many more messages."""
 
@@ -58,6 +66,7 @@ class Place:
 
     bucket: str
     keeps_versions: bool
+    slot: int
     operations: int = 0
     is_there: bool = False  # the bucket
     values: tuple[str, ...] = (ABSENT,)  # the object's, when anybody looked last and before: people are late
@@ -73,13 +82,26 @@ class Objects(Workload):
         self._made = 0
         self._places = [self._place(number) for number in range(OBJECTS)]
         self._begun = OBJECTS
+        self._lull = (0.0, 0.0)  # the present one, or the next
 
     def _place(self, number: int) -> Place:
-        return Place(f"bucket-{number}", keeps_versions=number % 2 == 1)
+        slots = self.world.options.slots or (0,)
+        return Place(f"bucket-{number}", keeps_versions=number % 2 == 1, slot=slots[number % len(slots)])
 
     def pause(self, client: str) -> None:
         mean_s = self.world.options.think_s / (HASTE if self.world.options.is_of_files else 1)
-        self.world.agenda.after(self.rng.expovariate(1.0 / mean_s), self._turn, client)
+        self.world.agenda.after(self._lull_s() + self.rng.expovariate(1.0 / mean_s), self._turn, client)
+
+    def _lull_s(self) -> float:
+        """How long nobody asks for anything yet."""
+        options, now = self.world.options, self.world.agenda.now
+        if not options.slots or options.is_of_files:
+            return 0.0
+        if now >= self._lull[1]:
+            begin = now + self.rng.uniform(*BUSY_S)
+            idle_s = IDLE_ELECTIONS * options.constants.election_s_max
+            self._lull = begin, begin + idle_s + self.rng.uniform(0.0, OBSERVING_S)
+        return self._lull[1] - now if now >= self._lull[0] else 0.0
 
     def act(self, client: str, done: Callable[[], None]) -> None:
         if self.world.options.is_of_files and self.rng.random() < LIST_SHARE:
@@ -101,14 +123,20 @@ class Objects(Workload):
         elif what in ("make", "remove"):
             self._change_bucket(client, place, what, done)
         else:
-            host, operation = self.clients.any_host(self.rng), self.clients.begin(client, "read", place.bucket)
+            host, operation = (
+                self.clients.any_host(self.rng),
+                self.clients.begin(client, "read", place.bucket, slot=place.slot),
+            )
             look = self._noting(place, operation, done)
             self.clients.read(host, operation, lambda state: value_of(state, place.bucket), look)
 
     def _list(self, client: str, done: Callable[[], None]) -> None:
-        """What a listing names, and what it leaves out, is a read of each object at one revision."""
-        listing = self.clients.begin(client, "list", "all")
-        reads = [self.clients.begin(client, "read", place.bucket) for place in self._places]
+        """What a listing names, and what it leaves out, is a read of each object of one index at one revision."""
+        slot = self.rng.choice(self._places).slot if self.world.options.slots else 0
+        listing = self.clients.begin(client, "list", "all", slot=slot)
+        reads = [
+            self.clients.begin(client, "read", each.bucket, slot=slot) for each in self._places if each.slot == slot
+        ]
 
         def answered() -> None:
             listed = dict(pair.split("=") for pair in listing.answer.split() if listing.outcome is Outcome.DONE)
@@ -116,6 +144,7 @@ class Objects(Workload):
                 told = listed.get(read.key, ABSENT)
                 now = self.world.agenda.now
                 read.finish(now, listing.outcome, revision=listing.revision, answer=told, epoch=listing.epoch)
+                read.group = listing.group
             done()
 
         self.clients.read(self.clients.any_host(self.rng), listing, listing_of, answered)
@@ -125,7 +154,7 @@ class Objects(Workload):
         value = f"v{self._values}"
         expected = self.rng.choice((None, ABSENT, *place.values))
 
-        def entry(state: LedgerState) -> Entry | None:
+        def entry(state: State) -> Entry | None:
             bucket = bucket_of(state, place.bucket)
             place.is_there = bucket is not None
             return None if bucket is None else put(bucket, value, expected)
@@ -145,10 +174,10 @@ class Objects(Workload):
         place: Place,
         value: str,
         expected: str | None,
-        entry: Callable[[LedgerState], Entry | None],
+        entry: Callable[[State], Entry | None],
         done: Callable[[], None],
     ) -> None:
-        operation = self.clients.begin(client, "write", place.bucket, value)
+        operation = self.clients.begin(client, "write", place.bucket, value, slot=place.slot)
         operation.expected = expected
         self.clients.propose(self.clients.any_host(self.rng), operation, entry, self._noting(place, operation, done))
 
@@ -167,7 +196,7 @@ class Objects(Workload):
         """Make it, or remove it, which is refused as long as the object is there."""
         self._made += 1
         change = MakeBucket(place.bucket, f"{self._made}") if what == "make" else RemoveBucket(place.bucket)
-        operation = self.clients.begin(client, what, place.bucket)
+        operation = self.clients.begin(client, what, place.bucket, slot=place.slot)
 
         def answered() -> None:
             if operation.outcome in (Outcome.DONE, Outcome.REFUSED):
@@ -181,7 +210,7 @@ class Objects(Workload):
         self._values += 1
         value, chance = f"v{self._values}", self.rng.random()
 
-        def entry(state: LedgerState) -> Entry | None:
+        def entry(state: State) -> Entry | None:
             bucket = bucket_of(state, place.bucket)
             if bucket is None:
                 return None
@@ -202,12 +231,12 @@ class Objects(Workload):
                 return for_files(DeleteVersion(bucket.name, KEY, old[-1]))
             return put(bucket, value, None, key=BESIDE)
 
-        operation = self.clients.begin(client, "versions", place.bucket)
+        operation = self.clients.begin(client, "versions", place.bucket, slot=place.slot)
         self.clients.propose(self.clients.any_host(self.rng), operation, entry, done)
 
 
 def for_files(change: Change) -> Entry:
-    """The ledger's entry that carries it."""
+    """The entry that carries it."""
     return ForPart(PART, FILES.encode(change))
 
 
@@ -218,21 +247,28 @@ def put(bucket: Bucket, value: str, expected: str | None, *, key: str = KEY) -> 
     return for_files(PutObject(bucket.name, bucket.bucket_id, key, value, "", (), CONTENT, if_match, if_none_match))
 
 
-def bucket_of(state: LedgerState, name: str) -> Bucket | None:
-    """The bucket in this state."""
-    index = state.part(PART)
+def index_of(state: State) -> IndexModel:
+    """That of the ledger or of a group; an empty one of a group that was not founded."""
+    if state is None:
+        return IndexModel()
+    index = state.part if isinstance(state, GroupState) else state.part(PART)
     assert isinstance(index, IndexModel)
+    return index
+
+
+def bucket_of(state: State, name: str) -> Bucket | None:
+    """The bucket in this state."""
+    index = index_of(state)
     return index.buckets.get(name)
 
 
-def listing_of(state: LedgerState) -> str:
+def listing_of(state: State) -> str:
     """Each bucket that has its object in this state, with what that holds."""
-    index = state.part(PART)
-    assert isinstance(index, IndexModel)
+    index = index_of(state)
     return " ".join(f"{bucket.name}={stored.etag}" for bucket, stored in index.objects() if stored.key == KEY)
 
 
-def value_of(state: LedgerState, name: str) -> str:
+def value_of(state: State, name: str) -> str:
     """What this bucket's object holds in this state."""
     bucket = bucket_of(state, name)
     stored = None if bucket is None else bucket.objects.get(KEY)

@@ -6,7 +6,7 @@ opened. It keeps entries only while the log is being opened; afterwards it knows
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import field
 
 from consensus.raft.messages import EntryKind, HardState, LogEntry
@@ -142,6 +142,25 @@ class GroupLog:
             records.append(Record(RecordKind.COMMIT, self.group, self.commit, 0, b""))
         return records
 
+    def carried(self, records: Iterable[Record]) -> list[Record]:
+        """All its entries once more, out of the records of the segments that it needs.
+
+        The last comes first: whatever a power cut leaves of them then leads up to the next entry that is written.
+
+        Raises:
+            DamagedError: One is missing.
+        """
+        found = {
+            entry.index: entry for record in records if record.group == self.group for entry in _entries_in(record)
+        }
+        carried = []
+        for index in range(self.last, self.base, -1):
+            if (entry := found.get(index)) is None:
+                raise self._gap(index + 1, self.base)
+            body = bytes((_ENTRY_RECORDS[entry.kind],)) + entry.payload
+            carried.append(Record(RecordKind.CARRIED, self.group, index, entry.term, body))
+        return carried
+
     def note(self, write: GroupWrite, segment: int) -> None:
         """The write is durable, in this segment."""
         if write.epoch or write.commit or write.hard_state is not None or write.reset_to:
@@ -168,13 +187,12 @@ class GroupLog:
         further on, so nothing is said about gaps before `finish`, except within the entries themselves.
         """
         match record.kind:
-            case RecordKind.ENTRY | RecordKind.CONFIG_ENTRY | RecordKind.NOOP_ENTRY:
-                self._replay_entry(record, segment)
+            case RecordKind.ENTRY | RecordKind.CONFIG_ENTRY | RecordKind.NOOP_ENTRY | RecordKind.ENTRIES:
+                for entry in _entries_in(record):
+                    self._replay_entry(entry, segment)
                 return
-            case RecordKind.ENTRIES:
-                for place, payload in enumerate(STORED.decode(record.body, StoredEntries).payloads):
-                    one = Record(RecordKind.ENTRY, record.group, record.index + place, record.term, payload)
-                    self._replay_entry(one, segment)
+            case RecordKind.CARRIED:
+                self._replay_carried(_entries_in(record)[0], segment)
                 return
             case RecordKind.TRUNCATE:
                 self._truncate(record.index)
@@ -212,12 +230,18 @@ class GroupLog:
         entries, self.entries = tuple(self.entries), []
         return Recovered(self.hard_state, self.base, entries, self.commit, self.epoch, self.announced)
 
-    def _replay_entry(self, record: Record, segment: int) -> None:
-        if self.last and record.index != self.last + 1:
-            raise self._gap(record.index, self.last)
-        self.entries.append(LogEntry(record.index, record.term, _ENTRY_KINDS[record.kind], record.body))
-        self.last = record.index
-        self.highest[segment] = record.index
+    def _replay_entry(self, entry: LogEntry, segment: int) -> None:
+        if self.last and entry.index != self.last + 1:
+            raise self._gap(entry.index, self.last)
+        self.entries.append(entry)
+        self.last = self.highest[segment] = entry.index
+
+    def _replay_carried(self, entry: LogEntry, segment: int) -> None:
+        """It is news only if the segment is gone in which it stood first."""
+        if not self.entries or entry.index == self.entries[0].index - 1:
+            self.entries.insert(0, entry)
+            self.last = self.entries[-1].index
+            self.highest[segment] = self.last
 
     def _truncate(self, first_gone: int) -> None:
         self.last = min(self.last, first_gone - 1)
@@ -235,6 +259,16 @@ class GroupLog:
 def _hard_state_record(group: int, hard_state: HardState) -> Record:
     body = STORED.encode(StoredHardState(hard_state.term, hard_state.vote))
     return Record(RecordKind.HARD_STATE, group, 0, hard_state.term, body)
+
+
+def _entries_in(record: Record) -> list[LogEntry]:
+    kind, body = record.kind, record.body
+    if kind is RecordKind.ENTRIES:
+        payloads = enumerate(STORED.decode(body, StoredEntries).payloads, record.index)
+        return [LogEntry(index, record.term, EntryKind.NORMAL, payload) for index, payload in payloads]
+    if kind is RecordKind.CARRIED:
+        kind, body = RecordKind(body[0]), body[1:]
+    return [LogEntry(record.index, record.term, _ENTRY_KINDS[kind], body)] if kind in _ENTRY_KINDS else []
 
 
 def _runs(entries: Sequence[LogEntry]) -> Iterator[Sequence[LogEntry]]:

@@ -15,8 +15,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from consensus.disk import Disk, File, NoSpace, read_file
+from consensus.log_groups import GroupLogs
 from consensus.log_health import Health
 from consensus.log_records import GroupLog, GroupWrite, Recovered
 from consensus.segments import (
@@ -52,7 +54,7 @@ class LogOptions:
 
     A segment should hold several of the largest batches; small ones come back sooner at compaction. etcd takes
     64 MiB, for one busy group; a ledger writes some KiB a minute. The ballast is two segments, so that with the disk
-    full there is room to vote, to hand over and to compact. For `segments_max` see `LogStore.stragglers`.
+    full there is room to vote, to hand over and to compact. For `segments_max` see `log_groups`.
     """
 
     segment_bytes: int = 4 * 1024 * 1024
@@ -89,7 +91,7 @@ class LogStore:
         self._random_bytes = random_bytes
         self._options = options
         self._opening = random_bytes(OPENING_BYTES)
-        self._groups = _Groups()
+        self._groups = GroupLogs()
         self._segments: list[int] = []
         self._health = Health()
         self._batches, self._asked_at = 0, (0, 0)
@@ -185,14 +187,15 @@ class LogStore:
     def compact(self, group: int, index: int) -> None:
         """Note that the group needs nothing up to `index` any more, and remove segments that nobody needs.
 
-        Call it only when the snapshot that covers those entries is durable (pitfall 22).
+        Call it only when the snapshot that covers those entries is durable (pitfall 22). Raises as `open`.
         """
         log = self._groups[group]
         if index <= log.base:
             return
         if index > log.last:
             raise AssertionError(f"compaction up to {index} of a log that ends at {log.last}")
-        needless = self._needless({group: index})
+        self._carry_stuck(but=group)
+        needless = self._groups.needless(self._segments, {group: index})
         records = [Record(RecordKind.COMPACT, group, index, 0, b"")]
         moved = [other for other in self._groups.values() if needless and 0 < other.small_in <= needless[-1]]
         for other in moved:
@@ -207,15 +210,8 @@ class LogStore:
             self._remove_segments(needless)
 
     def stragglers(self) -> dict[int, int]:
-        """Of a log that has grown too long: which groups hold on to its older half, and up to which entry.
-
-        A group that is seldom written to would keep all that busy ones have written since.
-        """
-        if len(self._segments) <= self._options.segments_max or len(self._groups) == 1:
-            return {}
-        old = self._segments[: -self._options.segments_max // 2]
-        highest = {group: max(log.highest.get(each, 0) for each in old) for group, log in self._groups.items()}
-        return {group: index for group, index in highest.items() if index > self._groups[group].base}
+        """See `GroupLogs.stragglers`."""
+        return self._groups.stragglers(self._segments, self._options.segments_max)
 
     def new_stragglers(self) -> dict[int, int]:
         """The same, if a segment has come or gone since the last call."""
@@ -347,14 +343,18 @@ class LogStore:
 
     # --- compaction and space ---------------------------------------------------------------------------------
 
-    def _needless(self, bases: dict[int, int]) -> list[int]:
-        """The segments at the front in which no group needs an entry, with these new bases; never the last one."""
-        needless: list[int] = []
-        for segment in self._segments[:-1]:
-            if any(log.needs(segment, bases.get(group, log.base)) for group, log in self._groups.items()):
-                break
-            needless.append(segment)
-        return needless
+    def _carry_stuck(self, *, but: int) -> None:
+        """Write anew the entries of groups that keep the log from shrinking, as far as there is room."""
+        for group, segments in self._groups.stuck(self._segments, self._options.segments_max, but=but).items():
+            log = self._groups[group]
+            records = log.carried(record for number in segments for record in self._records_in(number))
+            with self._health, suppress(NoSpace):
+                self._append(self._seal(records))
+                log.highest = {self._segments[-1]: log.last}
+
+    def _records_in(self, number: int) -> Sequence[Record]:
+        raw = read_file(self._disk, _name(number))
+        return SegmentCipher(self._key, decode_header(raw[:HEADER_BYTES], number), self._opening).scan(raw).records
 
     def _remove_segments(self, segments: Sequence[int]) -> None:
         for segment in segments:
@@ -436,14 +436,6 @@ class LogStore:
         self._disk.fsync(self._file)
         self._disk.sync_folder()
         self._mark()
-
-
-class _Groups(dict[int, GroupLog]):
-    """By their numbers; one that was never met has an empty log."""
-
-    def __missing__(self, group: int) -> GroupLog:
-        log = self[group] = GroupLog(group)
-        return log
 
 
 def _name(number: int) -> str:

@@ -76,6 +76,7 @@ class RecordKind(IntEnum):
     MARK = 9  # the unit before it was synced
     NOOP_ENTRY = 10
     ENTRIES = 11  # several that follow each other, the first at `index`
+    CARRIED = 12  # an entry once more, so that its segment can go; its own kind is the body's first byte
 
 
 _KINDS = frozenset(kind.value for kind in RecordKind)

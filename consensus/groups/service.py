@@ -26,6 +26,7 @@ from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState, for_group
 from consensus.groups.steward import seals_of
 from consensus.ledger import Ledger
+from consensus.log_records import Recovered
 from consensus.parts import RestingPart
 from consensus.raft import quorum
 from consensus.raft.messages import ReplicaMark
@@ -81,6 +82,7 @@ class Groups:
         """By slot: all that the ledger names, but for a moment after it has named one."""
         self._by_number: dict[int, HostedGroup] = {}
         self._parts: dict[int, RestingPart] = {}
+        self._unopened: dict[int, Recovered] = {}  # by number, while the disk has no room to open them
         self._liveness = Liveness(me.node_id)
         self._sleep = Sleep()
         self._unlooked: dict[int, HostedGroup] = {}  # their stewards have not seen what has changed
@@ -247,9 +249,12 @@ class Groups:
     async def _open(self, record: GroupRecord) -> HostedGroup:
         host, mesh = self._ledger.host, self._ledger.state.mesh
         assert mesh is not None, "a member has founded it"
-        part = await trio.to_thread.run_sync(self._open_part, record)
-        recovered = host.store.recovered(record.number)
+        # The log hands its entries over once: who tried again without them would vote as one that has promised nothing.
+        recovered = self._unopened.setdefault(record.number, host.store.recovered(record.number))
         snapshot = await trio.to_thread.run_sync(partial(host.snapshots.newest, record.number, covering=recovered.base))
+        if record.slot in self._parts:
+            self._parts[record.slot].rest()  # of the last try
+        part = self._parts[record.slot] = await trio.to_thread.run_sync(self._open_part, record)
         group = SleepingGroup(
             self._config,
             self._me,
@@ -272,7 +277,7 @@ class Groups:
             changed=self._changed,
         )
         self._hosted[record.slot] = self._by_number[record.number] = hosted
-        self._parts[record.slot] = part
+        del self._unopened[record.number]
         self._liveness.add(record.number, group)
         self.note_used(record.slot)
         return hosted

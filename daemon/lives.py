@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 
 from consensus.disk import is_disk_failure
+from consensus.groups.directory import SLOTS
 from daemon.api.clock import wall_ms
 from daemon.config import Config
 from daemon.damage import MEMORY_DAMAGED, give_up
@@ -26,6 +27,8 @@ PART_DAMAGED = "damaged.state"
 LIVES_MAX = 5
 """Whoever learns anew may learn from a peer that was left behind as well, and find out with it; not for ever."""
 
+FILES_MAX = len(SLOTS) + 2
+"""Of parts: each group's, and the ledger's two. A life ends at the first that is damaged, and all of them may be."""
 
 LONG_LIFE_S = 600.0
 """Whoever lived for so long begins to count anew."""
@@ -62,7 +65,8 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
     """
     story = mended = ""
     number = 0
-    while number < LIVES_MAX:
+    damaged: set[str] = set()  # what was said of files; to meet one for the first time costs no life
+    while number < LIVES_MAX + len(damaged):
         began = time.monotonic()
         try:
             return await _live(config, home, ready, story or mended)
@@ -76,11 +80,15 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
         except NotTrusted:
             pass  # it begins anew as what it is
         except DamagedError as error:
-            if number == LIVES_MAX - 1 and time.monotonic() - began <= LONG_LIFE_S:
+            if error.stable_code == PART_DAMAGED and len(damaged) < FILES_MAX:
+                damaged.add(error.what)
+            if number == LIVES_MAX + len(damaged) - 1 and time.monotonic() - began <= LONG_LIFE_S:
                 raise  # it is the disk, and no copy of this home
             mended = _mend(config, home, error, f"{wall_ms()}.{number}")
             say(mended)
-        number = 0 if time.monotonic() - began > LONG_LIFE_S else number + 1
+        number += 1
+        if time.monotonic() - began > LONG_LIFE_S:
+            number, damaged = 0, set()
     raise FencedError(
         "the mesh has refused this home's memory again and again",
         why="another copy of this home comes and goes",

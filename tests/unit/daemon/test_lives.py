@@ -11,6 +11,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from consensus.groups.directory import SLOTS
+from consensus.sealed_sqlite import damaged
 from daemon import lives
 from daemon.config import Config
 from daemon.home import Home
@@ -98,13 +100,22 @@ async def test_a_home_that_is_taken_away_is_told_in_words(monkeypatch: pytest.Mo
 async def test_damage_ends_the_last_life_for_good_unless_that_was_long(
     lived: Callable[..., list[str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path, is_long: bool
 ) -> None:
-    stories = lived(*[DamagedError("a page is bad", code=lives.PART_DAMAGED)] * LIVES_MAX, None)
+    stories = lived(*[DamagedError("a page is bad", code=lives.PART_DAMAGED)] * (LIVES_MAX + 1), None)
 
     def monotonic() -> float:
-        return lives.LONG_LIFE_S + 1 if is_long and len(stories) >= LIVES_MAX else 0.0
+        return lives.LONG_LIFE_S + 1 if is_long and len(stories) > LIVES_MAX else 0.0
 
     monkeypatch.setattr(lives, "time", SimpleNamespace(monotonic=monotonic))
     monkeypatch.setattr(lives, "others_in", lambda home: True)
     with nullcontext() if is_long else pytest.raises(DamagedError):
         await run_node(Config(home=tmp_path / "h", name="n1"))
-    assert len(stories) == LIVES_MAX + is_long
+    assert len(stories) == LIVES_MAX + 1 + is_long
+
+
+async def test_the_files_of_all_groups_may_be_damaged_at_once(
+    lived: Callable[..., list[str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    stories = lived(*[damaged(f"parts/files.{slot}", "a page is bad") for slot in SLOTS], None)
+    monkeypatch.setattr(lives, "others_in", lambda home: True)
+    await run_node(Config(home=tmp_path / "h", name="n1"))
+    assert len(stories) == len(SLOTS) + 1

@@ -1,6 +1,6 @@
 """Claim: thousands of flipped bits in what nodes keep, and never a wrong byte is served, nor an object missing.
 
-Three daemons, and files of many sizes on all of them. One after the other is ended, 100 bits of its log, snapshots,
+Three daemons, and files of many sizes in all groups. One after the other is ended, 100 bits of its log, snapshots,
 index and chunks are flipped, it is started again, which must need no hand, and then every object is read through it
 and compared. `--count` is the number of such rounds. There is no peer: promises are counted.
 """
@@ -18,13 +18,14 @@ from cli.storage import path_of
 from daemon.damage import kept_damaged
 from daemon.home import Home
 from mesh.errors import FreecloudError
+from storage.indexes import slot_of
 from tests.e2e.cluster import Daemon
+from tests.e2e.groups import BUCKETS, found_all, groups_of
 from tests.e2e.rot import rot, start_again
 
 NODES, FLIPS = 3, 100
 SIZES = (0, 100, 4_000, 70_000, 1_300_000, 3_000_000)
 OBJECTS = 60
-BUCKET = "rot"
 SEED = 67
 
 
@@ -35,18 +36,18 @@ def measure(run: Run) -> None:
     told = 0
     with scratch() as folder, mesh(folder, NODES) as ours, unmeasured():
         nodes = ours.nodes
-        nodes[0].client.call("PUT", f"/v1/buckets/{BUCKET}")
+        found_all(nodes[0])
         for key, content in expected.items():
-            nodes[0].client.send_file("PUT", path_of(BUCKET, key), io.BytesIO(content))
+            nodes[0].client.send_file("PUT", place_of(key), io.BytesIO(content))
         moment("three copies", lambda: len({node.client.get("/v1/files")["pieces_here"] for node in nodes}) == 1)
         for number in range(run.count):
             # One that learns anew has no vote yet: were the next one spoilt now, the majority would be lost.
-            moment("all vote", lambda: all(len(each.status()["quorum"]["voters"]) == NODES for each in nodes))
+            moment("all vote", lambda: all(map(sees_all_vote, nodes)))
             node = nodes[number % NODES]
             node.destroy()
             expected[f"meanwhile{number % NODES}"] = content = rng.randbytes(4_000)  # it has a change to apply
             other = nodes[(number + 1) % NODES].client
-            other.send_file("PUT", path_of(BUCKET, f"meanwhile{number % NODES}"), io.BytesIO(content))
+            other.send_file("PUT", place_of(f"meanwhile{number % NODES}"), io.BytesIO(content))
             hit = rot(node.home, rng, FLIPS)
             if said := start_again(node):
                 told += 1
@@ -63,10 +64,20 @@ def measure(run: Run) -> None:
     run.figure(Figure("starts that learnt everything anew", anew, "", basis))
 
 
+def place_of(key: str) -> str:
+    """In a bucket of any group."""
+    return path_of(BUCKETS[slot_of(key)], key)
+
+
+def sees_all_vote(node: Daemon) -> bool:
+    voters = [node.status()["quorum"]["voters"], *(group["voters"] for group in groups_of(node) if not group["moving"])]
+    return [len(each) for each in voters] == [NODES] * (1 + len(BUCKETS))
+
+
 def judge(node: Daemon, key: str, content: bytes) -> str:
     """What this node gives for an object."""
     try:
-        given = b"".join(node.client.content("GET", path_of(BUCKET, key)))
+        given = b"".join(node.client.content("GET", place_of(key)))
     except FreecloudError:
         return "missing"
     return "right" if given == content else "wrong"

@@ -20,12 +20,13 @@ def group_states(services: Services) -> list[GroupState]:
         group = hosted.group
         voters = group.configuration.all_voters()
         wish = wished_voters(slot, state, voters)
+        has_forgotten = any(hosted.state.stores.get(each) != state.members[each].boot.store_id for each in wish)
         found.append(
             {
                 "group": slot,
                 "leader": None if group.leader is None else names.get(group.leader, group.leader),
                 "voters": sorted(names.get(voter, voter) for voter in voters),
-                "moving": group.configuration.is_joint or (bool(wish) and wish != set(voters)),
+                "moving": group.configuration.is_joint or has_forgotten or (bool(wish) and wish != set(voters)),
                 "asleep": group.is_asleep,
                 "index": hosted.state.applied,
             }

@@ -116,7 +116,7 @@ class GroupState(TypedDict):
     group: int  # 1 to 16; a bucket's name says which one it lies in
     leader: str | None  # its name; null: there is none, or this node only copies and has not asked lately
     voters: list[str]  # by name
-    moving: bool  # they are not yet those that the ring gives it
+    moving: bool  # they are not yet those that the ring gives it, or one has lost its memory
     asleep: bool  # here: it has no timer
     index: int  # of the last entry that is applied here
 

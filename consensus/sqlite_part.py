@@ -108,7 +108,7 @@ class SqlitePart(Generic[TablesT]):
         folder: Of its file and of nothing else.
         open_state: Opens what lies there.
         tables: Made on an opened state.
-        has_others: Whether there are nodes that could give a copy.
+        has_others: Whether there are nodes that could give a copy; asked when damage is met, by any thread.
 
     Raises:
         UpgradeNeeded: A newer program wrote the file.
@@ -122,17 +122,17 @@ class SqlitePart(Generic[TablesT]):
         open_state: Callable[[Path], SqliteState],
         tables: Callable[[SqliteState], TablesT],
         *,
-        has_others: bool = True,
+        has_others: Callable[[], bool] = lambda: True,
     ) -> None:
         self.name = name
         self._folder, self._aside = folder, folder.with_name(f"{folder.name}.damaged")
         self._has_others = has_others
-        if has_others and (folder / MARKED).exists():
+        if (folder / MARKED).exists() and has_others():
             self._set_aside()
         try:
             self._state = open_state(folder)
         except DamagedError:
-            if not has_others:
+            if not has_others():
                 raise
             self._set_aside()
             self._state = open_state(folder)
@@ -172,7 +172,7 @@ class SqlitePart(Generic[TablesT]):
 
     def discard(self, error: DamagedError) -> None:
         """This file is no good: the next start begins without it, and this one has to end."""
-        if self._has_others and self._damage is None:
+        if self._damage is None and self._has_others():
             self._damage = error
             self._mark()
             self.on_damage(error)
@@ -367,7 +367,7 @@ class SqlitePart(Generic[TablesT]):
             try:
                 self._state.settle()
             except DamagedError:  # in a thread, which can tell nobody else; it ends the start
-                if self._has_others:
+                if self._has_others():
                     self._mark()
                 raise
             if self._state.durable >= applied:

@@ -131,12 +131,11 @@ class Node:
         self._log = await trio.to_thread.run_sync(
             lambda: LogStore.open(RealDisk(home.log), self.identity.derive_key("log"), random_bytes=os.urandom)
         )
-        has_others = await trio.to_thread.run_sync(others_in, home)
         self._index = await trio.to_thread.run_sync(
-            lambda: open_index(home.parts / PART, self._part_key(PART), has_others=has_others)
+            lambda: open_index(home.parts / PART, self._part_key(PART), has_others=self._has_others)
         )
         self._store = await trio.to_thread.run_sync(
-            lambda: open_store(home.parts / SQL_PART, self._part_key(SQL_PART), has_others=has_others)
+            lambda: open_store(home.parts / SQL_PART, self._part_key(SQL_PART), has_others=self._has_others)
         )
         mesh_address = self._listeners.addresses["mesh"]
         portrait = portrait_of(self._config, home, mesh_address)
@@ -307,7 +306,10 @@ class Node:
 
     def _open_index(self, record: GroupRecord) -> RestingPart:
         name = part_of(record.slot)
-        return open_index(self._home.parts / name, self._part_key(name), name=name, has_others=others_in(self._home))
+        return open_index(self._home.parts / name, self._part_key(name), name=name, has_others=self._has_others)
+
+    def _has_others(self) -> bool:
+        return others_in(self._home)
 
     async def _start_ledger(self, nursery: trio.Nursery) -> None:
         await nursery.start(self._ledger.run)

@@ -4,7 +4,7 @@ node's disk, so that each can answer alone, and more objects may be there than m
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -75,7 +75,9 @@ WHOLE_INDEX = b"\x93\xabfiles.index"
 """How a snapshot began that held the index itself; no mark does."""
 
 
-def open_index(folder: Path, key: bytes, *, name: str = PART, has_others: bool = True) -> SqlitePart[IndexTables]:
+def open_index(
+    folder: Path, key: bytes, *, name: str = PART, has_others: Callable[[], bool] = lambda: True
+) -> SqlitePart[IndexTables]:
     """The part that is kept there; blocks. For `has_others` and what is raised see `SqlitePart`."""
     return _IndexPart(name, folder, partial(_open_state, key=key), IndexTables, has_others=has_others)
 

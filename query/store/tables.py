@@ -69,7 +69,7 @@ _MALFORMED = (
 """What an entry raises that no correct program has written. It must not end every node that comes by it."""
 
 
-def open_store(folder: Path, key: bytes, *, has_others: bool = True) -> SqlitePart[StoreTables]:
+def open_store(folder: Path, key: bytes, *, has_others: Callable[[], bool] = lambda: True) -> SqlitePart[StoreTables]:
     """The part of the ledger that is kept there; blocks. For `has_others` and what is raised see `SqlitePart`."""
     opened = partial(SqliteState, key=key, tables=STORE_TABLES)
     return SqlitePart(PART, folder, opened, StoreTables, has_others=has_others)

@@ -112,8 +112,8 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     me = load_identity(home.identity)
     with closing(LogStore.open(RealDisk(home.log), me.derive_key("log"), random_bytes=os.urandom)) as log:
         recovered, store_id = log.recovered(LEDGER_GROUP), log.store_id
-    index = open_index(home.parts / INDEX, me.derive_key(f"part:{INDEX}:{store_id.hex()}"), has_others=False)
-    tables = open_store(home.parts / SQL, me.derive_key(f"part:{SQL}:{store_id.hex()}"), has_others=False)
+    index = open_index(home.parts / INDEX, me.derive_key(f"part:{INDEX}:{store_id.hex()}"), has_others=lambda: False)
+    tables = open_store(home.parts / SQL, me.derive_key(f"part:{SQL}:{store_id.hex()}"), has_others=lambda: False)
     has_tables = level_of(fixture) >= FILES_LEVEL and short(fixture) not in WITHIN_THE_LEDGER
     assert (index.applied > 0, tables.applied > 0) == (has_tables, has_sql(fixture))
     snapshots = SnapshotStore(RealDisk(home.snapshots), me.derive_key("snapshots"), random_bytes=os.urandom)
@@ -180,7 +180,7 @@ def test_a_converted_index_has_the_rows_that_its_entries_make(home: Home, fixtur
     assert snapshot is not None and entries[0].index == 1
 
     def digest_of(folder: Path, payload: bytes | None) -> bytes:
-        index = open_index(folder, key, has_others=False)
+        index = open_index(folder, key, has_others=lambda: False)
         state = LedgerState(parts=[index])
         if payload is not None:
             state.check(payload)

@@ -80,7 +80,7 @@ me = load_identity(home / "identity")
 log = LogStore.open(RealDisk(home / "log"), me.derive_key("log"), random_bytes=os.urandom)
 for folder in (home / "parts").glob("files*"):
     if any(folder.iterdir()):
-        index = open_index(folder, me.derive_key(f"part:{folder.name}:{log.store_id.hex()}"), has_others=False)
+        index = open_index(folder, me.derive_key(f"part:{folder.name}:{log.store_id.hex()}"))
         index.settle()
         index.rest()
         connect(index._state._path, index._state._key).wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)

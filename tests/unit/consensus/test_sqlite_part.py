@@ -249,7 +249,7 @@ def test_whoever_meets_the_damage_nobody_goes_on_with_such_a_file(tmp_path: Path
 def test_the_only_node_keeps_a_damaged_file(tmp_path: Path) -> None:
     def alone() -> SqlitePart[Counts]:
         return SqlitePart(
-            "counts", tmp_path, lambda path: SqliteState(path, bytes(32), TABLES), Counts, has_others=False
+            "counts", tmp_path, lambda path: SqliteState(path, bytes(32), TABLES), Counts, has_others=lambda: False
         )
 
     part = alone()
@@ -258,6 +258,18 @@ def test_the_only_node_keeps_a_damaged_file(tmp_path: Path) -> None:
     assert number(part) == 1
     part.rest()
     assert number(alone()) == 1
+
+
+def test_a_founder_gives_up_a_damaged_file_once_others_have_joined(tmp_path: Path) -> None:
+    others: list[str] = []
+    part = SqlitePart(
+        "counts", tmp_path, lambda path: SqliteState(path, bytes(32), TABLES), Counts, has_others=lambda: bool(others)
+    )
+    said(part, 1)
+    others.append("bravo")
+    part.discard(DamagedError("most have other rows", code="damaged.state"))
+    with pytest.raises(DamagedError):
+        number(part)
 
 
 def test_what_was_lost_for_good_is_nobody_elses(tmp_path: Path) -> None:

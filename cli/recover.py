@@ -41,7 +41,7 @@ def run(options: argparse.Namespace) -> int:
     if (options.yes or _ask(mesh_id)) != mesh_id:
         raise RefusedError("nothing was changed", why="the mesh's id was not typed")
     wanted: dict[str, object] = {"mesh_id": mesh_id, "epoch": plan["next_epoch"]}
-    if plan.get("groups"):  # a daemon that was not restarted since an upgrade knows none
+    if "groups" in plan:  # a daemon that was not restarted since an upgrade knows none
         wanted["groups"] = plan["groups"]
     result: Recovered = client.post("/v1/recover", wanted, timeout=RECOVER_TIMEOUT_S)
     if options.json:

@@ -11,7 +11,7 @@ from collections.abc import Collection
 import trio
 
 from consensus.beginnings import epoch_number, term_in_epoch
-from consensus.groups.directory import SLOT_BITS
+from consensus.groups.directory import SLOT_BITS, SLOTS
 from consensus.groups.recovery import Remains
 from consensus.recovery import Survivor
 from daemon.api.body import json_of
@@ -146,7 +146,8 @@ async def recover(call: Call) -> Recovered:
         raise RefusedError("that is not the id of this mesh", hint="see `freecloud status --json`", code="recover.mesh")
     deadline = deadline_in(RECOVER_S)
     survivors, lost = await _look_around(services)
-    shown = (wanted.get("groups") or ()) if wanted["epoch"] == epoch_number(survivors[0].epoch) + 1 else ()
+    named = SLOTS if wanted.get("groups") is None else wanted["groups"]  # a client from before groups means them all
+    shown = named if wanted["epoch"] == epoch_number(survivors[0].epoch) + 1 else ()
     lost = {number: remains for number, remains in lost.items() if _slot_of(number) in shown}
     leader = next((survivor.leader for survivor in survivors if survivor.leader is not None), None)
     stays = survivors[0].node_id if leader is None else None

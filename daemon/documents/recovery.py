@@ -23,7 +23,7 @@ class RecoveryPlan(TypedDict):
     epoch: int  # the present one
     next_epoch: int  # the one that it would open
     leaderless: bool  # false: the ledger and all other groups have their quorums, and there is nothing to recover
-    groups: list[int]  # beside the ledger, that have lost their majority; only those that are named again go on
+    groups: list[int]  # beside the ledger, that have lost their majority; name them again, and no others go on
     survivors: list[Survivor]  # the best copy of the ledger first
     text: str  # all this in a sentence
 

@@ -124,7 +124,10 @@ class AllGroups:
             if what := self._unlevel(record, copies) or self._restless(core, ledger, copies):
                 return f"in group {slot}, {what}"
         for node in nodes if ledger.directory.groups else ():
-            is_held = any(seat.group._core.outgoing.index is not None for seat in node.agreeing.seats.values())
+            is_held = any(  # for who fetches a snapshot, or for the minute after one has found the disk full
+                seat.group._core.outgoing.index is not None or seat.now() < seat.group._core.log._save_after
+                for seat in node.agreeing.seats.values()
+            )
             if (segments := node.agreeing.store.statistics().segments) > 2 * SEGMENTS_MAX and not is_held:
                 return f"the log of {node.name} has {segments} segments"
         return ""

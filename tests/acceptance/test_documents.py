@@ -230,6 +230,7 @@ def _files(ask: Asker) -> None:
     ask("POST", "/v1/files/rekey", {})
     assert ask("GET", "/v1/buckets/photos?prefix=one")["objects"]
     ask("GET", "/v1/files")
+    assert ask("GET", "/v1/groups")["groups"]
     ask("DELETE", "/v1/buckets/photos/one.json")
     for each in ask("GET", "/v1/versions/photos")["versions"]:
         ask("DELETE", f"/v1/buckets/photos/one.json?version={each['version']}")

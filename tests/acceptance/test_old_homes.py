@@ -24,6 +24,7 @@ import pytest
 from consensus import boot
 from consensus.beginnings import LEDGER_GROUP
 from consensus.disk import RealDisk
+from consensus.groups.directory import GROUPS_LEVEL
 from consensus.ledger_facts import Context
 from consensus.ledger_state import LedgerState
 from consensus.log_store import LogStore
@@ -45,6 +46,7 @@ from storage.index_rules import PART as INDEX
 from storage.index_tables import open_index
 from storage.lmdb_index import LmdbIndex
 from tests.e2e.cluster import Daemon, wait_until
+from tests.e2e.opened_home import OpenedHome
 from tests.e2e.sql import ask
 from tests.tools import homes
 from tests.tools.homes import FILES, FILES_LEVEL, HOMES, VERSIONS_LEVEL, has_sql, level_of
@@ -114,7 +116,8 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
         recovered, store_id = log.recovered(LEDGER_GROUP), log.store_id
     index = open_index(home.parts / INDEX, me.derive_key(f"part:{INDEX}:{store_id.hex()}"), has_others=lambda: False)
     tables = open_store(home.parts / SQL, me.derive_key(f"part:{SQL}:{store_id.hex()}"), has_others=lambda: False)
-    has_tables = level_of(fixture) >= FILES_LEVEL and short(fixture) not in WITHIN_THE_LEDGER
+    has_index = FILES_LEVEL <= level_of(fixture) < GROUPS_LEVEL
+    has_tables = has_index and short(fixture) not in WITHIN_THE_LEDGER
     assert (index.applied > 0, tables.applied > 0) == (has_tables, has_sql(fixture))
     snapshots = SnapshotStore(RealDisk(home.snapshots), me.derive_key("snapshots"), random_bytes=os.urandom)
     snapshot = snapshots.newest(LEDGER_GROUP, covering=recovered.base)
@@ -125,7 +128,7 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     for entry in recovered.entries:
         if entry.index > state.applied and entry.kind is EntryKind.NORMAL:
             state.apply(entry.index, entry.term, entry.payload)
-    assert (index.applied > 0) == (level_of(fixture) >= FILES_LEVEL)
+    assert (index.applied > 0) == has_index
     ledger: Any = SimpleNamespace(state=state)
     secrets = SealedSecrets(ledger, KeyHolder(me))
     assert {name: secrets.plain(name).decode() for name in homes.SECRETS} == homes.SECRETS
@@ -139,6 +142,14 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     assert "mesh" in load_ports(home)
     index.rest()
     tables.rest()
+
+
+@pytest.mark.parametrize("fixture", [each for each in FIXTURES if level_of(each) >= GROUPS_LEVEL], ids=short)
+def test_the_logs_and_files_of_groups_say_which_objects_there_are(home: Home, fixture: Path) -> None:
+    with closing(OpenedHome(home.root)) as opened:
+        for name, content in FILES.items():
+            assert opened.find("files", name).content.size_bytes == len(content)
+    assert not list(home.parts.glob("*.damaged"))
 
 
 @pytest.mark.parametrize("fixture", WITH_FILES, ids=short)

@@ -21,6 +21,8 @@ from daemon.home import Home
 from daemon.keys import KeyHolder
 from daemon.sealed_secrets import SealedSecrets
 from mesh.identity import load_identity
+from query.store.entries import PART as SQL
+from query.store.tables import open_store
 from storage.bucket_keys import BucketKey
 from storage.index_buckets import BucketFacts
 from storage.index_entries import StoredObject
@@ -38,12 +40,17 @@ class OpenedHome:
         log = LogStore.open(RealDisk(home.log), identity.derive_key("log"), random_bytes=os.urandom)
         snapshots = SnapshotStore(RealDisk(home.snapshots), identity.derive_key("snapshots"), random_bytes=os.urandom)
 
+        def key(name: str) -> bytes:
+            return identity.derive_key(f"part:{name}:{log.store_id.hex()}")
+
         def index(name: str) -> SqlitePart[IndexTables]:
-            return open_index(home.parts / name, identity.derive_key(f"part:{name}:{log.store_id.hex()}"), name=name)
+            return open_index(home.parts / name, key(name), name=name)
 
         self._indexes = [index(PART)]
-        self._state = LedgerState(parts=self._indexes)
+        tables = open_store(home.parts / SQL, key(SQL))
+        self._state = LedgerState(parts=[*self._indexes, tables])
         _replay(self._state, LEDGER_GROUP, log, snapshots)
+        tables.rest()
         for slot, record in self._state.directory.groups.items():
             self._indexes.append(index(part_of(slot)))
             state = GroupState(self._indexes[-1])

@@ -4,7 +4,7 @@ Five nodes, and a bucket with a hundred small objects in each of the sixteen gro
 etcd nodes, which have one group: memory and processor time as in `bench.idle`, and the groups' files that are open.
 Then the node that leads most groups dies while they sleep, in turns by kill -9, which its kernel tells the others, and
 silently, by SIGSTOP. Nobody asks for a file meanwhile; the figure is until the last of its groups has a leader that has
-committed an entry. `--count` is the number of deaths of each kind, and a tenth of the seconds of quiet.
+committed an entry. `--count` is the seconds of quiet, and ten times the deaths of each kind.
 """
 
 from __future__ import annotations
@@ -52,14 +52,14 @@ def at_rest(run: Run, ours: Cluster, etcd: EtcdCluster | None, missing: str, whe
         idle.use_every_port(node)
     moment("all groups to sleep", lambda: are_at_rest(ours.nodes))
     moment("their files to be closed", lambda: not any(map(open_indexes, ours.nodes)))
-    idle.tell(run, f"16 groups, {when}", *idle.watch(ours, etcd, 10 * run.count), missing)
+    idle.tell(run, f"16 groups, {when}", *idle.watch(ours, etcd, run.count), missing)
     files = sum(len(open_indexes(node)) for node in ours.nodes)
     run.figure(Figure(f"open files of groups, {when}", files, "files", f"of {NODES} nodes", 1, counted=True))
 
 
 def deaths(run: Run, ours: Cluster) -> None:
     took_s: dict[str, list[float]] = {how: [] for how in DEATHS}
-    for _ in range(run.count):
+    for _ in range(max(3, run.count // 10)):
         for how, number in DEATHS.items():
             took_s[how].append(death(run, ours, number))
     for how, samples in took_s.items():
@@ -88,7 +88,7 @@ def death(run: Run, ours: Cluster, number: signal.Signals) -> float:
     return took_s
 
 
-CLAIM = Claim("groups", __doc__ or "", measure, smoke=2, full=6, realtime=False)
+CLAIM = Claim("groups", __doc__ or "", measure, smoke=20, full=60, realtime=False)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

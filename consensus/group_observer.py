@@ -9,7 +9,7 @@ from consensus.group_core import GroupCore
 from consensus.group_effects import Fenced
 from consensus.log_records import GroupWrite
 from consensus.pull import Piece, PullAnswer, PulledSnapshot, Puller
-from consensus.raft.messages import FROM_LEADER, Envelope, PreVoteRequest, SnapshotMeta, VoteRequest
+from consensus.raft.messages import FROM_LEADER, Envelope, Heartbeat, PreVoteRequest, SnapshotMeta, VoteRequest
 from mesh.machine import ASLEEP
 
 
@@ -60,9 +60,12 @@ class Observer:
         """Whether this makes a replica of it: a leader does, or who wants to be one.
 
         But not of one whose memory its copy of the ledger does not know: its answers would not be heard, and while it
-        hears a leader it would not copy (fault D5).
+        hears a leader it would not copy (fault D5). It may learn that from a snapshot alone, which the heartbeats of a
+        leader that has never heard it would break off each time.
         """
         core = self._core
+        if self.puller.is_fetching and type(envelope.body) is Heartbeat and not envelope.body.commit:
+            return False
         calls = isinstance(envelope.body, (*FROM_LEADER, VoteRequest, PreVoteRequest))
         return calls and envelope.epoch == core.log.epoch and core.log.is_quiet and core.is_known()
 

@@ -43,6 +43,7 @@ FINDINGS = {
     1222: "a survivor that is alone with a piece",
     1_000_016: "an observer that falls asleep over a dead peer",
     1_001_073: "a copy that is too old to be taken for one",
+    1_001_669: "heartbeats that break off a snapshot",
     1_002_239: "a flipped bit that looked torn",
     1_003_016: "deaf beside a link that speaks",
 }

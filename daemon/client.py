@@ -92,7 +92,7 @@ class Client:
         self._node = node
         self._token = token
         self.was_stale = False
-        """Whether any answer came from a node that knew no leader."""
+        """Whether any answer came from a copy that no leader vouched for."""
 
     def get(self, path: str, **query: object) -> Any:
         return self.call("GET", path, query=query)
@@ -224,13 +224,13 @@ class Client:
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             raise self._unreachable(error) from error
-        if response.status >= 400:
-            with _Closing(connection):
-                raise _error_of(response)
         age = response.headers.get("Freecloud-No-Quorum-For", "")
         if age.replace(".", "", 1).isdigit():
             self.was_stale = True
             self._on_stale(float(age))
+        if response.status >= 400:
+            with _Closing(connection):
+                raise _error_of(response)
         return _Closing(connection), response
 
     def _connection(self) -> http.client.HTTPConnection:

@@ -105,14 +105,12 @@ class Files:
         """This node's copy of the one that this bucket is in; see `Indexes.of`."""
         return self.indexes.of(bucket_name)
 
-    async def refresh(self, bucket_name: str | None = None) -> None:
-        """Bring this node's copy of a bucket and its keys, or of all buckets, up to date; see `Indexes.refresh`."""
-        if bucket_name is None:
-            await self.indexes.refresh_all()
-            return
-        await self.indexes.refresh(bucket_name)
+    async def refresh(self, bucket_name: str, *, or_old: bool = False) -> float:
+        """Bring this node's copy of a bucket and its keys up to date; see `Indexes.refresh`."""
+        age_s = await self.indexes.refresh(bucket_name, or_old=or_old)
         if (bucket := self._if_known(bucket_name)) is not None and not self._keyring.has_all(bucket):
             await self.indexes.refresh_ledger()
+        return age_s
 
     # --- buckets ----------------------------------------------------------------------------------------------
 

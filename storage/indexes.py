@@ -23,6 +23,7 @@ from consensus.layout.table import partition_of
 from consensus.ledger import Ledger
 from consensus.ledger_entries import ForPart
 from consensus.outcomes import Committed
+from consensus.raft.quorum import is_quorum
 from consensus.sqlite_part import SqlitePart
 from mesh.errors import FreecloudError, UnavailableError
 from storage.incoming import error_of
@@ -46,6 +47,14 @@ Opened = Callable[[], AbstractContextManager[IndexTables]]
 def slot_of(bucket_name: str) -> int:
     """Of the group that a bucket of this name lies in, for ever: the one on whose arc of the ring the name falls."""
     return SLOTS[partition_of(bucket_name.encode(errors="surrogatepass")) // ARC]
+
+
+def _has_no_quorum(log: Log, *, is_late: bool) -> bool:
+    """Of one whose barrier has failed. While enough voters of a group answer, they are given the time to elect."""
+    if not isinstance(log, HostedGroup):
+        return log.leader is None
+    quorum = log.quorum()
+    return not is_quorum(log.group.configuration, [*quorum.reached]) or (is_late and not quorum.has_leader)
 
 
 class Indexes:
@@ -113,53 +122,70 @@ class Indexes:
 
     # --- bringing them up to date -----------------------------------------------------------------------------
 
-    async def refresh(self, bucket_name: str) -> None:
-        """Bring a bucket up to what was finished before this call, or let it be if the mesh has no leader.
+    async def refresh(self, bucket_name: str, *, or_old: bool = False) -> float:
+        """Bring a bucket up to what was finished before this call. A ledger that has no leader is left as it is.
+
+        Args:
+            or_old: So is a group that has lost its quorum (rule T5); for who only reads, and tells the age.
+
+        Returns:
+            0, or the age in seconds of the copy that was left; inf: it is of before this start.
 
         Raises:
-            UnavailableError: It has one, and the bucket's did not answer. What is read would be old, untold.
+            UnavailableError: No leader has answered in time.
         """
-        log = self._at_hand(bucket_name)
+        log, age_s = self._at_hand(bucket_name), 0.0
         if not isinstance(log, HostedGroup):
-            await self.refresh_ledger()
+            age_s = await self.refresh_ledger()
             log = await self._group_of(bucket_name, trio.current_time() + FRESH_S_MAX)
-        if log is not None:
-            await self._refresh(log)
+        return age_s if log is None else await self._refresh(log, or_old=or_old)
 
-    async def refresh_ledger(self) -> None:
+    async def refresh_ledger(self) -> float:
         """The same for the ledger, and the keys in it."""
-        await self._refresh(self._ledger)
+        return await self._refresh(self._ledger, or_old=True)
 
-    async def refresh_all(self) -> None:
-        """The same for all buckets."""
-        await self.refresh_ledger()
-        last = trio.current_time() + FRESH_S_MAX
-        while self._groups is not None and self._ledger.leader is not None:
-            failures = await self._groups.read_barriers(deadline=min(last, trio.current_time() + FRESH_S))
-            if not failures:
-                return
-            if trio.current_time() >= last:
-                raise failures[min(failures)]
+    async def refresh_all(self) -> dict[int, float]:
+        """The same for all buckets, and no group fails it. Returns the ages of the copies that were left, by slot."""
+        ages = {0: await self.refresh_ledger()}
+
+        async def refresh(groups: Groups, slot: int) -> None:
+            try:
+                if (hosted := await groups.open(slot, deadline=trio.current_time() + FRESH_S_MAX)) is not None:
+                    ages[slot] = await self._refresh(hosted, or_old=True)
+            except UnavailableError:
+                ages[slot] = self._age_of(groups.hosted[slot]) if slot in groups.hosted else inf
+
+        if self._groups is not None:
+            async with trio.open_nursery() as nursery:
+                for slot in self._ledger.state.directory.groups:
+                    nursery.start_soon(refresh, self._groups, slot)
+        return {slot: age_s for slot, age_s in ages.items() if age_s}
 
     async def catch_up_groups(self, *, deadline: float) -> None:
         """Behind a barrier of the ledger, one of all groups; raises as that. For who may not go by an old copy."""
         if self._groups is not None and (failures := await self._groups.read_barriers(deadline=deadline)):
             raise failures[min(failures)]
 
-    async def _refresh(self, log: Log) -> None:
+    async def _refresh(self, log: Log, *, or_old: bool) -> float:
         if log.is_newest():
-            return
+            return 0.0
         last = trio.current_time() + FRESH_S_MAX
         while True:
             try:
                 await log.read_barrier(deadline=min(last, trio.current_time() + FRESH_S))
             except UnavailableError:
-                if self._ledger.leader is None:
-                    return
-                if trio.current_time() >= last:
+                is_late = trio.current_time() >= last
+                if or_old and _has_no_quorum(log, is_late=is_late):
+                    return self._age_of(log)
+                if is_late:
                     raise
             else:
-                return
+                return 0.0
+
+    def _age_of(self, log: Log) -> float:
+        """Of a copy whose barrier has failed. A leader that sleeps does not notice being cut off; the ledger does."""
+        own_s = log.group.age(trio.current_time()) if isinstance(log, HostedGroup) else 0.0
+        return max(FRESH_S, own_s, self._ledger.age() if self._ledger.leader is None else 0.0)
 
     def _at_hand(self, bucket_name: str) -> Log | None:
         """`_log_of`; the ledger while its own index is being fetched, for that is what has to be waited for."""

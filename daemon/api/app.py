@@ -44,7 +44,7 @@ from daemon.api.auth import (
 )
 from daemon.api.body import check_query
 from daemon.api.large_bodies import LargeBodies
-from daemon.api.operations import Call, Operation, openapi
+from daemon.api.operations import AGE, Call, Operation, openapi
 from daemon.api.origins import Origins
 from daemon.api.problems import MEDIA_TYPE, problem
 from daemon.api.streams import Streams
@@ -115,18 +115,21 @@ class Api:
         with ExitStack() as held:
             try:
                 response = await self._serve(scope, receive, held)
-                self._tell_age(response)  # not to those whom it does not answer
+                age_s = scope[AGE] if AGE in scope else self._ledgers_age()  # not for those whom it does not answer
             except FreecloudError as error:
                 self._services.refusals.add_error(error)
-                response = _refusal(error)
+                response, age_s = _refusal(error), scope.get(AGE)
+            if age_s:
+                self._tell_age(response, age_s)
             await response(scope, receive, send)
 
-    def _tell_age(self, response: Response) -> None:
-        """Reads are local (rule C5): without a leader every answer says since when nothing new can have come."""
+    def _ledgers_age(self) -> float:
         ledger = self._services.ledger
-        if ledger.leader is not None or ledger.state.mesh is None:
-            return
-        if (age_s := ledger.age()) == inf:  # it has heard of none since its start, which is all that it can tell
+        return 0.0 if ledger.leader is not None or ledger.state.mesh is None else ledger.age()
+
+    def _tell_age(self, response: Response, age_s: float) -> None:
+        """Reads are local (rule C5): without a leader every answer says since when nothing new can have come."""
+        if age_s == inf:  # it has heard of none since its start, which is all that it can tell
             age_s = trio.current_time() - self._services.started_at
             if age_s < STARTING_S:
                 return

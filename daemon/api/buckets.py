@@ -82,9 +82,21 @@ def place_of(call: Call) -> tuple[str, str]:
         raise UsageError("this cannot be an object's key", why="it is not in UTF-8") from error
 
 
+async def _refresh(call: Call, name: str | None) -> list[int]:
+    """This bucket, or all; returns the groups whose copies here stay old."""
+    files = call.services.files
+    if name:
+        age_s = await files.refresh(name, or_old=True)
+        ages = {files.indexes.group_of(name): age_s} if age_s else {}
+    else:
+        ages = await files.indexes.refresh_all()
+    call.note_age(max(ages.values(), default=0.0))
+    return sorted(ages)
+
+
 async def list_buckets(call: Call) -> Buckets:
     files = call.services.files
-    await files.refresh()
+    await _refresh(call, None)
     return {
         "buckets": [
             {
@@ -158,7 +170,7 @@ def limit_of(call: Call) -> int:
 
 async def list_objects(call: Call) -> ObjectPage:
     limit, files = limit_of(call), call.services.files
-    await files.refresh(call.path("bucket"))
+    call.note_age(await files.refresh(call.path("bucket"), or_old=True))
     page = files.page(
         call.path("bucket"),
         prefix=call.query("prefix"),
@@ -239,7 +251,7 @@ async def contents(call: Call, bucket: str, key: str, version: str | None = None
     """An object's bytes, or a part of them, or those of an old version; a HEAD is answered by the same, without."""
     headers = call.headers
     files = call.services.files
-    await files.refresh(bucket)
+    call.note_age(await files.refresh(bucket, or_old=True))
     stored = files.find(bucket, key) if version is None else call.services.versions.find(bucket, key, version)
     size = stored.content.size_bytes
     wanted = tags_of(headers.get("if-match"))
@@ -296,7 +308,7 @@ async def rekey(call: Call) -> Rekeying:
     """Of the bucket that is named, or of all."""
     name = (await json_of(call, REKEY)).get("bucket")
     files, work = call.services.files, call.services.rekey
-    await files.refresh(name or None)
+    await _refresh(call, name)
     old = [bucket for bucket in ([files.bucket(name)] if name else files.buckets()) if work.old([bucket])]
     await work.ask(old)
     return {"buckets": [bucket.name for bucket in old], "objects": work.old(old)}

@@ -23,6 +23,9 @@ YES, NO = ("1", "true"), ("0", "false")
 ARCHIVE: dict[str, Any] = {"contentMediaType": "application/octet-stream"}
 """The schema of a body that is bytes (OpenAPI 3.1 §4.8.14.3)."""
 
+AGE = "freecloud.age"
+"""Where in the scope of a request `Call.note_age` leaves it."""
+
 
 @dataclass(frozen=True, slots=True)
 class Call:
@@ -49,6 +52,10 @@ class Call:
     def is_set(self, name: str) -> bool:
         """A yes-or-no parameter of the query; `body.check_query` has let nothing else pass."""
         return self.query(name) in YES
+
+    def note_age(self, age_s: float) -> None:
+        """The answer, or the refusal, is from a copy of this age, whatever the ledger's is; 0: it is the newest."""
+        self.request.scope[AGE] = age_s
 
 
 Handler = Callable[[Call], Awaitable[D | Lines[D] | Content]]

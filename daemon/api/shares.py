@@ -26,7 +26,7 @@ async def make_share(call: Call) -> Share:
     if not now_ms < until_ms <= INTEGER_MAX:
         raise UsageError("a link lives for some time", why="life_ms is in milliseconds, and more than 0")
     files = call.services.files
-    await files.refresh(wanted["bucket"])
+    call.note_age(await files.refresh(wanted["bucket"], or_old=True))
     proof = files.share(wanted["bucket"], wanted["key"], until_ms)
     path = f"{LINKS}{quote(wanted['bucket'])}/{quote(wanted['key'])}?until={until_ms}&proof={proof}"
     return {"url": _origin(call) + path, "expires_at": when(until_ms)}

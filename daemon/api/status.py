@@ -134,7 +134,7 @@ def _of_groups(services: Services) -> Iterator[str]:
     lost = [str(slot) for slot, each in hosted if not is_quorum(each.group.configuration, living)]
     if lost and services.ledger.leader is not None:
         yield (
-            f"too few voters answer of group {', '.join(lost)}: the buckets there can be neither read nor changed; "
+            f"too few voters answer of group {', '.join(lost)}: the buckets there cannot be changed, and may be old; "
             "see `freecloud storage status` (if they are lost for good: `freecloud recover`)"
         )
     for slot, each in hosted:

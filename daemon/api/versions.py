@@ -19,7 +19,7 @@ RESTORE = schema(("key", "version"), key="string", version="string")
 
 async def list_versions(call: Call) -> VersionPage:
     limit = limit_of(call)
-    await call.services.files.refresh(call.path("bucket"))
+    call.note_age(await call.services.files.refresh(call.path("bucket"), or_old=True))
     found, after = call.services.versions.page(
         call.path("bucket"), prefix=call.query("prefix"), after=call.query("after"), limit=limit
     )

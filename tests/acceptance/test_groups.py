@@ -6,6 +6,7 @@ import shutil
 import signal
 import tempfile
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -118,6 +119,15 @@ def test_an_emptied_disk_votes_in_no_group_before_it_has_learnt_it_anew(mesh: Cl
     assert {get(emptied, bucket, "word") for bucket in BUCKETS.values()} == {b"on two disks"}
 
 
+def check_old_copies_say_so(node: Daemon, lost: set[int]) -> None:
+    bucket = BUCKETS[min(lost)]
+    asked = [("cat", "name", "--bucket", bucket), ("cat", "nothing", "--bucket", bucket), ("buckets",)]
+    with ThreadPoolExecutor() as pool:  # each waits for a leader first
+        found, missing, listed = pool.map(lambda words: node.run("storage", *words), asked)
+    assert found.out == bucket and "no object" in missing.err and bucket in listed.out
+    assert all("! no quorum" in each.err for each in (found, missing, listed))
+
+
 def test_groups_that_lost_their_majority_while_the_ledger_did_not_are_recovered_alone(mesh: Cluster) -> None:
     nodes = founded(mesh, 4)
     wait_until("the ring to know all four", lambda: len(set(map(frozenset, voters_of(nodes[0]).values()))) > 2)
@@ -135,8 +145,7 @@ def test_groups_that_lost_their_majority_while_the_ledger_did_not_are_recovered_
     for node in gone:
         node.kill_daemon()
     wait_until("a warning", lambda: any("too few voters" in text for text in left[0].status()["warnings"]))
-    refused = left[0].run("storage", "cat", "name", "--bucket", BUCKETS[min(lost)])
-    assert refused.status == 5 and f"group {min(lost)}" in refused.err
+    check_old_copies_say_so(left[0], lost)
     done = left[0].run("recover", "--yes", left[0].status()["mesh"]["id"])
     assert done.status == 0 and "the ledger is as it was" in done.out, done.err
     check_all_work(left, b"recovered")

@@ -118,9 +118,9 @@ async def test_nobody_is_given_an_old_copy_without_a_word(tmp_path: Path) -> Non
 
     ledger.read_barrier = barrier  # type: ignore[method-assign]
     with pytest.raises(UnavailableError):
-        await files.refresh()
+        await files.refresh("photos")
     ledger.leader = None
-    await files.refresh()
+    assert await files.refresh("photos")
 
 
 async def contents(files: Files, key: str) -> bytes:

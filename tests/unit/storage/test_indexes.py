@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -17,11 +18,12 @@ from consensus.groups import service
 from consensus.groups.directory import GROUPS_LEVEL, GroupRecord
 from consensus.groups.service import Groups
 from consensus.ledger_entries import ChangeMember, RaiseFeatureLevel, RotateKey
+from consensus.outcomes import Quorum
 from consensus.part_checks import PartChecks
 from consensus.parts import StoredPart
 from consensus.records import KeyGeneration, KeyShare
 from consensus.sqlite_part import SqlitePart
-from mesh.errors import FreecloudError, MissingError
+from mesh.errors import FreecloudError, MissingError, NoQuorumError
 from storage.index_entries import Change, MakeBucket, RemoveBucket
 from storage.index_rules import part_of
 from storage.index_tables import IndexTables, open_index
@@ -174,3 +176,19 @@ async def test_an_idle_group_closes_its_file_each_time(tmp_path: Path, monkeypat
             assert one.part._state._connection is None
             with one.indexes.of("photos") as index:
                 assert len(list(index.all_versions(limit=10))) == 1
+
+
+async def test_a_copy_is_left_old_for_lost_voters_not_for_an_election(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with filers(tmp_path, 1) as (mesh, (one,)):
+        await allow_groups(mesh)
+        await one.change(MakeBucket("photos", "1"))
+        hosted, me, failure = one.groups.hosted[SLOT], (one.member.node.id,), NoQuorumError("nobody leads")
+        monkeypatch.setattr(hosted, "is_newest", lambda: False)
+        monkeypatch.setattr(hosted.group, "age", lambda now: 77.0)
+        for reached, age_s in ((me, 0), ((), 77)):
+            monkeypatch.setattr(hosted, "quorum", partial(Quorum, me, reached, False, False))
+            monkeypatch.setattr(hosted, "read_barrier", AsyncMock(side_effect=[failure, 1, failure, 1]))
+            assert await one.indexes.refresh("photos") == 0, "a change never goes by an old copy"
+            assert await one.indexes.refresh("photos", or_old=True) == age_s

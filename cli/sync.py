@@ -16,7 +16,7 @@ from cli import output, partials, storage, transfers
 from cli.options import client_of
 from cli.parallel import Reached, in_parallel
 from daemon.client import Client
-from mesh.errors import FailedError, UsageError
+from mesh.errors import FailedError, NoQuorumError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import Action, SyncStep
@@ -44,13 +44,18 @@ def run(options: argparse.Namespace) -> int:
         storage.make_if_missing(client)
     objects = {each["key"]: each for each in storage.listed(client, options.bucket, prefix)}
     begun: list[Path] = []
-    steps = list(_down(folder, prefix, objects, begun) if options.down else _up(folder, prefix, objects))
+    is_old = client.was_stale
+    steps = list(_down(folder, prefix, objects, begun) if options.down else _up(folder, prefix, objects, is_old=is_old))
     if not options.delete:
         steps = [step for step in steps if step.action != "remove"]
     if options.dry_run:
         for step in steps:
             _tell(options, step, done=False)
         return 0
+    if is_old and (options.delete or (options.down and any(step.action == "replace" for step in steps))):
+        why = "what this node knows of the bucket may be old"
+        hint = "nothing was changed; --down into an empty folder, without --delete, gets what it has"
+        raise NoQuorumError("no quorum: nothing is removed or replaced", why=why, hint=hint)
 
     downloads = transfers.Downloads(client, options.bucket, folder)
 
@@ -76,13 +81,13 @@ def run(options: argparse.Namespace) -> int:
     return status
 
 
-def _up(folder: Path, prefix: str, objects: dict[str, StoredObject]) -> Iterator[Step]:
-    """What makes the bucket as the folder is."""
+def _up(folder: Path, prefix: str, objects: dict[str, StoredObject], *, is_old: bool) -> Iterator[Step]:
+    """What makes the bucket as the folder is; what an old listing has may be gone long since."""
     missing = dict(objects)
     for path in sorted(transfers.files_in(folder)):
         key = prefix + path.relative_to(folder).as_posix()
         there = missing.pop(key, None)
-        if there is None or not transfers.is_same(path, there):
+        if there is None or is_old or not transfers.is_same(path, there):
             yield Step("upload" if there is None else "replace", key, path, path.stat().st_size)
     for key, there in missing.items():
         yield Step("remove", key, folder / key.removeprefix(prefix), there["size_bytes"])

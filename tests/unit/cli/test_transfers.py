@@ -196,6 +196,18 @@ def test_a_node_without_a_leader_is_not_believed_that_a_file_is_there(bucket: Bu
     assert bucket.sent == ["a", "a"]
 
 
+def test_sync_destroys_nothing_by_an_old_listing_and_does_not_believe_it(bucket: Bucket) -> None:
+    bucket.was_stale, sync = True, ["storage", "sync", "mine"]
+    assert main([*sync, "--delete"]) == 5
+    assert (main([*sync, "--down"]), here()) == (0, {"a": CONTENT})
+    assert (main(sync), bucket.sent) == (0, ["mine/a"])
+    Path("mine/b").write_bytes(b"new")
+    assert main([*sync, "--down", "--delete"]) == 5
+    Path("mine/a").write_bytes(b"newer")
+    assert main([*sync, "--down"]) == 5
+    assert here() == {"a": b"newer", "b": b"new"}
+
+
 def test_one_file_does_not_list_a_bucket(bucket: Bucket) -> None:
     bucket.objects |= {f"a{number}": b"" for number in range(100)}
     Path("a").write_bytes(CONTENT)

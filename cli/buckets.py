@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import about, client_of, duration_ms, size_bytes, verb
-from daemon.client import segment
+from daemon.client import Client, segment
+from mesh.errors import UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.files import BucketChanged, Buckets, Expiry, Rekeying
+    from daemon.documents.files import Bucket, BucketChanged, Buckets, Expiry, FilesStatus, Rekeying
 
 NO_QUOTA = "none"
 EXPIRE_EXAMPLE = "freecloud storage expire backups --after 30d"
@@ -44,6 +45,25 @@ def path_of(name: str) -> str:
     return f"/v1/buckets/{segment(name)}"
 
 
+def find(client: Client, name: str) -> Bucket | None:
+    """It takes this bucket's group alone."""
+    try:
+        found: Buckets = client.get("/v1/buckets", name=name)
+    except UsageError:  # a daemon that was not restarted since an upgrade tells all or none
+        found = client.get("/v1/buckets")
+    return next((bucket for bucket in found["buckets"] if bucket["name"] == name), None)
+
+
+def expiry_of(client: Client, name: str) -> list[Expiry]:
+    bucket = find(client, name)
+    return [] if bucket is None else bucket["expiry"]
+
+
+def note_unavailable(answer: Buckets | FilesStatus | Rekeying) -> None:
+    for group in answer.get("unavailable_groups", []):
+        output.note(f"! the buckets of group {group} are left out: this node has no copy of their index for now")
+
+
 def make_bucket(options: argparse.Namespace) -> int:
     quota = {"quota_bytes": _quota_of(options)}
     answer: BucketChanged = client_of(options).call("PUT", path_of(options.bucket), query=quota)
@@ -65,8 +85,7 @@ def set_versioning(options: argparse.Namespace) -> int:
 def set_expiry(options: argparse.Namespace) -> int:
     """For this prefix, whatever was set for it; for others it stays."""
     client = client_of(options)
-    found: Buckets = client.get("/v1/buckets")
-    known = [each for bucket in found["buckets"] if bucket["name"] == options.bucket for each in bucket["expiry"]]
+    known = expiry_of(client, options.bucket)
     old_after = 0 if options.keep is not None and options.old_after is None else _seconds(options.old_after)
     now: Expiry = {
         "prefix": options.prefix,
@@ -106,6 +125,7 @@ def rekey(options: argparse.Namespace) -> int:
         output.note(f"{answer['objects']} objects are sealed anew in the background; see `freecloud jobs`")
     else:
         output.note("everything lies under the newest keys")
+    note_unavailable(answer)
     return 0
 
 

@@ -116,8 +116,7 @@ def restore(options: argparse.Namespace) -> int:
 
 def make_if_missing(client: Client) -> None:
     """The bucket for what is put somewhere without a word."""
-    buckets: Buckets = client.get("/v1/buckets")
-    if all(bucket["name"] != BUCKET for bucket in buckets["buckets"]):
+    if buckets.find(client, BUCKET) is None:
         client.call("PUT", f"/v1/buckets/{BUCKET}")
 
 
@@ -196,6 +195,9 @@ def list_buckets(options: argparse.Namespace) -> int:
         rows,
         empty=NO_BUCKETS,
     )
+    if stale := [each["name"] for each in answer["buckets"] if each.get("group") in answer.get("stale_groups", [])]:
+        output.note(f"! as this node last knew them: {', '.join(stale)}")
+    buckets.note_unavailable(answer)
     return 0
 
 
@@ -233,6 +235,7 @@ def show_status(options: argparse.Namespace) -> int:
             "under old keys": f"{old} objects; see `freecloud storage rekey --help`" if old else "0",
         }
     )
+    buckets.note_unavailable(status)
     return 0
 
 

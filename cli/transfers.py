@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, BinaryIO
 
-from cli import output, partials, storage
+from cli import buckets, output, partials, storage
 from cli.options import client_of
 from cli.parallel import Reached, in_parallel
 from daemon.client import Client, segment
@@ -24,7 +24,7 @@ from mesh.errors import ConflictError, DamagedError, FailedError, FreecloudError
 
 if TYPE_CHECKING:
     from cli.documents import Downloaded
-    from daemon.documents.files import Buckets, ObjectPage, StoredObject
+    from daemon.documents.files import ObjectPage, StoredObject
 
 READ_BYTES = 1024 * 1024
 
@@ -57,9 +57,7 @@ def upload(options: argparse.Namespace) -> int:
 
 def _expiring_in(client: Client, bucket: str) -> tuple[str, ...]:
     """Prefixes of objects that go after some time: who uploads one again must have all of that time anew."""
-    buckets: Buckets = client.get("/v1/buckets")
-    rules = [rule for each in buckets["buckets"] if each["name"] == bucket for rule in each["expiry"]]
-    return tuple(rule["prefix"] for rule in rules if rule["after_s"] is not None)
+    return tuple(rule["prefix"] for rule in buckets.expiry_of(client, bucket) if rule["after_s"] is not None)
 
 
 def put_file(client: Client, bucket: str, path: Path, key: str, reached: Reached) -> StoredObject:

@@ -148,7 +148,7 @@ class Expirer:
 
     async def _look(self) -> tuple[list[BucketFacts], int]:
         """Where anything expires, and what time it is; nowhere, if nobody can say that."""
-        wanted = [bucket for bucket in self._files.buckets() if bucket.settings.expiry]
+        wanted = [bucket for bucket in self._files.indexes.buckets_at_hand() if bucket.settings.expiry]
         wall_ms = await self._now_ms() if wanted else None
         return ([], 0) if wall_ms is None else (wanted, self._time.told(wall_ms, self._boottime()))
 

@@ -148,7 +148,7 @@ class Files:
             await self._keys.drop(removed.detail, deadline=deadline)
 
     def buckets(self) -> list[BucketFacts]:
-        """All of them, by name."""
+        """All of them, by name. Raises UnavailableError while any index is being fetched."""
         found: list[BucketFacts] = []
         for opened in self.indexes.each():
             with opened() as index:

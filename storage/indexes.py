@@ -7,7 +7,7 @@ copy of the ledger that knows of groups knows all of those.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from functools import lru_cache, partial
 from math import inf
 
@@ -27,7 +27,7 @@ from consensus.raft.quorum import is_quorum
 from consensus.sqlite_part import SqlitePart
 from mesh.errors import FreecloudError, UnavailableError
 from storage.incoming import error_of
-from storage.index_buckets import FOUND_MAX
+from storage.index_buckets import FOUND_MAX, BucketFacts
 from storage.index_entries import FILES, Change, MakeBucket
 from storage.index_rules import PART, no_bucket
 from storage.index_tables import IndexTables
@@ -90,6 +90,21 @@ class Indexes:
         logs: list[Log] = [self._ledger, *(() if self._groups is None else self._groups.hosted.values())]
         parts = [(log, self._part_of(log)) for log in logs]
         return (partial(self._opened, log) for log, part in parts if part.applied or part.wanted is not None)
+
+    def buckets_at_hand(self) -> list[BucketFacts]:
+        """By name, without those in `unavailable`: not for who concludes anything from what is missing."""
+        found: list[BucketFacts] = []
+        for opened in self.each():
+            with suppress(UnavailableError), opened() as index:
+                found += index.buckets()
+        return sorted(found, key=lambda bucket: bucket.name)
+
+    def unavailable(self) -> list[int]:
+        """The slots of those that this node has no copy of for now; 0: the ledger's."""
+        logs: dict[int, Log | None] = {0: self._ledger}
+        if self._groups is not None:
+            logs |= {slot: self._groups.hosted.get(slot) for slot in self._ledger.state.directory.groups}
+        return sorted(slot for slot, log in logs.items() if log is None or self._part_of(log).wanted is not None)
 
     def group_of(self, bucket_name: str) -> int:
         """The slot of the group that a bucket lies in; 0: in the ledger."""

@@ -125,17 +125,16 @@ class Rekey:
         """Seal a bucket anew; whether nothing is left to do."""
         try:
             await self._ledger.read_barrier(deadline=trio.current_time() + BEGIN_S)
-            if not self._named(bucket_id):  # or its group has not told this node of it yet
+            found = _named(self._files.indexes.buckets_at_hand(), bucket_id)
+            if not found:  # or its group has not told this node of it yet
                 await self._files.indexes.catch_up_groups(deadline=trio.current_time() + BEGIN_S)
-            if found := self._named(bucket_id):
+                found = _named(self._files.buckets(), bucket_id)
+            if found:
                 await self._files.refresh(found[0])
                 await self.reseal(found[0])
             return not found or not self.old([self._files.bucket(found[0])])
         except FreecloudError:
             return False
-
-    def _named(self, bucket_id: str) -> list[str]:
-        return [bucket.name for bucket in self._files.buckets() if bucket.bucket_id == bucket_id]
 
     async def reseal(self, name: str) -> int:
         """Seal all objects of a bucket under its newest key that are not; returns how many were."""
@@ -183,7 +182,7 @@ class Rekey:
     async def tidy(self) -> None:
         """Have the mesh forget keys that open nothing; a bucket that needs many is sealed anew."""
         with suppress(FreecloudError):  # in an hour again
-            buckets = self._files.buckets()
+            buckets = self._files.indexes.buckets_at_hand()
             await self.ask(bucket for bucket in buckets if len(bucket.sealed) > KEYS_MAX)
             for bucket in buckets:
                 with suppress(FreecloudError):  # it got another key meanwhile, is gone, or its group has no quorum
@@ -206,3 +205,7 @@ class Rekey:
         kept = self._keys.generations(bucket.bucket_id)
         needed = {kept[-1] if generation == FIRST_KEY else generation for generation, _ in bucket.sealed}
         return frozenset(kept[1:]) - needed
+
+
+def _named(buckets: Iterable[BucketFacts], bucket_id: str) -> list[str]:
+    return [bucket.name for bucket in buckets if bucket.bucket_id == bucket_id]

@@ -31,7 +31,7 @@ from daemon.documents.files import (
 )
 from daemon.documents.files import StoredObject as ObjectDocument
 from daemon.services import Services
-from mesh.errors import ConflictError, ExhaustedError, RefusedError, UsageError
+from mesh.errors import ConflictError, ExhaustedError, MissingError, RefusedError, UsageError
 from mesh.names import NodeId
 from storage.chunk_calls import NodeDebts
 from storage.incoming import Upload
@@ -46,6 +46,7 @@ OBJECT = "/v1/buckets/{bucket}/{key:path}"
 
 LIST = schema((), prefix="string", delimiter="string", after="string", limit="integer")
 
+NAMED = schema((), name="string")
 MAKE = schema((), quota_bytes="integer")
 SETTINGS = schema((), quota_bytes="integer", versioning="string", expiry="object[]")
 EXPIRY = schema((), prefix="string", after_s="integer", old_after_s="integer", old_kept="integer")
@@ -95,8 +96,13 @@ async def _refresh(call: Call, name: str | None) -> list[int]:
 
 
 async def list_buckets(call: Call) -> Buckets:
-    files = call.services.files
-    await _refresh(call, None)
+    """All, or the one that is named, if there is one: no other group is woken or waited for then."""
+    files, name = call.services.files, call.query("name")
+    stale = await _refresh(call, name)
+    try:
+        found = [files.bucket(name)] if name else files.indexes.buckets_at_hand()
+    except MissingError:
+        found = []
     return {
         "buckets": [
             {
@@ -118,8 +124,10 @@ async def list_buckets(call: Call) -> Buckets:
                 "size_bytes": bucket.size_bytes,
                 "quota_bytes": bucket.quota_bytes or None,
             }
-            for bucket in files.buckets()
-        ]
+            for bucket in found
+        ],
+        "stale_groups": stale,
+        "unavailable_groups": [] if name else files.indexes.unavailable(),
     }
 
 
@@ -216,7 +224,7 @@ async def _check_room(services: Services, announced_bytes: int) -> None:
     await services.files.indexes.refresh_ledger()  # the copies of groups are seconds old at most, and this is a guess
     all_bytes = sum(offer.weight for offer in offers.values()) * MIB // min(COPIES, len(offers))
     # What compresses, and what is there twice, takes less than its size; and all nodes are about as full as this one.
-    held_bytes = sum(bucket.size_bytes for bucket in services.files.buckets())
+    held_bytes = sum(bucket.size_bytes for bucket in services.files.indexes.buckets_at_hand())
     if (mine := offers.get(services.identity.node_id)) is not None:
         held_bytes = min(held_bytes, all_bytes * services.chunks.statistics().stored_bytes // (mine.weight * MIB))
     room_bytes = max(0, all_bytes - held_bytes)
@@ -309,15 +317,18 @@ async def rekey(call: Call) -> Rekeying:
     name = (await json_of(call, REKEY)).get("bucket")
     files, work = call.services.files, call.services.rekey
     await _refresh(call, name)
-    old = [bucket for bucket in ([files.bucket(name)] if name else files.buckets()) if work.old([bucket])]
+    found = [files.bucket(name)] if name else files.indexes.buckets_at_hand()
+    old = [bucket for bucket in found if work.old([bucket])]
+    unavailable = [] if name else files.indexes.unavailable()
     await work.ask(old)
-    return {"buckets": [bucket.name for bucket in old], "objects": work.old(old)}
+    return {"buckets": [bucket.name for bucket in old], "objects": work.old(old), "unavailable_groups": unavailable}
 
 
 async def files_status(call: Call) -> FilesStatus:
     services = call.services
     here, table = services.chunks.statistics(), services.ledger.state.layout.table
-    partition_bytes = sum(bucket.size_bytes for bucket in services.files.buckets()) / PARTITIONS
+    buckets, unavailable = services.files.indexes.buckets_at_hand(), services.files.indexes.unavailable()
+    partition_bytes = sum(bucket.size_bytes for bucket in buckets) / PARTITIONS
     debts = await services.debts.of(() if table is None else table.nodes)
     holders = [] if table is None else _holders(table, services.ledger.state, partition_bytes, debts)
     left_s = [each.left_s for each in debts.values() if each.left_s is not None]
@@ -333,7 +344,8 @@ async def files_status(call: Call) -> FilesStatus:
         "done_in_s": ceil(max(left_s, default=0.0)) if is_known else None,
         "on_guests": services.guest_copies.held,
         "damaged": here.damaged,
-        "under_old_keys": services.rekey.old(services.files.buckets()),
+        "under_old_keys": services.rekey.old(buckets),
+        "unavailable_groups": unavailable,
     }
 
 
@@ -364,7 +376,7 @@ def _holders(
 OPERATIONS = (
     Operation("GET", "/v1/files", "read", "how well files are kept", files_status, FilesStatus),
     Operation("POST", "/v1/files/rekey", "data", "seal what older keys open anew", rekey, Rekeying, REKEY, adds=True),
-    Operation("GET", "/v1/buckets", "data", "every bucket", list_buckets, Buckets),
+    Operation("GET", "/v1/buckets", "data", "every bucket, or one", list_buckets, Buckets, query=NAMED),
     Operation("PUT", BUCKET, "data", "make a bucket", make_bucket, BucketChanged, adds=True, query=MAKE),
     Operation(
         "PATCH",

@@ -32,6 +32,8 @@ class Buckets(TypedDict):
     """Every bucket."""
 
     buckets: list[Bucket]  # by name
+    stale_groups: list[int]  # whose leaders did not answer: their buckets are as this node last knew them
+    unavailable_groups: list[int]  # of which this node has no copy for now: their buckets are left out
 
 
 class BucketChanged(TypedDict):
@@ -132,6 +134,7 @@ class Rekeying(TypedDict):
 
     buckets: list[str]  # whose objects older keys open
     objects: int  # that they do
+    unavailable_groups: list[int]  # of which this node has no copy for now: their buckets are left out
 
 
 class FilesStatus(TypedDict):
@@ -148,3 +151,4 @@ class FilesStatus(TypedDict):
     on_guests: int  # copies that nodes which are not trusted had of these when they were last asked for proofs
     damaged: int  # pieces on this node's disk that were not what they were, since its start
     under_old_keys: int  # objects that keys open which a removed node may know
+    unavailable_groups: list[int]  # of which this node has no copy for now: their buckets are not counted

@@ -126,6 +126,9 @@ def check_old_copies_say_so(node: Daemon, lost: set[int]) -> None:
         found, missing, listed = pool.map(lambda words: node.run("storage", *words), asked)
     assert found.out == bucket and "no object" in missing.err and bucket in listed.out
     assert all("! no quorum" in each.err for each in (found, missing, listed))
+    assert f"last knew them: {', '.join(sorted(BUCKETS[slot] for slot in lost))}\n" in listed.err
+    elsewhere = node.run("storage", "upload", __file__, "--bucket", BUCKETS[min(set(SLOTS) - lost)])
+    assert elsewhere.status == 0 and "no quorum" not in elsewhere.err, elsewhere.err
 
 
 def test_groups_that_lost_their_majority_while_the_ledger_did_not_are_recovered_alone(mesh: Cluster) -> None:

@@ -210,7 +210,11 @@ async def test_what_compresses_leaves_more_room_than_its_size_tells() -> None:
             ),
             identity=SimpleNamespace(node_id="a"),
             chunks=SimpleNamespace(statistics=lambda: ChunkStatistics(1, 1 << 40, 0)),
-            files=SimpleNamespace(refresh=refresh, buckets=lambda: [SimpleNamespace(size_bytes=held_bytes)]),
+            files=SimpleNamespace(
+                indexes=SimpleNamespace(
+                    refresh_ledger=refresh, buckets_at_hand=lambda: [SimpleNamespace(size_bytes=held_bytes)]
+                )
+            ),
         )
         try:
             await _check_room(cast(Services, cast(Any, services)), announced_bytes)

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -23,11 +23,15 @@ from consensus.part_checks import PartChecks
 from consensus.parts import StoredPart
 from consensus.records import KeyGeneration, KeyShare
 from consensus.sqlite_part import SqlitePart
-from mesh.errors import FreecloudError, MissingError, NoQuorumError
+from mesh.errors import FreecloudError, MissingError, NoQuorumError, UnavailableError
+from mesh.job import Jobs
+from storage.expiry import Expirer
+from storage.files import Files
 from storage.index_entries import Change, MakeBucket, RemoveBucket
 from storage.index_rules import part_of
 from storage.index_tables import IndexTables, open_index
 from storage.indexes import Indexes, slot_of
+from storage.rekey import Rekey
 from tests.unit.consensus.test_ledger import LedgerNode, Mesh, mesh_of, soon, wall_ms
 from tests.unit.storage.test_index_in_the_ledger import with_index
 from tests.unit.storage.test_index_model import put
@@ -52,6 +56,9 @@ class Filer:
             wall_ms=wall_ms,
         )
         self.indexes = Indexes(member.ledger, self.groups)
+        self.bucket_keys = Mock(generations=lambda bucket_id: (2, 1), forget=AsyncMock())
+        self.files = Files(member.ledger, self.indexes, self.bucket_keys, Mock(), Mock(), boottime=trio.current_time)
+        self.rekey = Rekey(self.files, member.ledger, self.bucket_keys, Jobs(), Mock(), Mock())
 
     def _open(self, record: GroupRecord) -> SqlitePart[IndexTables]:
         name = part_of(record.slot)
@@ -192,3 +199,17 @@ async def test_a_copy_is_left_old_for_lost_voters_not_for_an_election(
             monkeypatch.setattr(hosted, "read_barrier", AsyncMock(side_effect=[failure, 1, failure, 1]))
             assert await one.indexes.refresh("photos") == 0, "a change never goes by an old copy"
             assert await one.indexes.refresh("photos", or_old=True) == age_s
+
+
+async def test_an_index_that_is_being_fetched_holds_up_nothing_in_other_groups(tmp_path: Path) -> None:
+    async with filers(tmp_path, 1) as (mesh, (one,)):
+        await allow_groups(mesh)
+        for name in ("books", "photos"):
+            await one.indexes.change(name, MakeBucket(name, name), deadline=soon())
+        one.groups.hosted[SLOT].part = Mock(SqlitePart, applied=0, wanted=object())
+        assert ([each.name for each in one.indexes.buckets_at_hand()], one.indexes.unavailable()) == (["books"], [SLOT])
+        await Expirer(one.files, one.member.ledger, AsyncMock(), Jobs(), Mock(), boottime=trio.current_time).round()
+        assert await one.rekey._has_done("books")
+        assert not await one.rekey._has_done("photos"), "it must not be taken for removed"
+        with pytest.raises(UnavailableError):
+            await one.files.needed_chunks()

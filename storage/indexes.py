@@ -6,6 +6,7 @@ copy of the ledger that knows of groups knows all of those.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, suppress
 from functools import lru_cache, partial
@@ -38,6 +39,9 @@ FRESH_S = 2.0
 FRESH_S_MAX = 8.0
 """As long as this node knows one: a loaded machine, or one whose leader has just died."""
 
+STRANGERS_MAX = 16
+"""So many refreshes within `FRESH_S` are made for callers who have proved nothing."""
+
 Log = Ledger | HostedGroup
 Opened = Callable[[], AbstractContextManager[IndexTables]]
 """One index of this node, for a moment. Raises UnavailableError if it has none for now."""
@@ -68,6 +72,7 @@ class Indexes:
     def __init__(self, ledger: Ledger, groups: Groups | None = None) -> None:
         self._ledger = ledger
         self._groups = groups
+        self._strangers_at = deque([-inf] * STRANGERS_MAX, STRANGERS_MAX)
 
     # --- this node's copies -----------------------------------------------------------------------------------
 
@@ -175,6 +180,17 @@ class Indexes:
                 for slot in self._ledger.state.directory.groups:
                     nursery.start_soon(refresh, self._groups, slot)
         return {slot: age_s for slot, age_s in ages.items() if age_s}
+
+    async def refresh_for_stranger(self, bucket_name: str) -> None:
+        """The ledger and a bucket, if that is soon done and was not asked for too often: anybody can ask for it."""
+        now = trio.current_time()
+        if now - self._strangers_at[0] < FRESH_S:
+            return
+        self._strangers_at.append(now)
+        with trio.move_on_after(FRESH_S), suppress(UnavailableError):
+            await self.refresh_ledger()
+            if (hosted := await self._group_of(bucket_name, now + FRESH_S)) is not None:
+                await self._refresh(hosted, or_old=False)
 
     async def catch_up_groups(self, *, deadline: float) -> None:
         """Behind a barrier of the ledger, one of all groups; raises as that. For who may not go by an old copy."""

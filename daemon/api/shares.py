@@ -11,7 +11,7 @@ from daemon.api.buckets import contents
 from daemon.api.operations import Call, Operation, schema
 from daemon.config import is_loopback, split_address
 from daemon.documents.files import Share, StoredObject
-from mesh.errors import RefusedError, UsageError
+from mesh.errors import RefusedError, UnavailableError, UsageError
 
 LINKS = "/v1/shared/"
 
@@ -26,7 +26,8 @@ async def make_share(call: Call) -> Share:
     if not now_ms < until_ms <= INTEGER_MAX:
         raise UsageError("a link lives for some time", why="life_ms is in milliseconds, and more than 0")
     files = call.services.files
-    call.note_age(await files.refresh(wanted["bucket"], or_old=True))
+    keys_age_s = await files.indexes.refresh_ledger()  # or a key might prove it that was retired since
+    call.note_age(max(keys_age_s, await files.refresh(wanted["bucket"], or_old=True)))
     proof = files.share(wanted["bucket"], wanted["key"], until_ms)
     path = f"{LINKS}{quote(wanted['bucket'])}/{quote(wanted['key'])}?until={until_ms}&proof={proof}"
     return {"url": _origin(call) + path, "expires_at": when(until_ms)}
@@ -47,7 +48,12 @@ async def open_share(call: Call) -> Content:
     """What the link leads to, as it is now."""
     bucket, key, until = call.path("bucket"), call.path("key"), call.query("until", "0")
     until_ms = int(until) if until.isascii() and until.isdigit() and len(until) < 17 else 0
-    call.services.files.check_share(bucket, key, until_ms, call.query("proof"))
+    files, proof = call.services.files, call.query("proof")
+    try:
+        files.check_share(bucket, key, until_ms, proof)
+    except (RefusedError, UnavailableError):  # the bucket, or its key, may be newer than this node's copies
+        await files.indexes.refresh_for_stranger(bucket)
+        files.check_share(bucket, key, until_ms, proof)
     if await call.services.leaders_clock.now_ms() >= until_ms:
         why = f"it was good until {when(until_ms)}"
         raise RefusedError("this link has expired", why=why, hint="ask for another one", code="share.expired")

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -25,6 +26,7 @@ from mesh.http.asgi import asgi_handler
 from mesh.http.limits import HttpLimits
 from storage.chunk_store import ChunkStatistics
 from storage.files import Files
+from storage.indexes import STRANGERS_MAX
 from storage.versions import Versions
 from tests.unit.api.test_app import some_time
 from tests.unit.consensus.test_ledger_state import HOUR
@@ -42,6 +44,7 @@ class Client:
         self.tokens: dict[str, Any] = services.ledger.state.tokens
         self.offers: dict[str, Any] = services.ledger.state.layout.offers
         self.clock = services.leaders_clock
+        self.keys = services.keys
         self.asked = 0
 
     async def ask(
@@ -69,7 +72,7 @@ class Client:
 
 @asynccontextmanager
 async def api(folder: Path) -> AsyncIterator[Client]:
-    files, ledger, _ = fake_files(folder)
+    files, ledger, keys = fake_files(folder)
     text, token_id, secret_hash = make_token(b"certificate")
     ledger.state.tokens[token_id] = SimpleNamespace(
         token_id=token_id, name="ci", secret_hash=secret_hash, scopes=("data",), expires_ms=HOUR
@@ -82,6 +85,7 @@ async def api(folder: Path) -> AsyncIterator[Client]:
         refusals=Refusals(lambda kind, text: None),
         headroom=SimpleNamespace(check_addition=lambda: None),
         files=files,
+        keys=keys,
         versions=Versions(files),
         identity=SimpleNamespace(node_id="a"),
         chunks=SimpleNamespace(statistics=lambda: ChunkStatistics(1, 1 << 40, 0)),
@@ -224,3 +228,22 @@ async def test_what_compresses_leaves_more_room_than_its_size_tells() -> None:
 
     assert [await has_room(size << 40, 30 << 40) for size in (2, 3)] == [True, False]
     assert await has_room(3 << 40, 0), "what was removed a moment ago is about to go"
+
+
+@pytest.mark.autojump
+async def test_links_are_made_and_refused_by_fresh_copies_but_not_without_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with api(tmp_path) as client:
+        refresh = AsyncMock(side_effect=lambda: client.keys.renew(2) or 0.0)
+        monkeypatch.setattr(client.files.indexes, "refresh_ledger", refresh)
+        monkeypatch.setattr(client.files.indexes, "refresh", AsyncMock(return_value=0.0))  # as of a group
+        wanted = json.dumps({"bucket": "photos", "key": "a", "life_ms": 1000}).encode()
+        made = await client.ask("POST", "/v1/shares", wanted, Content_Type="application/json")
+        link = json.loads(made[2])["url"].removeprefix("http://127.0.0.1:6780")
+        for generation in (2, 1):  # at a node that has heard of the new key, and at one that has not
+            client.keys.renew(generation)
+            assert (await client.ask("GET", link))[0] == 200
+        for _ in range(2 * STRANGERS_MAX):
+            assert (await client.ask("GET", link + "0"))[0] == 403
+        assert refresh.await_count == 1 + STRANGERS_MAX

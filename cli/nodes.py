@@ -112,7 +112,8 @@ def _wait_until_empty(options: argparse.Namespace) -> int:
     left: NodeLeaving
     try:
         for left in client_of(options).lines("GET", f"/v1/nodes/{segment(options.name)}/leaving"):
-            progress.show(f"{left['name']}: {left['replicas']} replicas and {left['partitions']} partitions are left")
+            what = f"{left['replicas']} replicas, {left['partitions']} partitions and {left.get('groups', 0)} groups"
+            progress.show(f"{left['name']}: {what} are left")
     finally:
         progress.end()
     return _done(options, left, f"{left['name']} is empty: `freecloud nodes remove {left['name']}` removes it")

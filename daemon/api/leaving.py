@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import suppress
+
+from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
+from consensus.groups.placement import wished_voters
 from consensus.layout.table import COPIES
 from consensus.ledger_entries import RemoveMember
 from consensus.records import Member
@@ -14,7 +19,7 @@ from daemon.api.patience import change_deadline
 from daemon.api.views import find_member, living_in, observed
 from daemon.documents.nodes import NodeDraining, NodeLeaving, NodeRemoved
 from daemon.services import Services
-from mesh.errors import RefusedError, UnavailableError
+from mesh.errors import DeadlineError, RefusedError, UnavailableError
 from mesh.names import NodeId
 from storage.places import ENOUGH, others_in
 
@@ -49,8 +54,22 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
         if left != told:
             told = left
             await emit(left)
+        elif left["groups"]:
+            for hosted in _moving_from(services, member):
+                hosted.rouse()  # an observer would hear of it seconds later
+            with suppress(DeadlineError):
+                await services.groups.wait_news(deadline_in(ROUSE_EVERY_S))
         else:
             await services.pulse.wait_after(seen)
+
+
+def _moving_from(services: Services, member: Member) -> Iterator[HostedGroup]:
+    """The groups in which it votes, and is not to. Where nobody else could, it stays."""
+    for slot, hosted in services.groups.hosted.items():
+        if member.node_id in (voters := hosted.group.configuration.all_voters()):
+            wish = wished_voters(slot, services.ledger.state, voters)
+            if wish and member.node_id not in wish:
+                yield hosted
 
 
 def _left_on(services: Services, member: Member) -> NodeLeaving:
@@ -62,11 +81,13 @@ def _left_on(services: Services, member: Member) -> NodeLeaving:
     # Where there are fewer nodes than copies it stays a holder to the end, and all others have everything as well.
     enough = min(COPIES, len(others))
     partitions = sum(member.node_id in holders and len(others.intersection(holders)) < enough for holders in held)
+    groups = len(list(_moving_from(services, member)))
     return {
         "name": member.name,
         "replicas": replicas,
         "partitions": partitions,
-        "empty": not replicas and not partitions,
+        "groups": groups,
+        "empty": not (replicas or partitions or groups),
     }
 
 

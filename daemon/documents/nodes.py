@@ -98,6 +98,7 @@ class NodeLeaving(TypedDict):
     name: str  # of the member
     replicas: int  # of apps
     partitions: int  # of all files, whose copies others do not have yet
+    groups: int  # in which it still votes, while others are to
     empty: bool  # nothing is: it can go
 
 

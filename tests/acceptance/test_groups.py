@@ -78,8 +78,8 @@ def test_groups_go_to_their_places_on_the_ring_while_they_work_and_leave_a_node_
         nodes = [first, *(mesh.add("--zone", f"z{number % 3}") for number in range(1, 7))]
         wait_until("a table for all", lambda: len(first.client.get("/v1/files")["holders"]) == len(nodes))
         wait_until("other voters for other groups", lambda: len(set(map(frozenset, voters_of(first).values()))) > 2)
-        assert first.run("nodes", "drain", first.name).status == 0
-        wait_until("it to have left all", lambda: not any(first.name in each for each in voters_of(first).values()))
+        assert first.run("nodes", "drain", first.name, "--wait").status == 0
+        assert not any(first.name in each for each in voters_of(first).values())
     wait_until("all groups to sleep where they belong", lambda: are_at_rest(nodes))
     assert first not in led_by(nodes).values()
     zones = {node.name: node.status()["node"]["zone"] for node in nodes}

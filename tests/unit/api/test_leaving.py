@@ -6,13 +6,14 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
 
 from consensus.layout.change import Holder, next_layout
 from consensus.layout.table import COPIES, PARTITIONS, Layout
-from consensus.records import Member
+from consensus.records import Member, MemberStatus
 from daemon.api.leaving import _follow, _leave_the_files, _left_on
 from daemon.documents.nodes import NodeLeaving
 from daemon.pulse import Pulse
@@ -35,6 +36,7 @@ def services_of(
     state = SimpleNamespace(
         layout=SimpleNamespace(table=table),
         active_members=lambda: {each.node_id: each for each in members},
+        members={each.node_id: each for each in members},
         assignments={},
         outs={},
     )
@@ -50,6 +52,7 @@ def services_of(
         identity=SimpleNamespace(node_id=members[0].node_id),
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
         files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
+        groups=SimpleNamespace(hosted={}, wait_news=trio.sleep_until),
         pulse=Pulse(),
     )
     return cast(Services, cast(Any, services))
@@ -118,3 +121,15 @@ async def test_whoever_waits_is_told_each_change_until_nothing_is_left() -> None
     assert [line["empty"] for line in told] == [False, True]
     assert told[0]["partitions"] == pytest.approx(COPIES * PARTITIONS / 5, rel=0.05)
     assert _left_on(services, MEMBERS[4]) == told[-1]
+
+
+@pytest.mark.autojump
+async def test_a_node_is_not_empty_while_a_group_moves_away_from_it() -> None:
+    drained = replace(MEMBERS[4], status=MemberStatus.DRAINING)
+    services: Any = services_of(settled(MEMBERS[:4]), [*MEMBERS[:4], drained])
+    voters, emit = [MEMBERS[0].node_id, drained.node_id], AsyncMock()
+    services.groups.hosted[1] = asleep = Mock(rouse=voters.pop)
+    asleep.group.configuration.all_voters.return_value = voters
+    with trio.fail_after(10):
+        await _follow(services, drained, emit)
+    assert [(each.args[0]["groups"], each.args[0]["empty"]) for each in emit.await_args_list] == [(1, False), (0, True)]

@@ -18,6 +18,9 @@ BEFORE_FILES = "cffb4766023f9848d8ee2846c6631d62030aabc1"
 BEFORE_VERSIONS = "61aeed0344ce89a053e91b115f768081126d4e3d"
 """The last one that knows nothing of old versions."""
 
+BEFORE_GROUPS = "d449bddc61dbe40126b4617e723db9ecfce87a90"
+"""The last one whose buckets all lie in the ledger."""
+
 ROOT = Path(__file__).parents[1]
 
 

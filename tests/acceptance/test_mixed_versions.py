@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from storage.indexes import slot_of
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.cuts import WHEREAMI
-from tests.earlier import BEFORE_FILES, BEFORE_VERSIONS, NoHistory, unpack
+from tests.e2e.groups import get, put
+from tests.earlier import BEFORE_FILES, BEFORE_GROUPS, BEFORE_VERSIONS, NoHistory, unpack
 
 
 def older(folder: Path, commit: str) -> dict[str, str]:
@@ -86,3 +88,36 @@ def test_files_of_an_older_program_are_there_and_get_versions_when_all_know_them
     for node in nodes:
         assert node.run("storage", "cat", "letter.txt").out == "farewell"
         assert node.run("storage", "cat", "letter.txt", "--version", "null").out == "dear heron"
+
+
+def test_old_buckets_stay_in_the_ledger_and_new_ones_lie_in_groups(mesh: Cluster, tmp_path: Path) -> None:
+    mesh.environment = older(tmp_path / "older", BEFORE_GROUPS)
+    first, _, last = nodes = mesh.start(3)
+    contents = {"small": b"heron", "large": b"heron" * 100_000}
+    groups: dict[str, int] = {}
+
+    def fill(bucket: str) -> None:
+        for key, content in contents.items():
+            put(first, bucket, key, content)
+
+    def is_made_in_a_group() -> bool:
+        first.client.call("PUT", "/v1/buckets/new")
+        if not (group := first.client.get("/v1/buckets", name="new")["buckets"][0]["group"]):
+            first.client.delete("/v1/buckets/new")
+        return bool(group)
+
+    last.environment = {}  # today's command, and a daemon that was not restarted yet
+    assert last.run("storage", "upload", __file__).status == 0
+    for node in nodes:
+        groups[bucket := f"before-{node.name}"] = 0
+        first.client.call("PUT", f"/v1/buckets/{bucket}")
+        fill(bucket)
+        upgrade(node)
+        wait_until("all see all", lambda: all(mesh.alive(each) == 3 for each in nodes))
+    wait_until("all can do more", is_made_in_a_group)
+    fill("new")
+    fill("files")
+    groups |= {"new": slot_of("new"), "files": 0}
+    for node in nodes:
+        assert {each["name"]: each["group"] for each in node.client.get("/v1/buckets")["buckets"]} == groups
+        assert all(get(node, bucket, key) == content for bucket in groups for key, content in contents.items())

@@ -108,8 +108,7 @@ async def remove_node(call: Call) -> NodeRemoved:
         relies_on = frozenset(await _leave_a_quorum(services, member))
         # A copy that sleeps may know the voters of before, and none of the files.
         unknown = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
-        if unknown or any(bucket.objects or bucket.old_versions for bucket in services.files.buckets()):
-            relies_on |= _leave_the_files(services, member)
+        relies_on |= _leave_the_files(services, member, knows_all=not unknown)
         relies_on |= await _leave_the_groups(services, member)
     entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
     await services.ledger.propose(entry, deadline=change_deadline(services))
@@ -167,16 +166,20 @@ def _could_vote(services: Services, but: Member) -> list[NodeId]:
     return [other.node_id for other in others if other.trusted and other.may_vote and other.node_id != but.node_id]
 
 
-def _leave_the_files(services: Services, member: Member) -> frozenset[NodeId]:
+def _leave_the_files(services: Services, member: Member, *, knows_all: bool = True) -> frozenset[NodeId]:
     """Return who has copies of all pieces of files that this member has; none of them may be removed before it.
 
     Who removes one node after the other is quicker than the copies that are made anew each time.
+
+    Args:
+        knows_all: Every group has answered: if this node finds no files, there are none.
 
     Raises:
         RefusedError: Files would be left in too few places (rule F3).
     """
     table = services.ledger.state.layout.table
-    if table is None:
+    is_empty = knows_all and not any(bucket.objects or bucket.old_versions for bucket in services.files.buckets())
+    if table is None or is_empty:
         return frozenset()
     others = [other for other in services.ledger.state.active_members().values() if other.trusted]
     here = {other.node_id for other in others if observed(services, other.node_id).state in HERE}

@@ -84,6 +84,7 @@ async def test_two_nodes_that_are_removed_at_once_do_not_rely_on_each_other() ->
     others = {each.node_id for each in MEMBERS[:4]}
     assert _leave_the_files(services_of(table, MEMBERS), MEMBERS[4]) == others
     assert _leave_the_files(services_of(table, MEMBERS, objects=0), MEMBERS[4]) == set()
+    assert _leave_the_files(services_of(table, MEMBERS, objects=0), MEMBERS[4], knows_all=False) == others
 
 
 async def test_a_mesh_without_files_and_one_of_two_nodes_lose_nothing() -> None:

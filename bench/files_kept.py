@@ -18,7 +18,7 @@ from bench.meshes import moment, scratch, unmeasured
 from tests.e2e import rivals
 from tests.e2e.cluster import cluster
 from tests.e2e.cuts import agree
-from tests.e2e.filer import BUCKET, Filer, kill_in_the_middle
+from tests.e2e.filer import BUCKETS, Filer, kill_in_the_middle
 
 NODES, FILERS, RIVALS = 5, 2, 3
 SEED = 67
@@ -31,7 +31,7 @@ def measure(run: Run) -> None:
     with scratch() as folder, unmeasured(), cluster(folder / "mesh") as ours:
         ours.environment = rivals.HASTY
         nodes = ours.start(NODES)
-        for bucket in (BUCKET, rivals.BUCKET):
+        for bucket in (*BUCKETS, rivals.BUCKET):
             nodes[0].client.call("PUT", f"/v1/buckets/{bucket}")
         with ExitStack() as stack:
             for number in range(RIVALS):

@@ -21,6 +21,7 @@ from consensus.layout.change import Holder
 from mesh.names import NodeId
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.customer import Customer, content_at
+from tests.e2e.groups import bucket_in
 from tests.e2e.mounts import can_mount, small_disk
 
 STEPS = (1, 2, 3, 5)
@@ -29,7 +30,9 @@ GIB = 1 << 30
 DISKS = (2 * GIB, 4 * GIB, 8 * GIB)
 """In memory, which they take as they are filled."""
 
-BUCKET = "growing"
+BUCKETS = bucket_in(1), bucket_in(9)
+"""One for each customer, on opposite sides of the ring."""
+
 OFF_MAX = 5.0
 SETTLED_S = 600.0
 """For twenty daemons on one machine."""
@@ -91,9 +94,12 @@ def measure(run: Run) -> None:
             raise NotMeasuredError("this process may not mount disks")
         mesh = Grown(run, folder / "mesh", stack)
         mesh.grow(1)
-        mesh.nodes[0].client.call("PUT", f"/v1/buckets/{BUCKET}")
+        for bucket in BUCKETS:
+            mesh.nodes[0].client.call("PUT", f"/v1/buckets/{bucket}")
         with ExitStack() as at_work:
-            customers = [at_work.enter_context(Customer(number, BUCKET, mesh.nodes)) for number in range(2)]
+            customers = [
+                at_work.enter_context(Customer(number, bucket, mesh.nodes)) for number, bucket in enumerate(BUCKETS)
+            ]
             for count in (*[step for step in STEPS if step < run.count], run.count):
                 mesh.grow(count)
             mesh.shrink(min(LEFT, run.count))
@@ -114,7 +120,7 @@ def missing(customer: Customer, nodes: Sequence[Daemon]) -> list[str]:
     return [
         key
         for place, (key, content) in enumerate(customer.stored.items())
-        if content_at(nodes[place % len(nodes)], BUCKET, key) != content
+        if content_at(nodes[place % len(nodes)], customer.bucket, key) != content
     ]
 
 

@@ -18,7 +18,9 @@ from cli.storage import path_of
 from tests.e2e import mounts, rivals
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.cuts import agree
-from tests.e2e.filer import BUCKET, Filer, kill_in_the_middle
+from tests.e2e.filer import BUCKETS, Filer, kill_in_the_middle
+
+BUCKET = "books"
 
 
 @pytest.fixture
@@ -30,7 +32,7 @@ def folder() -> Iterator[Path]:
 
 
 def set_to_work(stack: ExitStack, nodes: Sequence[Daemon], books: rivals.Books) -> list[Filer]:
-    for bucket in (BUCKET, rivals.BUCKET):
+    for bucket in (*BUCKETS, rivals.BUCKET):
         nodes[0].client.call("PUT", f"/v1/buckets/{bucket}")
     for number in range(2):
         stack.enter_context(rivals.Rival(number, nodes, books))

@@ -15,7 +15,7 @@ import pytest
 from consensus.groups.directory import SLOTS
 from consensus.voters import voter_count
 from tests.e2e.cluster import Cluster, Daemon, cluster, forget, wait_until
-from tests.e2e.filer import BUCKET, Filer
+from tests.e2e.filer import Filer
 from tests.e2e.groups import BUCKETS, are_at_rest, found_all, get, groups_of, led_by, open_indexes, put
 
 
@@ -72,7 +72,6 @@ def test_idle_groups_have_no_timer_and_no_open_file_and_get_other_leaders_when_a
 def test_groups_go_to_their_places_on_the_ring_while_they_work_and_leave_a_node_that_drains(mesh: Cluster) -> None:
     first = mesh.add("--zone", "z0")
     found_all(first)
-    first.client.call("PUT", f"/v1/buckets/{BUCKET}")
     with ExitStack() as stack:
         filer = stack.enter_context(Filer(0, [first]))
         nodes = [first, *(mesh.add("--zone", f"z{number % 3}") for number in range(1, 7))]

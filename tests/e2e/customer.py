@@ -32,7 +32,7 @@ class Customer(AtWork):
 
     def __init__(self, number: int, bucket: str, nodes: Sequence[Daemon]) -> None:
         super().__init__(f"customer {number}", PAUSE_S)
-        self._number, self._bucket, self._nodes = number, bucket, nodes
+        self._number, self.bucket, self._nodes = number, bucket, nodes
         self._rng = random.Random(f"customer {number}")
         self.stored: dict[str, bytes] = {}
         self.retries: list[str] = []
@@ -47,13 +47,13 @@ class Customer(AtWork):
     def work(self) -> None:
         key = f"c{self._number}/{len(self.stored)}"
         content = self._rng.randbytes(self._rng.choice(SIZES))
-        if self._twice(f"put {key}", lambda node: _put(node, self._bucket, key, content)) is not None:
+        if self._twice(f"put {key}", lambda node: _put(node, self.bucket, key, content)) is not None:
             self.stored[key] = content
         if self.stored:
             self._check(self._rng.choice(list(self.stored)))
 
     def _check(self, key: str) -> None:
-        found = self._twice(f"get {key}", lambda node: content_at(node, self._bucket, key))
+        found = self._twice(f"get {key}", lambda node: content_at(node, self.bucket, key))
         if found is not None and found != self.stored[key]:
             self.failures.append(f"{key} is something else")
 

@@ -13,11 +13,15 @@ import time
 from collections.abc import Sequence
 
 from cli.storage import path_of
+from consensus.groups.directory import SLOTS
 from mesh.errors import ConflictError, ExhaustedError, FreecloudError, MissingError, NoQuorumError
 from tests.e2e.at_work import AtWork
 from tests.e2e.cluster import Daemon, wait_until
+from tests.e2e.groups import bucket_in
 
-BUCKET = "books"
+BUCKETS = tuple(map(bucket_in, SLOTS[::4]))
+"""Far apart on the ring, so that others vote in their groups."""
+
 KEYS = 12
 SIZES = (0, 100, 5_000, 70_000, 1_300_000)
 PAUSE_S = 0.05
@@ -76,9 +80,9 @@ class Filer(AtWork):
         after = "" if removes else _hash_of(content)
         try:
             if removes:
-                node.client.delete(path_of(BUCKET, key))
+                node.client.delete(_path_of(key))
             else:
-                node.client.send_file("PUT", path_of(BUCKET, key), io.BytesIO(content), timeout=60)
+                node.client.send_file("PUT", _path_of(key), io.BytesIO(content), timeout=60)
         except NOTHING_HAPPENED:
             return
         except FreecloudError as error:
@@ -90,9 +94,13 @@ class Filer(AtWork):
             self.changes += 1
 
 
+def _path_of(key: str) -> str:
+    return path_of(BUCKETS[int(key.partition("/")[2]) % len(BUCKETS)], key)
+
+
 def _hash_at(node: Daemon, key: str) -> str:
     try:
-        return _hash_of(b"".join(node.client.content("GET", path_of(BUCKET, key))))
+        return _hash_of(b"".join(node.client.content("GET", _path_of(key))))
     except MissingError:
         return ""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -14,7 +15,7 @@ import trio
 
 from consensus.boot import mark_of
 from consensus.group_effects import GroupConfig
-from consensus.groups import service
+from consensus.groups import liveness, service, sleeping, steward
 from consensus.groups.directory import GROUPS_LEVEL, GroupRecord
 from consensus.groups.service import Groups
 from consensus.ledger_entries import ChangeMember, RaiseFeatureLevel, RotateKey
@@ -27,7 +28,7 @@ from mesh.errors import FreecloudError, MissingError, NoQuorumError, Unavailable
 from mesh.job import Jobs
 from storage.expiry import Expirer
 from storage.files import Files
-from storage.index_entries import Change, MakeBucket, RemoveBucket
+from storage.index_entries import Change, Content, MakeBucket, RemoveBucket
 from storage.index_rules import part_of
 from storage.index_tables import IndexTables, open_index
 from storage.indexes import Indexes, slot_of
@@ -213,3 +214,39 @@ async def test_an_index_that_is_being_fetched_holds_up_nothing_in_other_groups(t
         assert not await one.rekey._has_done("photos"), "it must not be taken for removed"
         with pytest.raises(UnavailableError):
             await one.files.needed_chunks()
+
+
+async def test_an_observer_that_slept_throws_away_no_chunk_and_no_key_of_what_it_has_missed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sleeping, "OBSERVING_S", 0.1)
+    monkeypatch.setattr(liveness, "COMPARE_EVERY_S", 1e9)
+
+    async def put_unheard(byte: bytes) -> None:
+        """Under the first key; all of its chunk's name is this byte."""
+        while not hosted.group.is_asleep:
+            await observer.groups.wait_news(soon())
+        await writer.change(replace(put(byte.decode(), "1"), content=Content(5, 0, byte * 72, 1)))
+        with pytest.raises(MissingError):
+            observer.files.find("photos", byte.decode())
+
+    async with filers(tmp_path, 4) as (mesh, (writer, *_, observer)):
+        monkeypatch.setattr(steward, "wished_voters", lambda slot, ledger, voters: voters)
+        await allow_groups(mesh)
+        await writer.change(MakeBucket("photos", "1"))
+        for generation in (1, 2):
+            shares = tuple(KeyShare("data", generation, member.node.id, b"s") for member in mesh.members)
+            key = KeyGeneration("data", generation, wall_ms(), shares, False)
+            await writer.member.ledger.propose(RotateKey(key), deadline=soon())
+        assert await observer.keys() == []
+        hosted = observer.groups.hosted[SLOT]
+        await observer.rekey.tidy()
+        assert observer.bucket_keys.forget.await_count == 1, "the first key opens nothing so far"
+        await put_unheard(b"a")
+        await observer.rekey.tidy()
+        assert observer.bucket_keys.forget.await_count == 1
+        await put_unheard(b"b")
+        assert b"b" * 32 in await observer.files.needed_chunks()
+        monkeypatch.setattr(hosted, "read_barrier", AsyncMock(side_effect=NoQuorumError("it is cut off")))
+        with pytest.raises(NoQuorumError):
+            await observer.files.needed_chunks()

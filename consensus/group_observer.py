@@ -137,5 +137,8 @@ class Observer:
     def _take_snapshot(self, pulled: PulledSnapshot, *, observing: bool) -> None:
         core = self._core
         wanted = observing and core.log.is_quiet and pulled.meta.index > core.machine.applied
-        if not wanted or not core.install(pulled.meta, pulled.payload):
+        if wanted and core.machine.is_complete and core.log.mirror.term_at(pulled.meta.index) == pulled.meta.term:
+            # Its own log leads there. A snapshot has no files, and whoever could give them may die first.
+            self._committed = max(self._committed, pulled.meta.index)
+        elif not wanted or not core.install(pulled.meta, pulled.payload):
             self.puller.go_on(core.now)

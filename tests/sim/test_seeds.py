@@ -46,6 +46,7 @@ FINDINGS = {
     1_001_669: "heartbeats that break off a snapshot",
     1_002_239: "a flipped bit that looked torn",
     1_003_016: "deaf beside a link that speaks",
+    1_012_778: "a snapshot in place of entries that were there",
 }
 
 

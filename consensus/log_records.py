@@ -267,6 +267,8 @@ def _entries_in(record: Record) -> list[LogEntry]:
         payloads = enumerate(STORED.decode(body, StoredEntries).payloads, record.index)
         return [LogEntry(index, record.term, EntryKind.NORMAL, payload) for index, payload in payloads]
     if kind is RecordKind.CARRIED:
+        if not body or body[0] not in _ENTRY_KINDS:
+            raise DamagedError(f"entry {record.index} of group {record.group} is of no kind", code="damaged.log")
         kind, body = RecordKind(body[0]), body[1:]
     return [LogEntry(record.index, record.term, _ENTRY_KINDS[kind], body)] if kind in _ENTRY_KINDS else []
 

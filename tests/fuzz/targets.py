@@ -193,6 +193,8 @@ RECORDS = (
     b"\0" + bytes((KINDS.index(RecordKind.ENTRIES), 1, 1)) + STORED.encode(StoredEntries((b"one", b"two"))),
     b"\0" + b"|".join(bytes((number, 1, 1)) + b"body" for number in range(len(KINDS))),
     b"\0" + bytes((KINDS.index(RecordKind.HARD_STATE), 0, 0)) + HARD_STATE,
+    b"\0" + b"|".join(bytes((KINDS.index(RecordKind.CARRIED), index, 1)) + b"\1entry" for index in (3, 2, 3)),
+    b"\0" + bytes((KINDS.index(RecordKind.CARRIED), 1, 1)) + b"of no kind",
     b"\0" + b"|".join(bytes((KINDS.index(RecordKind.ENTRY), index, 1)) + b"entry" for index in range(1, 5)),
     b"\x80\0\0\1\1" + b"|".join(bytes((KINDS.index(RecordKind.ENTRY), index, 1)) + b"entry" for index in range(1, 5)),
 )
@@ -370,7 +372,9 @@ TARGETS = (
         (b"|", b"\x80", *(bytes((number, 1, 1)) for number in range(len(KINDS)))),
         {
             "consensus/segments.py": "",
-            "consensus/log_records.py": "GroupWrite GroupLog.small_records GroupLog.note _runs _entry_record",
+            "consensus/log_records.py": (
+                "GroupWrite GroupLog.small_records GroupLog.carried GroupLog.note _runs _entry_record"
+            ),
         },
         0.3,
         swollen_bytes=8 * 1024,

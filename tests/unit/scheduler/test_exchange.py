@@ -129,7 +129,7 @@ async def test_a_copy_that_rotted_here_is_fetched_anew(tmp_path: Path) -> None:
     first, second = await holders(tmp_path, nodes, known)
     bundle = (await first.store.put(packed())).bundle
     known[bundle] = [second.node.id]
-    await second.store.put(packed())
+    await second.store.put(first.store.read(bundle))  # packed again, it may bear another second
     (path,) = (tmp_path / "bundles0").iterdir()
     path.write_bytes(path.read_bytes()[:-1])
     async with running(nodes):

@@ -183,6 +183,11 @@ class LogStore:
                 self._mark()
         for write in batch:
             self._groups[write.group].note(write, self._segments[-1])
+        # No compaction follows a snapshot from elsewhere, which replaces a group's log as a whole.
+        if any(write.reset_to for write in batch) and (needless := self._groups.needless(self._segments, {})):
+            with suppress(NoSpace), self._health:
+                self._write_beyond(needless, [])
+                self._remove_segments(needless)
 
     def compact(self, group: int, index: int) -> None:
         """Note that the group needs nothing up to `index` any more, and remove segments that nobody needs.
@@ -196,17 +201,10 @@ class LogStore:
             raise AssertionError(f"compaction up to {index} of a log that ends at {log.last}")
         self._carry_stuck(but=group)
         needless = self._groups.needless(self._segments, {group: index})
-        records = [Record(RecordKind.COMPACT, group, index, 0, b"")]
-        moved = [other for other in self._groups.values() if needless and 0 < other.small_in <= needless[-1]]
-        for other in moved:
-            records = other.small_records() + records
         with self._health:
-            self._append(self._seal(records))
-            self._mark()
+            self._write_beyond(needless, [Record(RecordKind.COMPACT, group, index, 0, b"")])
             log.base = index
             log.small_in = log.small_in or self._segments[-1]
-            for other in moved:
-                other.small_in = self._segments[-1]
             self._remove_segments(needless)
 
     def stragglers(self) -> dict[int, int]:
@@ -342,6 +340,15 @@ class LogStore:
         self._remains_to = 0
 
     # --- compaction and space ---------------------------------------------------------------------------------
+
+    def _write_beyond(self, needless: Sequence[int], records: list[Record]) -> None:
+        """Write these, behind the small records that would go with those segments."""
+        moved = [log for log in self._groups.values() if needless and 0 < log.small_in <= needless[-1]]
+        if records := [record for log in reversed(moved) for record in log.small_records()] + records:
+            self._append(self._seal(records))
+            self._mark()
+        for log in moved:
+            log.small_in = self._segments[-1]
 
     def _carry_stuck(self, *, but: int) -> None:
         """Write anew the entries of groups that keep the log from shrinking, as far as there is room."""

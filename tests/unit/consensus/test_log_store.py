@@ -210,6 +210,20 @@ def test_a_reset_forgets_the_entries_before_it() -> None:
     assert (found.base, indexes(found)) == (50, [51, 52])
 
 
+def test_a_reset_gives_back_the_segments_that_only_its_group_had_held() -> None:
+    disk = MemoryDisk()
+    store = open_store(disk)
+    store.write([GroupWrite(7, hard_state=HardState(3, None), entries=entries(1, 3))])
+    for first in range(1, 401, 10):
+        store.write([GroupWrite(0, entries=entries(first, first + 9))])
+    store.compact(0, 400)
+    assert len(segments(disk)) > 1
+    store.write([GroupWrite(7, reset_to=50)])
+    assert len(segments(disk)) == 1
+    found = open_store(disk.crash(random.Random(1)), seed=2).recovered(7)
+    assert (found.base, found.hard_state) == (50, HardState(3, None))
+
+
 def test_a_failed_fsync_is_the_end_of_the_store() -> None:
     disk = MemoryDisk()
     store = open_store(disk)

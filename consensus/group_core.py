@@ -34,7 +34,7 @@ from consensus.raft.messages import (
     tail_within,
 )
 from consensus.raft.outputs import Event, Outgoing, RaftStatus, ReadReady, ReadRefused
-from mesh.errors import DamagedError, UnavailableError
+from mesh.errors import DamagedError
 from mesh.machine import ASLEEP
 from mesh.names import MeshId, NodeId
 
@@ -232,8 +232,11 @@ class GroupCore:
 
     def take_snapshot(self) -> tuple[SnapshotMeta, bytes]:
         """Of the state as it is now."""
+        return self._applied_meta(), self.machine.snapshot()
+
+    def _applied_meta(self) -> SnapshotMeta:
         index, term = self.position()
-        return SnapshotMeta(index, term, self.log.mirror.configuration_at(index)), self.machine.snapshot()
+        return SnapshotMeta(index, term, self.log.mirror.configuration_at(index))
 
     def save_if_due(self) -> None:
         """Have a snapshot saved when enough was applied since the last one."""
@@ -387,7 +390,7 @@ class GroupCore:
         """See `Group.serve_piece`."""
         check_asker(request, self.mesh_id, self.log.epoch)
         if not self.machine.is_complete:
-            raise UnavailableError("this node lacks a part of the state itself")
+            return Piece(self._applied_meta(), 0, b"", done=True)
         return self.outgoing.piece(request.index, request.offset, at_least=self.log.mirror.base, now=self.now)
 
     # --- the way out ------------------------------------------------------------------------------------------

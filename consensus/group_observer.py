@@ -140,5 +140,5 @@ class Observer:
         if wanted and core.machine.is_complete and core.log.mirror.term_at(pulled.meta.index) == pulled.meta.term:
             # Its own log leads there. A snapshot has no files, and whoever could give them may die first.
             self._committed = max(self._committed, pulled.meta.index)
-        elif not wanted or not core.install(pulled.meta, pulled.payload):
+        elif not (wanted and pulled.payload and core.install(pulled.meta, pulled.payload)):
             self.puller.go_on(core.now)

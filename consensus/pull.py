@@ -83,6 +83,9 @@ class PullAnswer:
 @PULL.message("pull.piece")
 @dataclass(frozen=True, slots=True)
 class Piece:
+    """Of a snapshot. A node that lacks a file of the state gives an empty one, which only says what is committed:
+    the asker may have those entries, and be the last who can make that file."""
+
     meta: SnapshotMeta
     offset: int
     payload: bytes
@@ -207,6 +210,9 @@ class Puller:
         """
         if self._asked is None or number != self._asked.number:
             return None
+        if isinstance(answer, Piece) and not (answer.offset or answer.payload):
+            self._forget(now)
+            return PulledSnapshot(answer.meta, b"")
         asked, self._asked = self._asked, None
         self._answer_until = ASLEEP
         self._backoff_s = BACKOFF_S_MIN

@@ -100,6 +100,16 @@ def test_a_snapshot_is_fetched_from_whoever_offered_it_though_others_are_preferr
     assert asked(puller, 0.0).to == A
 
 
+def test_an_empty_snapshot_tells_what_is_committed_and_another_peer_is_asked_next() -> None:
+    puller = running(A, B)
+    puller.answered(0.0, asked(puller, 0.0).number, answer(use_snapshot=True))
+    first = asked(puller, 0.0)
+    assert puller.answered(0.0, first.number, Piece(META, 0, b"", done=True)) == PulledSnapshot(META, b"")
+    puller.go_on(0.0)
+    assert puller.next_deadline() > 0.0
+    assert asked(puller, puller.next_deadline()).to != first.to
+
+
 def test_a_piece_of_another_snapshot_begins_anew() -> None:
     puller = running(A)
     puller.answered(0.0, asked(puller, 0.0).number, answer(use_snapshot=True))

@@ -64,6 +64,7 @@ class Replica:
             hard_state=core.log.hard_state,
             snapshot=log.snapshot,
             entries=log.entries(log.base + 1, log.last),
+            base_term=log.term_at(log.base),
             applied=core.machine.applied,
             rng=rng,
             now=core.now,

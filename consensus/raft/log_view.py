@@ -30,13 +30,15 @@ class LogView:
         applied: How far the state machine got; committed, hence.
     """
 
-    def __init__(self, snapshot: SnapshotMeta, entries: Sequence[LogEntry], applied: int) -> None:
+    def __init__(
+        self, snapshot: SnapshotMeta, entries: Sequence[LogEntry], applied: int, base_term: int | None = None
+    ) -> None:
         for before, entry in pairwise(entries):
             assert entry.index == before.index + 1, f"the recovered log has a gap after {before.index}"
         self.snapshot = snapshot
         self._entries = list(entries) if connects(snapshot, entries) else []
         self._base = self._entries[0].index - 1 if self._entries else snapshot.index
-        self._base_term = snapshot.term if self._base == snapshot.index else (0 if self._base == 0 else None)
+        self._base_term = snapshot.term if self._base == snapshot.index else (0 if self._base == 0 else base_term)
         # Entries that do not connect are of a log that a snapshot replaced; the crash came before its reset.
         self._reset_wanted = bool(entries) and not self._entries
         self._truncate_wanted: int | None = None

@@ -60,7 +60,7 @@ class Raft:
         hard_state: As last persisted; `HardState(0, None)` for a new one.
         snapshot: The newest durable one. For a new group: index 0, term 0 and the group's first configuration; for a
             replica that shall be told everything: an empty configuration.
-        entries: The recovered log.
+        entries, base_term: The recovered log; and the term of the entry before it, if that is still known.
         applied: How far the state machine got.
         rng: For election timeouts.
         now: The time.
@@ -81,10 +81,11 @@ class Raft:
         applied: int,
         rng: random.Random,
         now: float,
+        base_term: int | None = None,
         may_vote: bool = True,
         reached: Counter[str] | None = None,
     ) -> None:
-        log = LogView(snapshot, entries, applied)
+        log = LogView(snapshot, entries, applied, base_term)
         self._core = Core(config, me, group=group, epoch=epoch, hard_state=hard_state, log=log, rng=rng, now=now)
         if reached is not None:
             self._core.reached = reached

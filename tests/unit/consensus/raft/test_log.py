@@ -142,6 +142,13 @@ def test_a_recovered_log_with_a_hole_is_refused() -> None:
         LogView(START, [entry(1, 1), entry(3, 1)], 0)
 
 
+def test_a_follower_can_be_fed_from_the_base_of_a_log_whose_term_there_is_remembered() -> None:
+    """Else it is sent a snapshot, which may be one of that very entry, and never gets beyond it."""
+    snapshot, entries = SnapshotMeta(7, 2, START.configuration), [entry(7, 2), entry(8, 2)]
+    assert LogView(snapshot, entries, 7).term_at(6) is None
+    assert LogView(snapshot, entries, 7, base_term=1).term_at(6) == 1
+
+
 def test_an_installed_snapshot_takes_the_place_of_the_log() -> None:
     log = log_of(1, 1, 1, 1)
     log.restore(SnapshotMeta(3, 2, THREE))

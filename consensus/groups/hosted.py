@@ -59,8 +59,6 @@ class HostedGroup:
         self.group, self.state, self.part = group, group.state, group.state.part
         self.steward = Steward(record.slot, group)
         self.calls = calls = GroupCalls(record.number, peers, lambda: group.epoch)
-        self.noted_epoch = record.epoch
-        """In the ledger, as far as this node knows."""
         self._me, self._ledger, self._peers, self._changed = group.mark.node_id, ledger, peers, changed
         self._moved: trio.Event | None = None  # while somebody waits for a change
         self._seen: tuple[object, ...] = ()
@@ -110,7 +108,7 @@ class HostedGroup:
     @property
     def is_outdated(self) -> bool:
         """Whether this copy is known to be of an epoch that was given up (rule T5)."""
-        return self.group.epoch < max(self.noted_epoch, self.calls.newest_epoch)
+        return self.group.epoch < max(self.group.noted_epoch, self.calls.newest_epoch)
 
     def quorum(self) -> Quorum:
         """Who decides, and which of them this node reaches."""

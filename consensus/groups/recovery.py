@@ -129,7 +129,7 @@ class GroupRecovery:
     async def tell_ledger(self, *, deadline: float) -> None:
         """Of the epochs that this node's groups are in. Raises as `Ledger.propose`."""
         for slot, hosted in tuple(self._groups.hosted.items()):
-            if hosted.group.epoch > hosted.noted_epoch:
+            if hosted.group.epoch > hosted.group.noted_epoch:
                 await self._ledger.propose(for_directory(NoteEpoch(slot, hosted.group.epoch)), deadline=deadline)
 
     async def lost(self, *, deadline: float) -> dict[int, list[Remains]]:

@@ -241,7 +241,7 @@ class Groups:
             raise fenced_error(Fenced(f"group {min(strange)} was founded in a history that was given up"))
         self._liveness.set_neighbours(self._neighbours())
         for number, hosted in self._by_number.items():
-            hosted.noted_epoch = records[number].epoch
+            hosted.group.noted_epoch = records[number].epoch
             hosted.note_members()
             self._changed(hosted)
         return is_whole

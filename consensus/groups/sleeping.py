@@ -63,6 +63,8 @@ class SleepingGroup(Group):
     ) -> None:
         self.state = state
         self.mark = me
+        self.noted_epoch = record.epoch
+        """In the ledger, as far as this node knows."""
         self.is_asleep = False
         self.sleeps_under: NodeId | None = None
         """The leader, of a follower that sleeps."""
@@ -274,6 +276,9 @@ class SleepingGroup(Group):
 
     def serve_pull(self, now: float, request: PullRequest) -> PullAnswer:
         """It sleeps on. Also raises UnavailableError, while it cannot tell another history from its own."""
+        if self.epoch < self.noted_epoch:
+            # Who took its entries would be fenced for them, begin anew, and take them again from whom it had told.
+            raise UnavailableError("this node's copy is of an epoch that was given up")
         applied, term = self._core.position()
         if request.epoch < self.epoch and request.after_index > applied and epoch_of(term) < self.epoch:
             raise UnavailableError("this node has applied nothing of its epoch yet")

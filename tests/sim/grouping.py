@@ -92,7 +92,7 @@ class Grouping:
             for hosted in self.hosted.values():
                 hosted.note_members()
         for slot, hosted in self.hosted.items():
-            if hosted.group.epoch > hosted.noted_epoch and not self._is_telling:
+            if hosted.group.epoch > hosted.group.noted_epoch and not self._is_telling:
                 self._is_telling = True
                 self._propose(for_directory(NoteEpoch(slot, hosted.group.epoch)), NOTE_S, self._told)
 
@@ -141,7 +141,7 @@ class Grouping:
             raise fenced_error(Fenced(f"group {min(strange)} was founded in a history that was given up"))
         self._look_at_links()
         for hosted in self.hosted.values():
-            hosted.noted_epoch = records[hosted.number].epoch
+            hosted.group.noted_epoch = records[hosted.number].epoch
             hosted.note_members()
             self._changed(hosted)
 

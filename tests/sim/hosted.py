@@ -72,7 +72,6 @@ class Hosted(Seated):
             rng=self._rng,
             now=self.now(),
         )
-        self.noted_epoch = record.epoch
         self.steward = Steward(record.slot, self.group)
         self.proposing = Proposing(world, host, rpc, self, names)
         self.reading = _Reading(world, host, rpc, self, names)
@@ -87,7 +86,7 @@ class Hosted(Seated):
 
     @property
     def is_outdated(self) -> bool:
-        return self.group.epoch < self.noted_epoch
+        return self.group.epoch < self.group.noted_epoch
 
     def configurations(self) -> tuple[frozenset[str], ...]:
         """Each set of voters of which it thinks that a majority is needed."""

@@ -48,7 +48,7 @@ class Openings:
         for node in survivors:
             for hosted in _hosted(node):
                 found.setdefault(hosted.number, []).append((_remains(node, hosted), hosted))
-                noted[hosted.number] = max(hosted.noted_epoch, noted.get(hosted.number, 1))
+                noted[hosted.number] = max(hosted.group.noted_epoch, noted.get(hosted.number, 1))
         is_any_lost = False
         for number, them in sorted(found.items()):
             them.sort(key=lambda each: each[0].rank, reverse=True)
@@ -63,7 +63,7 @@ class Openings:
 
 def knows_epochs(survivors: Sequence[Node]) -> bool:
     """Whether the ledger knows of the epochs that their groups are in, which the command waits for."""
-    return all(hosted.group.epoch <= hosted.noted_epoch for node in survivors for hosted in _hosted(node))
+    return all(hosted.group.epoch <= hosted.group.noted_epoch for node in survivors for hosted in _hosted(node))
 
 
 def _hosted(node: Node) -> list[Hosted]:

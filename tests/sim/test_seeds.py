@@ -46,6 +46,9 @@ FINDINGS = {
     1_001_669: "heartbeats that break off a snapshot",
     1_002_239: "a flipped bit that looked torn",
     1_003_016: "deaf beside a link that speaks",
+    1_006_189: "a given-up entry that newcomers pass to each other",
+    1_006_542: "one voter has the entries, another knows that they are committed",
+    1_011_707: "segments that a snapshot from elsewhere has freed",
     1_012_778: "a snapshot in place of entries that were there",
 }
 

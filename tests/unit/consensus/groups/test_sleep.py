@@ -8,8 +8,11 @@ import pytest
 
 from consensus.group_effects import Mode
 from consensus.groups.liveness import COMPARE_EVERY_S, TELL_EVERY_S, Asleep
+from consensus.pull import PullRequest
 from consensus.raft.outputs import ReadReady
+from mesh.errors import UnavailableError
 from mesh.machine import ASLEEP
+from tests.unit.consensus.cluster import MESH
 from tests.unit.consensus.groups.sleepers import Sleepers
 
 
@@ -96,3 +99,13 @@ def test_no_lease_survives_sleep() -> None:
     leader.read(mesh.now, 2)
     assert not mesh.run(5, lambda: leader.newest_until >= mesh.now)
     assert [type(read) is ReadReady for read in reads] == [True, False]
+
+
+def test_entries_of_an_epoch_that_was_given_up_are_not_passed_on() -> None:
+    mesh = Sleepers("abc")
+    mesh.fall_asleep()
+    group, newcomer = mesh.group("b"), PullRequest(MESH, 1, 1, 0, 0, 0)
+    assert group.serve_pull(mesh.now, newcomer).entries
+    group.noted_epoch = 2
+    with pytest.raises(UnavailableError, match="given up"):
+        group.serve_pull(mesh.now, newcomer)

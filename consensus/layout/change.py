@@ -76,6 +76,8 @@ def next_layout(previous: Layout | None, members: Sequence[Holder], copies: int)
     if previous is not None and previous.made_for == made_for and previous.moving():
         return previous  # on its way to what these members should have
     rows = _balanced(_standing(previous, members), members, copies)
+    if previous is not None and not all(rows):
+        return previous  # nobody has room for what only those had who are gone: it is theirs still
     return _table(previous, members, rows, made_for)
 
 

@@ -235,3 +235,9 @@ def test_a_damaged_table_is_refused() -> None:
 )
 def test_a_zone_holds_no_more_copies_than_it_must(zones: str, copies: int, limit: int) -> None:
     assert zone_limit([node(number, zone=zone) for number, zone in enumerate(zones)], copies) == limit
+
+
+def test_what_nobody_has_room_for_stays_with_those_who_are_away() -> None:
+    members = [node(number, zone="") for number in range(9)]
+    layout = next_layout(None, members, COPIES)
+    assert next_layout(layout, [replace(each, takes=False) for each in members[:2]], COPIES) is layout

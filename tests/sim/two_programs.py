@@ -19,6 +19,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, cast
 
+from consensus.groups.liveness import Notice
 from consensus.ledger_entries import Entry
 from consensus.ledger_state import LedgerState
 from consensus.read_indexes import PROMISING
@@ -28,6 +29,7 @@ from mesh import errors
 from mesh.names import NodeId
 from tests.earlier import BEFORE_FILES, Beside, unpack
 from tests.sim.agreeing import FOUNDER
+from tests.sim.all_groups import AllGroups
 from tests.sim.client import Answer, Clients
 from tests.sim.cluster import Cluster
 from tests.sim.disk import ProcessDied
@@ -208,6 +210,13 @@ def _as_todays_errors() -> Iterator[None]:
         raise cls(error.what, why=error.why, hint=error.hint, code=error.stable_code) from error
 
 
+def _is_new(message: object) -> bool:
+    """Whether it is about files or groups."""
+    if isinstance(message, Notice) or getattr(message, "group", 0):
+        return True
+    return getattr(message, "method", "").startswith(("part.", "group"))
+
+
 class MixedWorld(World):
     """Knows what is installed where; at first the old program everywhere."""
 
@@ -231,9 +240,10 @@ class MixedWorld(World):
 
     def _arrive(self, source: str, target: str, message: object) -> None:
         program = self.programs[target]
-        if not isinstance(message, bytes) and not program.has_said(message):
-            if getattr(message, "method", "") == "part.copy":
+        if _is_new(message):
+            if program is not TODAY:
                 return  # nobody serves it there
+        elif not isinstance(message, bytes) and not program.has_said(message):
             self.crossed += 1
             message = program.hear(message, before_files() if program is TODAY else TODAY)
         super()._arrive(source, target, message)
@@ -258,6 +268,7 @@ class MixedCluster(Cluster):
         self.world = MixedWorld(options, list(self.names.values()), self._start)
         self.world.doubtful = self.doubtful
         self.clients = Clients(self.world)
+        self.groups = AllGroups(self.world, self.oracle, self._newest)
 
     def _start(self, world: World, host: Host) -> Node:
         if self.world.programs[host.name] is TODAY:

@@ -4,8 +4,8 @@ The program from before files founds a mesh (`two_programs`). While clients work
 other gets today's, on the disk that the old one left. Every checker of an ordinary seed is on, and sees both programs:
 equal entries, results and digests at each index, linearizable registers, nothing acknowledged lost. Beyond that: in a
 lull old and new have to get on together; files are refused for as long as an old node is a member, and taken
-afterwards; and in the end one host gets the old program back, which has to stop with "upgrade" and leave the disk good
-for today's.
+afterwards, into groups; and in the end one host gets the old program back, which has to stop with "upgrade" and leave
+the disk good for today's.
 
 Left out are faults by which a node loses its memory, workloads other than `WORKLOADS`, and apps that outlive an
 upgrade.
@@ -24,10 +24,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from consensus.disk import NoSpace
+from consensus.groups.directory import SLOTS
 from consensus.ledger_entries import LEDGER, ForPart, Proposal
 from mesh.errors import DiskError, RefusedError, UpgradeNeeded
 from storage import files
 from storage.index_entries import MakeBucket
+from storage.indexes import slot_of
 from tests.sim.checkers.violation import Violation
 from tests.sim.client import Answer
 from tests.sim.faults.director import Director
@@ -72,7 +74,7 @@ def options_of(seed: int) -> Options:
         faults=tuple(sorted({"crash", "partition", *drawn.faults} - set(FORGETTING))),
         workloads=tuple(name for name in drawn.workloads if name in WORKLOADS),
         follow_apps=False,
-        slots=(),
+        slots=(slot_of(BUCKET), SLOTS[slot_of(BUCKET) % len(SLOTS)]),
     )
 
 
@@ -116,6 +118,7 @@ class Upgrading(Simulation):
         self._go_back(self._rng.choice(list(world.hosts)))
         self._settle(world.agenda.now, everybody, report)
         self._agree_on_members(everybody)
+        self.cluster.groups.settle(everybody, self._run_until, LIVENESS_S_MAX)
         self._check_histories(report)
 
     def _roll(self) -> None:
@@ -192,12 +195,14 @@ class Upgrading(Simulation):
         host = self._rng.choice(world.alive())
         node, entry = self.cluster.node(host.name), for_files(MakeBucket(BUCKET, BUCKET))
         assert node is not None
-        world.later(host, 0.0, lambda: node.propose(entry, self.options.request_s, answers.append))
+        group = node.of_slot(slot_of(BUCKET))
+        world.later(host, 0.0, lambda: group.propose(entry, self.options.request_s, answers.append))
         self._wait("an answer about the bucket", lambda: len(answers) > before)
 
     def _has_bucket(self, name: str) -> bool:
         node = self.cluster.node(name)
-        return node is not None and node.state.is_whole and bucket_of(node.state, BUCKET) is not None
+        state = None if node is None else node.of_slot(slot_of(BUCKET)).state
+        return state is not None and state.is_whole and bucket_of(state, BUCKET) is not None
 
     def _check_ends(self) -> None:
         """A node that took its own disk for damaged would learn everything anew, and nobody would miss anything."""

@@ -39,6 +39,9 @@ change that is so more often, so the first looks come sooner, each after twice a
 AGAIN_S = 15.0
 """While copies are missing that could not be made, and after a change of the layout."""
 
+RETURN_S, RETURN_REST = 1.0, 5
+"""So soon after a node has returned it is looked what it lacks; one that comes and goes takes a fifth of the time."""
+
 SWEEP_EVERY_S = 1800.0
 KEPT_S = 2700.0
 """How long a chunk stays that nothing refers to, and longer while it may be of an object that is still on its way. By
@@ -75,6 +78,7 @@ class Upkeep:
         throttle: Is paid for each copy that is given.
         jobs: Told of what is under way.
         note: Told of what was done, as (kind, text).
+        present: The members that answer, each with its start. One that is new here has missed what came meanwhile.
     """
 
     def __init__(
@@ -91,7 +95,9 @@ class Upkeep:
         throttle: Throttle,
         jobs: Jobs,
         note: Callable[[str, str], None],
+        present: Callable[[], frozenset[tuple[NodeId, bytes]]] = frozenset,
     ) -> None:
+        self._present = present
         self._me = me
         self._store = store
         self._copies = copies
@@ -135,14 +141,19 @@ class Upkeep:
         """
         seen, due, pause_s = -1, 0.0, AGAIN_S
         sweep_at = trio.current_time() + SWEEP_EVERY_S
+        present, rested_at = self._present(), 0.0
         while True:
             places, now = self._places(), trio.current_time()
+            before, present = present, self._present()
+            if present - before:
+                due, pause_s = min(due, max(now + RETURN_S, rested_at)), AGAIN_S / 2
             has_settled = places.version != seen and not places.has_moves
             if has_settled or now >= due:
                 seen, pause_s = (places.version, AGAIN_S) if has_settled else (seen, min(2 * pause_s, LOOK_EVERY_S))
                 with suppress(NoSpace):
                     await self.repair()
                 due = trio.current_time() + (AGAIN_S if self._stuck else pause_s)
+                rested_at = now + RETURN_REST * (trio.current_time() - now)
             if now >= sweep_at:
                 with suppress(NoSpace):
                     await self.sweep()

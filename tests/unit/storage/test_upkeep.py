@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -15,6 +16,7 @@ from consensus.disk import NoSpace
 from consensus.layout.change import Holder as Member
 from consensus.layout.change import next_layout
 from consensus.layout.table import COPIES
+from daemon.pulse import Pulse
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
@@ -25,7 +27,7 @@ from storage.holders import Holder
 from storage.places import Places
 from storage.shelf import Shelf
 from storage.throttle import Throttle
-from storage.upkeep import AGAIN_S, KEPT_S, KNOWN_S, SWEEP_EVERY_S, Upkeep
+from storage.upkeep import AGAIN_S, KEPT_S, KNOWN_S, RETURN_S, SWEEP_EVERY_S, Upkeep
 from tests.unit.storage.fake_files import lone_uploads
 from tests.unit.storage.keepers import keepers
 
@@ -222,3 +224,20 @@ async def test_repair_goes_on_with_a_full_disk(tmp_path: Path, monkeypatch: pyte
         assert await full.upkeep.repair() == 0
         assert tried == [surplus]
         assert all(keeper.holds(lone) for keeper in others)
+
+
+@pytest.mark.autojump
+async def test_it_is_looked_at_once_what_a_node_lacks_that_has_returned(tmp_path: Path) -> None:
+    pulse, present = Pulse(), {(NodeId("other"), b"first start")}
+    upkeep = upkeep_of(Shelf(tmp_path), Needed(), wait=pulse.reader(), present=lambda: frozenset(present))
+    upkeep.repair = repair = AsyncMock()  # type: ignore[method-assign]
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(upkeep.run)
+        await trio.sleep(1000)
+        for now, rounds in ((set(), 0), ({(NodeId("other"), b"second start")}, 1)):
+            repair.reset_mock()
+            present = now
+            pulse.beat()
+            await trio.sleep(2 * RETURN_S)
+            assert repair.await_count == rounds
+        nursery.cancel_scope.cancel()

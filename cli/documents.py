@@ -142,6 +142,7 @@ PRINTED: dict[str, Any] = {
     "storage quota": files.BucketChanged,
     "storage versioning": files.BucketChanged,
     "storage expire": files.BucketChanged,
+    "storage check": files.FilesChecked,
     "storage rekey": files.Rekeying,
     "storage buckets": files.Buckets,
     "storage status": files.FilesStatus,

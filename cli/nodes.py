@@ -113,6 +113,8 @@ def _wait_until_empty(options: argparse.Namespace) -> int:
     try:
         for left in client_of(options).lines("GET", f"/v1/nodes/{segment(options.name)}/leaving"):
             what = f"{left['replicas']} replicas, {left['partitions']} partitions and {left.get('groups', 0)} groups"
+            if left.get("pieces"):
+                what = f"{left['pieces']} pieces that too few others have (see `freecloud storage check`)"
             progress.show(f"{left['name']}: {what} are left")
     finally:
         progress.end()

@@ -68,6 +68,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     buckets.configure(place)
     verb(place, "buckets", "every bucket", list_buckets, "freecloud storage buckets")
     verb(place, "status", "how well files are kept", show_status, "freecloud storage status")
+    verb(place, "check", "count all copies now, and name what cannot be read", check, "freecloud storage check")
 
 
 def _in_bucket(place: Any, name: str, summary: str, run: Any, example: str) -> argparse.ArgumentParser:
@@ -98,6 +99,12 @@ def download(options: argparse.Namespace) -> int:
 
 def sync(options: argparse.Namespace) -> int:
     from cli.sync import run
+
+    return run(options)
+
+
+def check(options: argparse.Namespace) -> int:
+    from cli.census import run
 
     return run(options)
 
@@ -231,7 +238,7 @@ def show_status(options: argparse.Namespace) -> int:
             "missing": "; ".join(missing) or "0",
             "done in": "not known" if left_s is None else f"about {output.age(left_s)}" if left_s else "-",
             "on guests": f"{status['on_guests']} more copies, on nodes that are not trusted",
-            "damaged": str(status["damaged"]),
+            "damaged": f"{status['damaged']} pieces were found so here, and set aside" if status["damaged"] else "0",
             "under old keys": f"{old} objects; see `freecloud storage rekey --help`" if old else "0",
         }
     )

@@ -29,6 +29,7 @@ from mesh.job import Jobs
 from mesh.names import NodeId
 from mesh.peers import Peers
 from mesh.rpc import RpcServer
+from storage.census import Census
 from storage.compaction import Compaction
 from storage.copies import Copies
 from storage.debts import Debts
@@ -94,19 +95,8 @@ class Filing:
         self.expirer = Expirer(self.files, ledger, clock.now_ms, jobs, note, boottime=boottime)
         self.rekey = Rekey(self.files, ledger, keys, jobs, note, KeptNames(home.rekey))
         throttle = Throttle(limits.files_repair_mib_a_second * MIB)
-        self.upkeep = Upkeep(
-            me,
-            self.chunks,
-            self._copies,
-            self.files,
-            uploads,
-            ledger,
-            places=self.places,
-            wait=pulse.reader(),
-            throttle=throttle,
-            jobs=jobs,
-            note=note,
-        )
+        self.upkeep = self._make_upkeep(uploads, throttle, pulse, jobs)
+        self.census = Census(self.files, self._copies, peers, places=self.places, here=self._here, jobs=jobs, note=note)
         self.guest_copies = self._make_guest_copies(peers, limits.guests_asked_after_s, pulse, jobs)
         self._moves = self._make_moves(throttle, pulse, jobs)
         self.debts = Debts(peers, server, self.upkeep, self._moves)
@@ -125,6 +115,22 @@ class Filing:
             refresh=self._refresh,
             is_here=self._is_here,
             check_copy=self._check_copy,
+        )
+
+    def _make_upkeep(self, uploads: Uploads, throttle: Throttle, pulse: Pulse, jobs: Jobs) -> Upkeep:
+        return Upkeep(
+            self._me,
+            self.chunks,
+            self._copies,
+            self.files,
+            uploads,
+            self._ledger,
+            places=self.places,
+            wait=pulse.reader(),
+            throttle=throttle,
+            jobs=jobs,
+            note=self._note,
+            present=lambda: frozenset((each, self._ledger.state.members[each].boot.nonce) for each in self._here()),
         )
 
     def _make_moves(self, throttle: Throttle, pulse: Pulse, jobs: Jobs) -> Moves:
@@ -167,6 +173,7 @@ class Filing:
                 nursery.start_soon(self._moves.run)
                 nursery.start_soon(self._offering.run)
                 nursery.start_soon(self._scrub.run)
+                nursery.start_soon(self.census.run)
                 nursery.start_soon(self.expirer.run)
                 nursery.start_soon(self.rekey.run)
                 nursery.start_soon(self._checks.run)
@@ -200,6 +207,9 @@ class Filing:
     def _trusted(self) -> list[NodeId]:
         """Who can put objects into the index."""
         return [member.node_id for member in self._ledger.state.active_members().values() if member.trusted]
+
+    def _here(self) -> list[NodeId]:
+        return [node_id for node_id in self._trusted() if self._is_here(node_id)]
 
     def _room_bytes(self) -> int:
         """What there is room for beside the files that are here."""

@@ -31,6 +31,7 @@ from scheduler.bundles import BundleStore
 from scheduler.ingress.ingress import Ingress
 from scheduler.runner import Runner
 from scheduler.service import Scheduler
+from storage.census import Census
 from storage.debts import Debts
 from storage.expiry import Expirer
 from storage.files import Files
@@ -70,6 +71,7 @@ class Services:
     expirer: Expirer
     chunks: Shelf
     debts: Debts
+    census: Census
     rekey: Rekey
     sponsoring: Sponsoring
     guest_copies: GuestCopies

@@ -308,6 +308,7 @@ class Serving:
                 files=self._filing.files,
                 chunks=self._filing.chunks,
                 debts=self._filing.debts,
+                census=self._filing.census,
                 versions=Versions(self._filing.files),
                 database=self._database,
                 expirer=self._filing.expirer,

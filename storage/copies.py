@@ -162,7 +162,9 @@ class Copies:
             if tally.kept >= tally.enough:
                 what = "too few of the nodes that are to hold it took a copy"
             why = "; ".join(dict.fromkeys(tally.reasons)) or "none answered in time"
-            raise UnavailableError(what, why=why)
+            raise UnavailableError(
+                what, why=why, hint="bring nodes back or add one; remove those that are gone for good"
+            )
 
     async def _try_to_keep(self, name: bytes, sealed: bytes, deadline: float) -> Tally:
         """By the layout as it is known now."""
@@ -348,7 +350,8 @@ class Copies:
             if self._places().version != version:
                 found = await self._ask_all(name, deadline)
         if found is None:
-            raise UnavailableError("no node gave a piece of this file", why="all that could have it were asked")
+            why, hint = "all that could have it were asked", "see `freecloud storage check`"
+            raise UnavailableError("no node gave a piece of this file", why=why, hint=hint)
         if self._nursery is not None and self._me in self._places().seats(name) and self.late_bytes < LATE_BYTES_MAX:
             self._nursery.start_soon(self._mend, name, found)
         return found

@@ -408,9 +408,9 @@ class Files:
             FreecloudError: The copy of a group may be behind, or a list of chunks could not be read.
         """
         await self.indexes.catch_up_groups(deadline=trio.current_time() + CATCH_UP_S)
-        return await needed_by(self.buckets(), self.indexes.each(), self._listed_chunks)
+        return await needed_by(self.buckets(), self.indexes.each(), self.chunks_of)
 
-    async def _listed_chunks(self, bucket: BucketFacts, content: Content) -> AsyncIterator[bytes]:
+    async def chunks_of(self, bucket: BucketFacts, content: Content) -> AsyncIterator[bytes]:
         """The names of all chunks of one object, those included that list others."""
         cipher = self._keyring.opening(bucket, content.generation).cipher()
         async for ref in self._objects.refs_of(content, cipher):

@@ -17,7 +17,7 @@ import trio
 from storage.chunks import CHUNK_BYTES
 from storage.content import unpack_refs
 from storage.index_buckets import BucketFacts
-from storage.index_entries import Content, StoredObject
+from storage.index_entries import Content, StoredObject, Version
 from storage.indexes import Opened
 
 OBJECTS_AT_ONCE = 200
@@ -78,9 +78,8 @@ async def needed_by(
     return needed
 
 
-async def _add_all(
-    needed: NeededNames, opened: Opened, listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]]
-) -> None:
+async def pages_of(opened: Opened) -> AsyncIterator[list[tuple[BucketFacts, Version]]]:
+    """All versions of all objects in an index, a few at a time. Raises as `opened`."""
     after = "", "", 0
     while True:
         await trio.lowlevel.checkpoint()  # there may be millions
@@ -89,6 +88,13 @@ async def _add_all(
         if not versions:
             return
         after = versions[-1][0].name, versions[-1][1].past.key, versions[-1][1].number
+        yield versions
+
+
+async def _add_all(
+    needed: NeededNames, opened: Opened, listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]]
+) -> None:
+    async for versions in pages_of(opened):
         for bucket, version in versions:
             if not isinstance(version.past, StoredObject):
                 continue

@@ -17,6 +17,7 @@ import trio
 from daemon.api import (
     apps,
     buckets,
+    census,
     database,
     events,
     groups,
@@ -60,6 +61,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *ingress.OPERATIONS,
     *secrets.OPERATIONS,
     *buckets.OPERATIONS,
+    *census.OPERATIONS,
     *versions.OPERATIONS,
     *groups.OPERATIONS,
     *shares.OPERATIONS,

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
+import trio
+
 from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
 from consensus.groups.placement import wished_voters
 from consensus.layout.table import COPIES
@@ -31,6 +33,9 @@ HERE = ("alive", "suspect")
 GROUPS_S = 3.0
 """For a group to answer, an election included; one that does not has no quorum to lose."""
 
+COUNT_S = 15.0
+"""For the copies of all files to be counted while somebody waits for one answer."""
+
 
 async def drain_node(call: Call) -> NodeDraining:
     member = find_member(call.services, call.path("name"))
@@ -51,9 +56,14 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
     while told is None or not told["empty"]:
         seen = services.pulse.count
         left = _left_on(services, member)
+        if left["empty"] and member.trusted:
+            left["pieces"] = await services.census.spare(member.node_id)
+            left["empty"] = not left["pieces"]
         if left != told:
             told = left
             await emit(left)
+        elif left["pieces"]:
+            await trio.sleep(COUNT_S)  # nothing signals that another node has room again
         elif left["groups"]:
             for hosted in _moving_from(services, member):
                 hosted.rouse()  # an observer would hear of it seconds later
@@ -87,6 +97,7 @@ def _left_on(services: Services, member: Member) -> NodeLeaving:
         "replicas": replicas,
         "partitions": partitions,
         "groups": groups,
+        "pieces": 0,
         "empty": not (replicas or partitions or groups),
     }
 
@@ -109,6 +120,7 @@ async def remove_node(call: Call) -> NodeRemoved:
         # A copy that sleeps may know the voters of before, and none of the files.
         unknown = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
         relies_on |= _leave_the_files(services, member, knows_all=not unknown)
+        await _leave_the_pieces(services, member)
         relies_on |= await _leave_the_groups(services, member)
     entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
     await services.ledger.propose(entry, deadline=change_deadline(services))
@@ -195,14 +207,32 @@ def _leave_the_files(services: Services, member: Member, *, knows_all: bool = Tr
             endangered += len(left) < enough
             relies_on |= left
     if endangered:
-        raise RefusedError(
-            f"{member.name} has pieces of files that too few others have",
-            why=f"it is so in {endangered} of {len(table.places)} partitions",
-            hint=f"`freecloud nodes drain {member.name} --wait` has them moved first; "
-            f"to remove it all the same: --force {member.node_id}",
-            code="member.files",
-        )
+        raise _still_needed(member, "has", f"it is so in {endangered} of {len(table.places)} partitions")
     return frozenset(relies_on)
+
+
+async def _leave_the_pieces(services: Services, member: Member) -> None:
+    """The same by what nodes really have: a holder that was away lacks what came meanwhile, and is given it now.
+
+    Raises:
+        RefusedError: Some have too few other copies still, or there are too many to see to them at once.
+    """
+    why = f"they were not all counted and copied within {COUNT_S:g} s"
+    with trio.move_on_after(COUNT_S):
+        if not member.trusted or not (left := await services.census.spare(member.node_id)):
+            return
+        why = f"it is so with {left} pieces; see `freecloud storage check`"
+    raise _still_needed(member, "may have", why)
+
+
+def _still_needed(member: Member, has: str, why: str) -> RefusedError:
+    return RefusedError(
+        f"{member.name} {has} pieces of files that too few others have",
+        why=why,
+        hint=f"`freecloud nodes drain {member.name} --wait` has them moved first; "
+        f"to remove it all the same: --force {member.node_id}",
+        code="member.files",
+    )
 
 
 OPERATIONS = (

@@ -187,6 +187,8 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     if why := services.ledger.lacking():
         found.append(f"this node fetches the index of files from another one, and takes no part until it has it: {why}")
     found.extend(_of_groups(services))
+    if lost := services.census.lost:
+        found.append(f"{lost} objects could not be read when copies were last counted; see `freecloud storage check`")
     if services.ledger.statistics().read_only:
         found.append("the disk of this node is full: it takes no changes; with some space freed it goes on by itself")
     if services.sandbox == "none":

@@ -137,6 +137,26 @@ class Rekeying(TypedDict):
     unavailable_groups: list[int]  # of which this node has no copy for now: their buckets are left out
 
 
+class LostObject(TypedDict):
+    """One that needs a piece which no trusted node has that answers."""
+
+    bucket: str  # its name
+    key: str  # in that bucket
+    version: str | None  # null: the object as it is now
+
+
+class FilesChecked(TypedDict):
+    """What a count of all copies has found so far."""
+
+    objects: int  # that were looked at, old versions included
+    pieces: int  # that these need; small objects lie in the index, and need none
+    short: int  # pieces with fewer copies than the nodes that answer could have
+    lost: int  # objects that cannot be read
+    named: list[LostObject]  # the first thousand of those, in the last line
+    silent: list[str]  # trusted nodes that have not answered: they may have more
+    done: bool  # this is the last line
+
+
 class FilesStatus(TypedDict):
     """How well files are kept, as this node sees it."""
 

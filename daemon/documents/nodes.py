@@ -99,6 +99,7 @@ class NodeLeaving(TypedDict):
     replicas: int  # of apps
     partitions: int  # of all files, whose copies others do not have yet
     groups: int  # in which it still votes, while others are to
+    pieces: int  # of files, that too few others have or take; counted when nothing else is left
     empty: bool  # nothing is: it can go
 
 

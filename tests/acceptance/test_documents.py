@@ -59,6 +59,7 @@ COMMANDS = (
     "storage status",
     "storage mb other --quota 1Gi",
     "storage quota other 2Gi",
+    "storage check",
     "storage rekey",
     "storage rb other",
     "db query VALUES(1)",
@@ -227,6 +228,7 @@ def _files(ask: Asker) -> None:
     ask("PATCH", "/v1/buckets/photos", {"quota_bytes": 1_000, "versioning": "on", "expiry": [{"after_s": 60}]})
     ask("POST", "/v1/versions/photos", {"key": "one.json", "version": "null"})
     ask("GET", "/v1/buckets")
+    ask("GET", "/v1/files/check")
     ask("POST", "/v1/files/rekey", {})
     assert ask("GET", "/v1/buckets/photos?prefix=one")["objects"]
     ask("GET", "/v1/files")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import os
 import random
 import shutil
@@ -11,6 +12,7 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -108,6 +110,39 @@ def test_two_nodes_of_different_zones_go_for_good_at_once_and_all_has_three_copi
             assert b"".join(rng.choice(rest).client.content("GET", path_of(BUCKET, key))) == content
         wait_until("all of it on each", lambda: all(pieces([node]) == len(objects) for node in rest))
         wait_until("it is told to be done", lambda: is_at_rest(rest[0], len(rest)))
+
+
+def test_nobody_is_removed_with_the_last_copies_and_what_has_none_is_named(folder: Path) -> None:
+    content = random.Random(3).randbytes(3 << 20)
+    with cluster(folder) as mesh:
+        first, *others = nodes = mesh.start(3)
+        wait_until("all hold their shares", lambda: is_at_rest(first, len(nodes)))
+        first.client.call("PUT", f"/v1/buckets/{BUCKET}")
+        first.client.send_file("PUT", path_of(BUCKET, "novel"), io.BytesIO(content))
+        wait_until("three copies", lambda: checked(first)["short"] == 0)
+        lose_pieces(first)  # the layout still says that it has them
+        assert checked(first)["lost"] == 0
+        for node in others:
+            done = first.run("nodes", "remove", node.name)
+            assert done.status == 0, done.err
+        assert b"".join(first.client.content("GET", path_of(BUCKET, "novel"))) == content
+
+        lose_pieces(first)
+        done = first.run("storage", "check")
+        assert done.status == 1 and "novel" in done.out
+        assert any("storage check" in warning for warning in first.status()["warnings"])
+        first.client.send_file("PUT", path_of(BUCKET, "novel"), io.BytesIO(content))
+        assert first.run("storage", "check").status == 0
+
+
+def checked(node: Daemon) -> Any:
+    return json.loads(node.run("storage", "check", "--json").out)
+
+
+def lose_pieces(node: Daemon) -> None:
+    node.kill_daemon()
+    shutil.rmtree(node.home / "chunks")
+    assert node.up().status == 0
 
 
 def add(mesh: Cluster, zone: str) -> Daemon:

@@ -14,7 +14,7 @@ import trio
 from consensus.layout.change import Holder, next_layout
 from consensus.layout.table import COPIES, PARTITIONS, Layout
 from consensus.records import Member, MemberStatus
-from daemon.api.leaving import _follow, _leave_the_files, _left_on
+from daemon.api.leaving import _follow, _leave_the_files, _leave_the_pieces, _left_on
 from daemon.documents.nodes import NodeLeaving
 from daemon.pulse import Pulse
 from daemon.services import Services
@@ -53,6 +53,7 @@ def services_of(
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
         files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
         groups=SimpleNamespace(hosted={}, wait_news=trio.sleep_until),
+        census=SimpleNamespace(spare=AsyncMock(return_value=0)),
         pulse=Pulse(),
     )
     return cast(Services, cast(Any, services))
@@ -134,3 +135,20 @@ async def test_a_node_is_not_empty_while_a_group_moves_away_from_it() -> None:
     with trio.fail_after(10):
         await _follow(services, drained, emit)
     assert [(each.args[0]["groups"], each.args[0]["empty"]) for each in emit.await_args_list] == [(1, False), (0, True)]
+
+
+@pytest.mark.autojump
+async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_not() -> None:
+    services: Any = services_of(settled(MEMBERS[:4]), MEMBERS)
+    services.census.spare, emit = AsyncMock(side_effect=[3, 3, 3, 0]), AsyncMock()
+    with pytest.raises(RefusedError, match="3 pieces"):
+        await _leave_the_pieces(services, MEMBERS[4])
+    await _follow(services, MEMBERS[4], emit)
+    assert [(each.args[0]["pieces"], each.args[0]["empty"]) for each in emit.await_args_list] == [(3, False), (0, True)]
+
+    async def endless(member: object) -> None:
+        await trio.sleep_forever()
+
+    services.census.spare = endless
+    with pytest.raises(RefusedError, match="not all counted"):
+        await _leave_the_pieces(services, MEMBERS[4])

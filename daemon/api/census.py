@@ -1,0 +1,54 @@
+"""Whether every object has its copies, counted now."""
+
+from __future__ import annotations
+
+import trio
+
+from daemon.api.answers import LINES, Emit, Lines
+from daemon.api.operations import Call, Operation
+from daemon.documents.files import FilesChecked
+from daemon.services import Services
+from storage.census import Count
+from storage.index_rules import version_name
+
+TELL_EVERY_S = 1.0
+
+
+async def check_files(call: Call) -> Lines[FilesChecked]:
+    return Lines(lambda emit: _follow(call.services, emit))
+
+
+async def _follow(services: Services, emit: Emit[FilesChecked]) -> None:
+    """How far it is, now and then; the last line has all."""
+    tell_at = trio.current_time() + TELL_EVERY_S
+
+    async def counted(count: Count, held: object) -> None:
+        nonlocal tell_at
+        if trio.current_time() >= tell_at:
+            await emit(_document(services, count, done=False))
+            tell_at = trio.current_time() + TELL_EVERY_S
+
+    await emit(_document(services, await services.census.take(counted), done=True))
+
+
+def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
+    members = services.ledger.state.active_members().values()
+    return {
+        "objects": count.objects,
+        "pieces": count.chunks,
+        "short": count.short,
+        "lost": count.lost,
+        "named": [
+            {"bucket": bucket, "key": key, "version": None if number < 0 else version_name(number)}
+            for bucket, key, number in (count.named if done else ())
+        ],
+        "silent": sorted(each.name for each in members if each.trusted and each.node_id not in count.answering),
+        "done": done,
+    }
+
+
+OPERATIONS = (
+    Operation(
+        "GET", "/v1/files/check", "data", "count the copies of all files", check_files, FilesChecked, media_type=LINES
+    ),
+)

@@ -1,0 +1,235 @@
+"""Counting the copies of all that objects need: from the index to the nodes, where `upkeep` goes the other way.
+
+The layout says who should have a chunk, and a node knows only what it has. So nothing else finds an object of which no
+copy is left, or that a node which is about to be removed has the last ones. Chunks are not read: that is `scrub`'s.
+
+Source: `hdfs fsck`, and the scan by which HDFS ends a decommissioning.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import field
+
+import trio
+
+from consensus.layout.table import COPIES
+from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError
+from mesh.job import Jobs
+from mesh.names import NodeId
+from mesh.peers import Peers
+from storage.copies import Copies
+from storage.files import Files
+from storage.hedged_fetch import first_given
+from storage.index_buckets import BucketFacts
+from storage.index_entries import StoredObject, Version
+from storage.needed import pages_of
+from storage.places import ENOUGH, Places
+
+EVERY_S = 6 * 3600.0
+AGAIN_S = 600.0
+"""While something is lost: a node may have come back with it."""
+
+SPARED_S = 600.0
+"""So long it is remembered that a member can be spared. What is put meanwhile has a copy on another node anyway."""
+
+NAMED_MAX = 1000
+BATCH = 512
+ASK_S = 5.0
+GIVE_S = 60.0
+
+Owner = tuple[str, str, int]
+"""Of a chunk: bucket, key, and the number of an old version; -1 for the object as it is."""
+
+
+@dataclass(slots=True)
+class Count:
+    """What a census has found so far. Old versions count as objects, and a chunk once for each that needs it."""
+
+    answering: set[NodeId]
+    objects: int = 0
+    chunks: int = 0
+    short: int = 0  # chunks with fewer copies than there could be, among those who answer
+    lost: int = 0  # objects that need a chunk which none of those has
+    named: list[Owner] = field(default_factory=list)  # the first of these
+    unlisted: int = 0  # objects of which it is not known which chunks they need
+    _last: Owner | None = None
+
+    def lose(self, owner: Owner) -> None:
+        """What is lost of one object is told in a row."""
+        if owner != self._last:
+            self.lost, self._last = self.lost + 1, owner
+            if len(self.named) < NAMED_MAX:
+                self.named.append(owner)
+
+
+Counted = Callable[[Count, Mapping[bytes, set[NodeId]]], Awaitable[None]]
+"""Told of some more chunks, and who has each."""
+
+
+class Census:
+    """Takes one when it is asked to, and now and then.
+
+    Args:
+        files: What refers to chunks.
+        copies, peers: The ways to them.
+        places: Who should hold what.
+        here: The trusted members that seem to be alive.
+        jobs: Told of what is under way.
+        note: Told of losses, as (kind, text).
+    """
+
+    def __init__(
+        self,
+        files: Files,
+        copies: Copies,
+        peers: Peers,
+        *,
+        places: Callable[[], Places],
+        here: Callable[[], Collection[NodeId]],
+        jobs: Jobs,
+        note: Callable[[str, str], None],
+    ) -> None:
+        self._files, self._copies, self._peers = files, copies, peers
+        self._places, self._here = places, here
+        self._jobs, self._note = jobs, note
+        self._spared: tuple[NodeId | None, set[NodeId], float] = None, set(), 0.0  # who, thanks to whom, until when
+        self.lost = 0
+        """As in `Count`, at the last one here."""
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        due = trio.current_time() + EVERY_S
+        while True:
+            await trio.sleep(AGAIN_S)
+            if self.lost or trio.current_time() >= due:
+                with suppress(FreecloudError):  # an index is being fetched: it stays due
+                    await self.take()
+                    due = trio.current_time() + EVERY_S
+
+    async def take(self, counted: Counted | None = None) -> Count:
+        """Count all; of a group that has no quorum, what this node knows.
+
+        Raises:
+            UnavailableError: This node has no copy of some index for now.
+        """
+        await self._files.indexes.refresh_all()
+        count, waiting = Count(set(self._here())), list[tuple[Owner, bytes | None]]()
+        total = sum(bucket.objects + bucket.old_versions for bucket in self._files.buckets())
+        with self._jobs.running("files.census", "counting the copies of all files", total) as job:
+            for opened in self._files.indexes.each():
+                async for page in pages_of(opened):
+                    for bucket, version in page:
+                        await self._add(bucket, version, count, waiting, counted)
+                    job.done += len(page)
+            await self._count(count, waiting, counted)
+        if count.lost > self.lost:
+            self._note("files.lost", f"{count.lost} objects cannot be read; `freecloud storage check` names them")
+        self.lost = count.lost
+        return count
+
+    async def spare(self, member: NodeId) -> int:
+        """Give others what too few have beside this member; returns of how many chunks that is still so.
+
+        Of one that does not answer, all that nobody has may be the last copy. Raises as `take`.
+        """
+        who, relied_on, until = self._spared
+        if who == member and trio.current_time() < until and relied_on.issubset(self._here()):
+            return 0
+        left = 0
+
+        async def counted(count: Count, held: Mapping[bytes, set[NodeId]]) -> None:
+            nonlocal left
+            others = set(self._here()) - {member}
+            for name, having in held.items():
+                if member in having:
+                    left += not await self._spread(name, having, others, count.answering)
+                elif member not in count.answering:
+                    left += not having
+
+        count = await self.take(counted)
+        if not left + count.unlisted:
+            self._spared = member, count.answering - {member}, trio.current_time() + SPARED_S
+        return left + count.unlisted
+
+    async def _spread(self, name: bytes, having: set[NodeId], others: set[NodeId], answering: set[NodeId]) -> bool:
+        """Whether enough of those others have this chunk, by now."""
+        wanted = min(ENOUGH, len(others)) - len(having & others)
+        if wanted <= 0:
+            return True
+        deadline, lacking = trio.current_time() + GIVE_S, (others & answering) - having
+        sealed = await first_given(self._peers, name, sorted(having), (), deadline=deadline)
+        for node_id in dict.fromkeys([*self._places().order(name), *sorted(lacking)]):
+            if sealed is not None and wanted and node_id in lacking:
+                with suppress(FreecloudError):  # the next one; what nobody takes is counted
+                    await self._copies.give(node_id, name, sealed, deadline=deadline)
+                    wanted -= 1
+        return not wanted
+
+    async def _add(
+        self,
+        bucket: BucketFacts,
+        version: Version,
+        count: Count,
+        waiting: list[tuple[Owner, bytes | None]],
+        counted: Counted | None,
+    ) -> None:
+        """The chunks of one version to those that are to be asked for; None stands for those of an unreadable list."""
+        if not isinstance(version.past, StoredObject):
+            return
+        count.objects += 1
+        owner = bucket.name, version.past.key, -1 if version.is_newest else version.number
+        names = self._files.chunks_of(bucket, version.past.content)
+        while True:
+            try:
+                waiting.append((owner, await anext(names)))
+            except StopAsyncIteration:
+                return
+            except FreecloudError:
+                count.unlisted += 1
+                waiting.append((owner, None))
+            if len(waiting) >= BATCH:
+                await self._count(count, waiting, counted)
+
+    async def _count(self, count: Count, waiting: list[tuple[Owner, bytes | None]], counted: Counted | None) -> None:
+        """Their holders are asked, and everybody for those that have too few copies there."""
+        places = self._places()
+        held: dict[bytes, set[NodeId]] = {name: set() for _, name in waiting if name is not None}
+        await self._ask({name: places.holders(name) for name in held}, held, count.answering)
+        few = {name: count.answering.difference(places.holders(name)) for name in held if len(held[name]) < COPIES}
+        await self._ask(few, held, count.answering)
+        for owner, name in waiting:
+            count.chunks += name is not None
+            if name is None or not held[name]:
+                count.lose(owner)
+            elif len(held[name]) < min(COPIES, len(count.answering)):
+                count.short += 1
+        waiting.clear()
+        if counted is not None:
+            await counted(count, held)
+
+    async def _ask(
+        self, whom: Mapping[bytes, Collection[NodeId]], held: Mapping[bytes, set[NodeId]], answering: set[NodeId]
+    ) -> None:
+        """Add who has each to `held`. Who is silent is not waited for again."""
+        by_node: dict[NodeId, list[bytes]] = defaultdict(list)
+        for name, nodes in whom.items():
+            for node_id in answering.intersection(nodes):
+                by_node[node_id].append(name)
+
+        async def ask(node_id: NodeId, names: Sequence[bytes]) -> None:
+            try:
+                told = await self._copies.ask(node_id, names, deadline=trio.current_time() + ASK_S)
+            except FreecloudError:
+                answering.discard(node_id)
+                return
+            for name, has in zip(names, told.held, strict=False):
+                if has:
+                    held[name].add(node_id)
+
+        async with trio.open_nursery() as nursery:
+            for node_id, names in by_node.items():
+                nursery.start_soon(ask, node_id, names)

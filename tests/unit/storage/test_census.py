@@ -1,0 +1,118 @@
+"""Copies are counted where they are, whatever the layout says."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from math import inf
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from consensus.disk import NoSpace
+from mesh.job import Jobs
+from storage.census import Census
+from storage.chunks import CHUNK_BYTES
+from storage.incoming import Upload, streamed
+from tests.unit.storage.fake_files import fake_files
+from tests.unit.storage.keepers import Keeper, Mesh, keepers
+
+
+@dataclass
+class Kept:
+    """One object of two chunks, on the first three nodes."""
+
+    nodes: list[Keeper]
+    mesh: Mesh
+    census: Census
+    names: list[bytes]
+    notes: list[str]
+
+    def lose(self, *numbers: int) -> None:
+        for number in numbers:
+            for name in self.names:
+                self.nodes[number].shelf.delete(name)
+
+
+@asynccontextmanager
+async def kept_by(folder: Path, count: int) -> AsyncIterator[Kept]:
+    async with keepers(folder, count, holding=3) as (nodes, mesh):
+        me, notes = nodes[0], list[str]()
+        files, _, _ = fake_files(folder, me.objects)
+        await files.make_bucket("books", deadline=inf)
+        content = streamed(random.Random(1).randbytes(CHUNK_BYTES + 1000))
+        stored = await files.put("books", "novel", content, Upload("text/plain"), change_s=30)
+        names = [name async for name in files.chunks_of(files.bucket("books"), stored.content)]
+        with trio.fail_after(60):
+            while me.copies.late_bytes or not all(node.holds(name) for node in nodes[:3] for name in names):
+                await trio.testing.wait_all_tasks_blocked(0.01)
+        census = Census(
+            files,
+            me.copies,
+            me.node.peers,
+            places=lambda: mesh.places(me.id),
+            here=lambda: [node.id for node in nodes if node.id not in mesh.away],
+            jobs=Jobs(),
+            note=lambda kind, text: notes.append(text),
+        )
+        yield Kept(nodes, mesh, census, names, notes)
+
+
+async def test_an_object_without_copies_is_named_once_and_not_in_the_log(tmp_path: Path) -> None:
+    async with kept_by(tmp_path, 3) as kept:
+        for number, (short, lost) in enumerate([(2, 0), (2, 0), (0, 1)]):
+            kept.lose(number)
+            count = await kept.census.take()
+            assert (count.objects, count.chunks, count.short, count.lost) == (1, 2, short, lost)
+        assert count.named == [("books", "novel", -1)]
+        await kept.census.take()
+        (note,) = kept.notes
+        assert "books" not in note and "novel" not in note
+
+
+async def test_a_holder_that_missed_chunks_gets_them_before_another_one_goes(tmp_path: Path) -> None:
+    async with kept_by(tmp_path, 3) as kept:
+        kept.lose(0)
+        assert await kept.census.spare(kept.nodes[1].id) == 0
+        assert all(map(kept.nodes[0].holds, kept.names))
+
+
+async def test_who_stood_in_hands_over_what_no_table_gives_it(tmp_path: Path) -> None:
+    async with kept_by(tmp_path, 4) as kept:
+        *holders, stand_in = kept.nodes
+        for name in kept.names:
+            stand_in.shelf.put(name, holders[0].shelf.get(name))
+        kept.lose(0, 1, 2)
+        assert await kept.census.spare(stand_in.id) == 0
+        assert [sum(each.holds(name) for each in holders) for name in kept.names] == [2, 2]
+
+
+async def test_nobody_is_spared_while_others_have_no_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse() -> None:
+        raise NoSpace("the disk is full")
+
+    async with kept_by(tmp_path, 3) as kept:
+        kept.lose(0)
+        monkeypatch.setattr(kept.nodes[0].copies, "_check_copy", refuse)
+        assert [await kept.census.spare(kept.nodes[1].id) for _ in range(2)] == [2, 2]
+
+
+async def test_who_is_away_is_spared_only_as_long_as_those_are_here_who_have_its_chunks(tmp_path: Path) -> None:
+    async with kept_by(tmp_path, 3) as kept:
+        kept.lose(0)
+        kept.mesh.away.add(kept.nodes[1].id)
+        assert await kept.census.spare(kept.nodes[1].id) == 0
+        kept.mesh.away.add(kept.nodes[2].id)
+        assert await kept.census.spare(kept.nodes[1].id) == 2
+
+
+async def test_an_object_whose_list_of_chunks_is_gone_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("storage.objects.INLINE_REFS_MAX", 1)
+    async with kept_by(tmp_path, 3) as kept:
+        assert (await kept.census.take()).chunks == 3
+        kept.lose(0, 1, 2)
+        assert (await kept.census.take()).lost == 1

@@ -194,11 +194,12 @@ def list_buckets(options: argparse.Namespace) -> int:
             KEPT_VERSIONS[bucket["versioning"]].format(bucket["old_versions"]),
             ", ".join(each["prefix"] or "all" for each in bucket["expiry"]) or "-",
             bucket["created_at"],
+            bucket.get("id", "-"),
         ]
         for bucket in answer["buckets"]
     ]
     output.table(
-        ["bucket", "objects", "size", "quota", "old versions", "expires", "made"],
+        ["bucket", "objects", "size", "quota", "old versions", "expires", "made", "id"],
         rows,
         empty=NO_BUCKETS,
     )

@@ -13,6 +13,7 @@ from consensus.ledger import Ledger
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError, UnavailableError
 from storage.chunks import ChunkCipher
+from storage.discretion import short_id
 from storage.index_buckets import BucketFacts
 
 
@@ -118,10 +119,10 @@ _cipher_of = lru_cache(maxsize=64)(ChunkCipher)
 
 
 def _closed(bucket: BucketFacts) -> UnavailableError:
-    what = f"this node cannot open the bucket {bucket.name} yet"
+    what = f"this node cannot open the bucket {short_id(bucket.bucket_id)} yet"
     return UnavailableError(what, why="it has no key for it", hint="ask another node")
 
 
 def _renewing(bucket: BucketFacts) -> UnavailableError:
-    what = f"the bucket {bucket.name} takes nothing now"
+    what = f"the bucket {short_id(bucket.bucket_id)} takes nothing now"
     return UnavailableError(what, why="a node was removed, and its key is being replaced", hint="try again in a moment")

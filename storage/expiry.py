@@ -15,6 +15,7 @@ import trio
 from consensus.ledger import Ledger
 from mesh.errors import FreecloudError, MissingError
 from mesh.job import Job, Jobs
+from storage.discretion import short_id, without_names
 from storage.files import VERSIONS_LEVEL, Files
 from storage.index_buckets import BucketFacts
 from storage.index_entries import Expire, Expiry, SetExpiry
@@ -117,7 +118,7 @@ class Expirer:
                 else:
                     await self._look()  # whoever comes to lead has to know which jump of the clocks is new
             except FreecloudError as error:
-                self._note("files.expiry", f"not all that has expired is removed yet: {error}")
+                self._note("files.expiry", f"not all that has expired is removed yet: {without_names(error)}")
 
     async def round(self) -> int:
         """Remove all that is due; returns how many versions were.
@@ -129,10 +130,10 @@ class Expirer:
         failure: FreecloudError | None = None
         wanted, now_ms = await self._look()
         for bucket in wanted:
-            text = f"removing what has expired in the bucket {bucket.name}"
+            where = f"in the bucket {short_id(bucket.bucket_id)}"
             total = bucket.objects + bucket.old_versions
             try:
-                with self._jobs.running("files.expire", text, total) as job:
+                with self._jobs.running("files.expire", f"removing what has expired {where}", total) as job:
                     expired = await self._expire(bucket, now_ms, job)
             except MissingError:
                 continue  # the bucket has gone
@@ -141,7 +142,7 @@ class Expirer:
                 continue
             removed += expired
             if expired:
-                self._note("files.expired", f"{expired} objects and old versions in {bucket.name} have expired")
+                self._note("files.expired", f"{expired} objects and old versions {where} have expired")
         if failure is not None:
             raise failure
         return removed

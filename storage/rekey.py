@@ -18,6 +18,7 @@ from consensus.ledger import Ledger
 from mesh.errors import FreecloudError, MissingError
 from mesh.job import Job, Jobs
 from storage.bucket_keys import BucketKeys
+from storage.discretion import short_id, without_names
 from storage.files import Files
 from storage.index_buckets import BucketFacts
 from storage.index_entries import FIRST_KEY, StoredObject
@@ -138,18 +139,19 @@ class Rekey:
 
     async def reseal(self, name: str) -> int:
         """Seal all objects of a bucket under its newest key that are not; returns how many were."""
-        done = 0
+        done, which = 0, "a bucket"
         try:
-            total = self.old([self._files.bucket(name)])
-            with self._jobs.running("files.rekey", f"sealing the bucket {name} under its newest key", total) as job:
+            bucket = self._files.bucket(name)
+            total, which = self.old([bucket]), f"the bucket {short_id(bucket.bucket_id)}"
+            with self._jobs.running("files.rekey", f"sealing {which} under its newest key", total) as job:
                 try:
                     await self._reseal_all(name, job)
                 finally:
                     done = job.done
         except FreecloudError as error:
-            self._note("files.rekey", f"the bucket {name} is not sealed anew yet: {error}")
+            self._note("files.rekey", f"{which} is not sealed anew yet: {without_names(error)}")
         if done:
-            self._note("files.rekeyed", f"{done} objects in {name} were sealed under its newest key")
+            self._note("files.rekeyed", f"{done} objects in {which} were sealed under its newest key")
         return done
 
     async def _reseal_all(self, name: str, job: Job) -> None:

@@ -44,6 +44,7 @@ from daemon.api.auth import (
     principal_of_token,
 )
 from daemon.api.body import check_query
+from daemon.api.failures import keep_names_out_of_the_log
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.operations import AGE, Call, Operation, openapi
 from daemon.api.origins import Origins
@@ -97,6 +98,7 @@ class Api:
     """The ASGI application of one node."""
 
     def __init__(self, services: Services) -> None:
+        keep_names_out_of_the_log()
         self._services = services
         self._routes: defaultdict[tuple[str, str], list[tuple[Route, Operation[Any]]]] = defaultdict(list)
         for operation in OPERATIONS:  # by the noun, which all their paths begin with, and by method

@@ -34,6 +34,7 @@ from daemon.services import Services
 from mesh.errors import ConflictError, ExhaustedError, MissingError, RefusedError, UsageError
 from mesh.names import NodeId
 from storage.chunk_calls import NodeDebts
+from storage.discretion import short_id
 from storage.incoming import Upload
 from storage.index_entries import Expiry, StoredObject
 from storage.index_tables import KEYS_MAX
@@ -107,6 +108,7 @@ async def list_buckets(call: Call) -> Buckets:
         "buckets": [
             {
                 "name": bucket.name,
+                "id": short_id(bucket.bucket_id),
                 "created_at": when(bucket.created_ms),
                 "group": files.indexes.group_of(bucket.name),
                 "objects": bucket.objects,

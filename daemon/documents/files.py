@@ -18,6 +18,7 @@ class Bucket(TypedDict):
     """A place for objects, with a key of its own."""
 
     name: str  # what it is called
+    id: str  # what events, jobs and the log call it, for they never tell its name
     created_at: str  # when it was made: ISO 8601, UTC
     objects: int  # how many it holds
     group: int  # that agrees on its objects, 1 to 16; 0: the ledger, for it is older than groups

@@ -17,6 +17,7 @@ import pytest
 from mesh.errors import DamagedError
 from storage.content import unpack_refs
 from tests.acceptance.test_secrets_stay_secret import forms, found_in_files
+from tests.e2e.canaries import found_in, found_on_disk
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.opened_home import OpenedHome
 
@@ -25,6 +26,7 @@ CHUNKS = 4
 """Of the folder below: the largest file has them, all others are empty or lie in the index."""
 
 CANARY = "the heron stands in the reeds at 4f1b"
+WORDS = {"contents": CANARY, "bucket": "bittern-7c2e91", "key": "egret-5d03ab", "metadata": "ibis-e86f14"}
 
 
 @pytest.fixture
@@ -203,6 +205,25 @@ def test_a_link_opens_one_object_without_a_token_until_it_expires(mesh: Cluster,
     assert json.loads(ended[1])["code"] == "share.expired"
 
 
+def leave_canaries(node: Daemon) -> None:
+    """One small object, a link to it, and requests about it that fail."""
+    token = node.client.post("/v1/tokens", {"name": "canaries", "scopes": ["data"], "life_ms": 600_000})["token"]
+    fields = {"Authorization": f"Bearer {token}", "Content-Disposition": WORDS["metadata"]}
+
+    def status(method: str, path: str, body: str = "") -> int:
+        with closing(http.client.HTTPConnection(node.addresses["http"], timeout=20)) as connection:
+            connection.request(method, path, body, fields)
+            return connection.getresponse().status
+
+    bucket = f"/v1/buckets/{WORDS['bucket']}"
+    place = f"{bucket}/{WORDS['key']}"
+    assert (status("PUT", f"{bucket}?quota_bytes=50"), status("PUT", place, CANARY)) == (200, 200)
+    share = node.client.post("/v1/shares", {"bucket": WORDS["bucket"], "key": WORDS["key"], "life_ms": 600_000})
+    link = "/" + share["url"].split("/", 3)[3]
+    assert [status("GET", path) for path in (link, link + "0", place + "0", place + "?x")] == [200, 403, 404, 400]
+    assert (status("PUT", place, CANARY * 2), status("DELETE", bucket), status("POST", place)) == (507, 409, 405)
+
+
 def test_a_removed_nodes_keys_open_nothing_that_is_written_after(mesh: Cluster, tmp_path: Path) -> None:
     """Whoever has its home is given all that another node holds, too: the index, and every piece."""
     *staying, gone = nodes = mesh.start(4)
@@ -210,6 +231,7 @@ def test_a_removed_nodes_keys_open_nothing_that_is_written_after(mesh: Cluster, 
     (tmp_path / "before").write_bytes(before)
     (tmp_path / "after").write_bytes(after)
     assert staying[0].run("storage", "upload", str(tmp_path / "before")).status == 0
+    leave_canaries(staying[0])
     wait_until("each to know the bucket", lambda: all("files" in node.run("storage", "buckets").out for node in nodes))
     gone.kill_daemon()
     assert staying[0].run("nodes", "remove", gone.name).status == 0
@@ -235,7 +257,18 @@ def test_a_removed_nodes_keys_open_nothing_that_is_written_after(mesh: Cluster, 
 
     # What it could read is sealed anew when somebody asks for it.
     assert robbed.up().status == 0
-    assert [node.client.get("/v1/files")["under_old_keys"] for node in staying] == [1] * 3
-    assert "1 objects are sealed anew" in robbed.run("storage", "rekey").err
+    assert [node.client.get("/v1/files")["under_old_keys"] for node in staying] == [2] * 3
+    assert "2 objects are sealed anew" in robbed.run("storage", "rekey").err
     wait_until("nothing to be old", lambda: not any(node.client.get("/v1/files")["under_old_keys"] for node in staying))
     assert [staying[1].run("storage", "cat", name).out.encode() for name in ("before", "after")] == [before, after]
+
+    # Whoever finds a disk, or may only read events, learns nothing of all that was done.
+    assert robbed.run("storage", "expire", WORDS["bucket"], "--prefix", WORDS["key"], "--after", "1s").status == 0
+    events = wait_until("it to expire", lambda: "have expired" in (told := robbed.run("events").out) and told)
+    (bucket,) = robbed.client.get("/v1/buckets", name=WORDS["bucket"])["buckets"]
+    assert bucket["id"] in events and bucket["id"] in robbed.run("storage", "buckets").out
+    assert found_in(events.encode(), WORDS) == set()
+    for node in staying:
+        node.kill_daemon()
+    assert [found_on_disk(node.home, WORDS) for node in nodes] == [set()] * 4
+    assert found_on_disk(robbed.home, {"event": "have expired"}), "the log is among what was searched"

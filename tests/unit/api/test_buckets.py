@@ -247,3 +247,15 @@ async def test_links_are_made_and_refused_by_fresh_copies_but_not_without_end(
         for _ in range(2 * STRANGERS_MAX):
             assert (await client.ask("GET", link + "0"))[0] == 403
         assert refresh.await_count == 1 + STRANGERS_MAX
+
+
+@pytest.mark.autojump
+async def test_a_bug_is_logged_without_the_bucket_and_the_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with api(tmp_path) as client:
+        monkeypatch.setattr(client.files, "refresh", AsyncMock(side_effect=KeyError("heron")))
+        for path in ("/v1/buckets/photos/heron", "/v1/versions/photos"):
+            assert (await client.ask("GET", path))[0] == 500
+    assert "KeyError" in caplog.text and "in get_object" in caplog.text
+    assert "photos" not in caplog.text and "heron" not in caplog.text

@@ -35,8 +35,10 @@ from mesh.errors import ConflictError, ExhaustedError, MissingError, RefusedErro
 from mesh.names import NodeId
 from storage.chunk_calls import NodeDebts
 from storage.discretion import short_id
+from storage.files import VERSIONS_LEVEL
 from storage.incoming import Upload
 from storage.index_entries import Expiry, StoredObject
+from storage.index_expiry import wrong_expiry
 from storage.index_tables import KEYS_MAX
 from storage.offering import MIB
 
@@ -149,12 +151,18 @@ async def change_bucket(call: Call) -> BucketChanged:
         raise UsageError(f"versioning is on or off, not {versioning!r}")
     if quota is None and versioning is None and expiry is None:
         raise UsageError("nothing is to be changed", why=f"known are {', '.join(SETTINGS['properties'])}")
+    # Each is an entry of its own. The quota is the first, so all that could refuse a later one is asked before.
+    rules = tuple(map(_expiry_of, expiry or ()))
+    if why := wrong_expiry(rules):
+        raise UsageError("no bucket can have this expiry", why=why)
+    if versioning is not None or expiry is not None:
+        services.files.check_level(VERSIONS_LEVEL)
     if quota is not None:
         await services.files.set_quota(name, quota, deadline=change_deadline(services))
     if versioning is not None:
         await services.versions.keep(name, on=versioning == "on", deadline=change_deadline(services))
     if expiry is not None:
-        await services.expirer.set(name, tuple(map(_expiry_of, expiry)), deadline=change_deadline(services))
+        await services.expirer.set(name, rules, deadline=change_deadline(services))
     return {"name": name}
 
 

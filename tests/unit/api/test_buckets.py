@@ -259,3 +259,13 @@ async def test_a_bug_is_logged_without_the_bucket_and_the_key(
             assert (await client.ask("GET", path))[0] == 500
     assert "KeyError" in caplog.text and "in get_object" in caplog.text
     assert "photos" not in caplog.text and "heron" not in caplog.text
+
+
+@pytest.mark.autojump
+async def test_settings_with_a_wrong_part_change_nothing(tmp_path: Path) -> None:
+    async with api(tmp_path) as client:
+        before = client.files.bucket("photos")
+        for quota, rule in ((5, {"after_s": -1}), (5, {"never": 1}), (-1, {"after_s": 1})):
+            wanted = json.dumps({"quota_bytes": quota, "versioning": "on", "expiry": [rule]})
+            assert (await client.ask("PATCH", "/v1/buckets/photos", wanted.encode()))[0] == 400
+            assert client.files.bucket("photos") == before

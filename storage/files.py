@@ -214,7 +214,7 @@ class Files:
         self, bucket: BucketFacts, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
     ) -> StoredObject:
         """The bytes go to their holders, and then the index is told."""
-        known = self._known(bucket, key)
+        known = self.known(bucket, key)
         if unmet := unmet_condition(known, upload.if_match, upload.if_none_match):
             # It may be met once all has come; whoever asks for this wants to know before he sends it.
             raise error_of(unmet)
@@ -265,7 +265,7 @@ class Files:
 
         content = await self._agree(bucket, written.content, seal, wanted, begun=begun, change_s=change_s)
         # This copy may be a moment behind, and somebody may have changed the object again: neither is a failure.
-        now = self._known(bucket, key)
+        now = self.known(bucket, key)
         if now is not None and now.content == content:
             return now
         return StoredObject(key, written.etag, upload.content_type, upload.fields, content, 0)
@@ -354,7 +354,8 @@ class Files:
             raise MissingError(f"no object {key!r} in {bucket_name}", code="object.missing")
         return stored
 
-    def _known(self, bucket: BucketFacts, key: str) -> StoredObject | None:
+    def known(self, bucket: BucketFacts, key: str) -> StoredObject | None:
+        """The same, or None."""
         with self.index(bucket.name) as index:
             return index.find(bucket, key)
 

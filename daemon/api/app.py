@@ -44,6 +44,7 @@ from daemon.api.auth import (
     principal_of_token,
 )
 from daemon.api.body import check_query
+from daemon.api.conditions import NoSuchPart
 from daemon.api.failures import keep_names_out_of_the_log
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.operations import AGE, Call, Operation, openapi
@@ -227,6 +228,8 @@ def _refusal(error: FreecloudError) -> Response:
     response.headers["Content-Type"] = MEDIA_TYPE
     if error.stable_code == "token":
         response.headers["WWW-Authenticate"] = "Bearer"
+    if isinstance(error, NoSuchPart):
+        response.headers["Content-Range"] = f"bytes */{error.size_bytes}"
     if isinstance(error, WrongMethod):
         response.headers["Allow"] = ", ".join(error.allowed)
     return response

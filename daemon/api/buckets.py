@@ -15,7 +15,7 @@ from consensus.ledger_state import LedgerState
 from daemon.api.answers import CONTENT, Content, when
 from daemon.api.auth import check_alive
 from daemon.api.body import check, json_of
-from daemon.api.conditions import matches, range_of, tags_of
+from daemon.api.conditions import NoSuchPart, check_expected, pinned, range_of, reader_has, refuse_conditions, tags_in
 from daemon.api.digests import checked, digests_of
 from daemon.api.groups import group_states
 from daemon.api.operations import ARCHIVE, Call, Operation, schema
@@ -31,7 +31,7 @@ from daemon.documents.files import (
 )
 from daemon.documents.files import StoredObject as ObjectDocument
 from daemon.services import Services
-from mesh.errors import ConflictError, ExhaustedError, MissingError, RefusedError, UsageError
+from mesh.errors import ExhaustedError, MissingError, UsageError
 from mesh.names import NodeId
 from storage.chunk_calls import NodeDebts
 from storage.discretion import short_id
@@ -145,6 +145,7 @@ async def make_bucket(call: Call) -> BucketChanged:
 
 async def change_bucket(call: Call) -> BucketChanged:
     """What is not named stays as it is."""
+    refuse_conditions(call.headers, "a bucket is changed")
     name, services, wanted = call.path("bucket"), call.services, await json_of(call, SETTINGS)
     quota, versioning, expiry = wanted.get("quota_bytes"), wanted.get("versioning"), wanted.get("expiry")
     if versioning not in (None, "on", "off"):
@@ -173,6 +174,7 @@ def _expiry_of(told: dict[str, Any]) -> Expiry:
 
 async def remove_bucket(call: Call) -> BucketChanged:
     name = call.path("bucket")
+    refuse_conditions(call.headers, "a bucket is removed")
     await call.services.files.refresh(name)
     await call.services.files.remove_bucket(name, deadline=change_deadline(call.services))
     return {"name": name}
@@ -218,7 +220,11 @@ async def put_object(call: Call) -> ObjectDocument:
     content_type = headers.get("content-type", DEFAULT_TYPE)
     if any(len(value) > FIELD_BYTES_MAX for value in (content_type, *(value for _, value in fields))):
         raise UsageError("a field of this request is too long to be kept", why=f"the limit is {FIELD_BYTES_MAX} bytes")
-    conditions = tags_of(headers.get("if-match")), tags_of(headers.get("if-none-match"))
+    conditions = tags_in(headers)
+    if "if-unmodified-since" in headers:
+        files = call.services.files
+        await files.refresh(bucket)
+        conditions = pinned(headers, files.known(files.bucket(bucket), key))
     upload = Upload(content_type, fields, *conditions, size_bytes=int(headers.get("content-length", "0")))
     await _check_room(call.services, upload.size_bytes)
     digests = digests_of(headers)
@@ -272,9 +278,7 @@ async def contents(call: Call, bucket: str, key: str, version: str | None = None
     call.note_age(await files.refresh(bucket, or_old=True))
     stored = files.find(bucket, key) if version is None else call.services.versions.find(bucket, key, version)
     size = stored.content.size_bytes
-    wanted = tags_of(headers.get("if-match"))
-    if wanted and not matches(wanted, stored.etag):
-        raise ConflictError("the object is another one by now", why=f"its tag is {stored.etag}", code="precondition")
+    check_expected(headers, stored)
     told = {
         "ETag": f'"{stored.etag}"',
         "Last-Modified": _http_date(stored.modified_ms // 1000),
@@ -283,15 +287,14 @@ async def contents(call: Call, bucket: str, key: str, version: str | None = None
         "Content-Security-Policy": "sandbox",
         **dict(stored.fields),
     }
-    if matches(tags_of(headers.get("if-none-match")), stored.etag):
+    if reader_has(headers, stored):
         return Content(304, told, stored.content_type)
     # A tag or a date, and the very one that was told (RFC 9110 §13.1.5).
     is_current = headers.get("if-range", told["ETag"]) in (told["ETag"], told["Last-Modified"])
     part = range_of(headers.get("range"), size) if is_current else None
     first, end = part or (0, size)
     if part is not None and first == end:
-        why = f"the object has {size} bytes"
-        raise RefusedError("this part of the object does not exist", why=why, code="range")
+        raise NoSuchPart(size)
     if part is not None:
         told["Content-Range"] = f"bytes {first}-{end - 1}/{size}"
     told["Content-Length"] = str(end - first)
@@ -310,14 +313,16 @@ def _http_date(at_s: int) -> str:
 
 async def remove_object(call: Call) -> ObjectRemoved:
     (bucket, key), services = place_of(call), call.services
-    expected = tags_of(call.request.headers.get("if-match"))
-    version = _version_of(call)
+    headers, version = call.headers, _version_of(call)
     if version is not None:
-        if expected:
-            raise UsageError("a version is removed on no condition", why="it never changes")
+        refuse_conditions(headers, "a version is removed")
         await services.files.refresh(bucket)
         await services.versions.remove(bucket, key, version, deadline=change_deadline(services))
     else:
+        expected, unwanted = tags_in(headers)
+        if unwanted or "if-unmodified-since" in headers:
+            await services.files.refresh(bucket)
+            expected, _ = pinned(headers, services.files.find(bucket, key))
         await services.files.delete(bucket, key, expected, deadline=change_deadline(services))
     return {"bucket": bucket, "key": key}
 

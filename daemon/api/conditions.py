@@ -6,17 +6,42 @@ Source: RFC 9110 §8.8.3 (entity tags), §13 (conditions), §14 (ranges).
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
+from datetime import UTC
+from email.utils import parsedate_to_datetime
 
-from mesh.errors import UsageError
+from mesh.errors import ConflictError, RefusedError, UsageError
+from storage.incoming import error_of
+from storage.index_entries import StoredObject
+from storage.index_rules import unmet_condition
 
-_TAG = re.compile(r'\s*(?:W/)?"([\x21\x23-\x7e\x80-\U0010ffff]*)"\s*(?:,|$)')
+_TAG = re.compile(r'\s*(W/)?"([\x21\x23-\x7e\x80-\U0010ffff]*)"\s*(?:,|$)')
 _RANGE = re.compile(r"bytes=([0-9]{0,19})-([0-9]{0,19})")
 
 TAGS_MAX = 100
 
+OF_CHANGES = ("if-match", "if-none-match", "if-unmodified-since")
+"""The fields that make a change conditional."""
 
-def tags_of(field: str | None) -> tuple[str, ...]:
+NO_TAG = '"'
+"""No object has this one."""
+
+
+class NoSuchPart(RefusedError):
+    """A range that begins behind the end; the answer tells the size (§15.5.17)."""
+
+    code = "range"
+
+    def __init__(self, size_bytes: int) -> None:
+        super().__init__("this part of the object does not exist", why=f"the object has {size_bytes} bytes")
+        self.size_bytes = size_bytes
+
+
+def tags_of(field: str | None, *, strong: bool = False) -> tuple[str, ...]:
     """The entity tags of an If-Match or If-None-Match, without their quotes; ("*",) for any, () without the field.
+
+    Args:
+        strong: As If-Match compares them: a weak one matches nothing.
 
     Raises:
         UsageError: It holds something else, or nothing: whoever sets a condition must not be taken for one without.
@@ -33,7 +58,7 @@ def tags_of(field: str | None) -> tuple[str, ...]:
         found = _TAG.match(field, position)
         if found is None or len(tags) == TAGS_MAX:
             raise UsageError("this is no list of entity tags", why=repr(field[:100]), hint='each stands in "quotes"')
-        tags.append(found[1])
+        tags.append(NO_TAG if (strong and found[1]) or found[2] == "*" else found[2])
         position = found.end()
     return tuple(tags)
 
@@ -41,6 +66,67 @@ def tags_of(field: str | None) -> tuple[str, ...]:
 def matches(tags: tuple[str, ...], etag: str) -> bool:
     """Whether an object with this tag is among them."""
     return tags == ("*",) or etag in tags
+
+
+def seconds_of(field: str | None) -> int | None:
+    """Since the epoch, of a date; None if it is none."""
+    if field is None:
+        return None
+    try:
+        date = parsedate_to_datetime(field)
+        return int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
+    except (ValueError, OverflowError):
+        return None
+
+
+def check_expected(headers: Mapping[str, str], stored: StoredObject) -> None:
+    """Raises ConflictError unless If-Match holds, or, without that, If-Unmodified-Since (§13.2.2)."""
+    if "if-match" in headers:
+        is_expected = matches(tags_of(headers["if-match"], strong=True), stored.etag)
+    else:
+        since_s = seconds_of(headers.get("if-unmodified-since"))
+        is_expected = since_s is None or stored.modified_ms // 1000 <= since_s
+    if not is_expected:
+        raise ConflictError("the object is another one by now", why=f"its tag is {stored.etag}", code="precondition")
+
+
+def reader_has(headers: Mapping[str, str], stored: StoredObject) -> bool:
+    """Whether who asks has it already: by If-None-Match, or, without that, by If-Modified-Since."""
+    if "if-none-match" in headers:
+        return matches(tags_of(headers["if-none-match"]), stored.etag)
+    since_s = seconds_of(headers.get("if-modified-since"))
+    return since_s is not None and stored.modified_ms // 1000 <= since_s
+
+
+def pinned(headers: Mapping[str, str], stored: StoredObject | None) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Judge a change by the object as it is; returns the If-Match and If-None-Match that hold while it stays so.
+
+    For conditions that the index does not know: it compares these where the change is applied.
+
+    Raises:
+        ConflictError: One is not met.
+        UsageError: One cannot be read. A reader's wrong date is passed over; here that would destroy something.
+    """
+    since = headers.get("if-unmodified-since")
+    if since is not None and seconds_of(since) is None:
+        raise UsageError("If-Unmodified-Since is no date", why=repr(since[:100]), hint="send what Last-Modified told")
+    if unmet := unmet_condition(stored, *tags_in(headers)):
+        raise error_of(unmet)
+    if stored is None:
+        return (), ("*",)
+    check_expected(headers, stored)
+    return (stored.etag,), ()
+
+
+def tags_in(headers: Mapping[str, str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Those of If-Match, and those of If-None-Match."""
+    return tags_of(headers.get("if-match"), strong=True), tags_of(headers.get("if-none-match"))
+
+
+def refuse_conditions(headers: Mapping[str, str], what: str) -> None:
+    """Raises UsageError if there is any; `what` is such as "a version is removed"."""
+    if named := [name for name in OF_CHANGES if name in headers]:
+        raise UsageError(f"{what} on no condition", hint=f"leave {', '.join(named)} out")
 
 
 def range_of(field: str | None, size_bytes: int) -> tuple[int, int] | None:

@@ -44,10 +44,14 @@ class Call:
 
     @property
     def headers(self) -> dict[str, str]:
-        """The request's fields by their names in lower case; of several the first. To be asked once: Starlette's looks
-        through all fields for each."""
+        """The request's fields by their names in lower case; of several the first, but all lists of entity tags. To be
+        asked once: Starlette's looks through all fields for each."""
         fields = self.request.scope["headers"]
-        return {name.decode("latin-1"): value.decode("latin-1") for name, value in reversed(fields)}
+        found = {name.decode("latin-1"): value.decode("latin-1") for name, value in reversed(fields)}
+        if len(found) < len(fields):
+            for name in found.keys() & {"if-match", "if-none-match"}:
+                found[name] = ", ".join(self.request.headers.getlist(name))
+        return found
 
     def is_set(self, name: str) -> bool:
         """A yes-or-no parameter of the query; `body.check_query` has let nothing else pass."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from daemon.api.answers import when
 from daemon.api.body import json_of
 from daemon.api.buckets import limit_of
+from daemon.api.conditions import refuse_conditions
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.documents.files import ObjectRestored, ObjectVersion, VersionPage
@@ -39,6 +40,7 @@ def _document(version: Version) -> ObjectVersion:
 
 
 async def restore_version(call: Call) -> ObjectRestored:
+    refuse_conditions(call.headers, "a version is restored")
     services, wanted = call.services, await json_of(call, RESTORE)
     await services.files.refresh(call.path("bucket"))
     bucket, key, version = call.path("bucket"), wanted["key"], wanted["version"]

@@ -151,7 +151,8 @@ async def test_a_reader_is_told_what_the_writer_said_and_goes_on_where_it_stoppe
         status, head, content = await client.ask("HEAD", path)
         assert (status, head["content-length"], content) == (200, "10", b"")
         assert (await client.ask("GET", path, If_None_Match=fields["etag"]))[::2] == (304, b"")
-        assert (await client.ask("GET", path, Range="bytes=10-"))[0] == 416
+        status, refusal, _ = await client.ask("GET", path, Range="bytes=10-")
+        assert (status, refusal["content-range"]) == (416, "bytes */10")
 
 
 @pytest.mark.autojump
@@ -269,3 +270,65 @@ async def test_settings_with_a_wrong_part_change_nothing(tmp_path: Path) -> None
             wanted = json.dumps({"quota_bytes": quota, "versioning": "on", "expiry": [rule]})
             assert (await client.ask("PATCH", "/v1/buckets/photos", wanted.encode()))[0] == 400
             assert client.files.bucket("photos") == before
+
+
+EARLIER, THEN = "Thu, 01 Jan 1970 00:16:39 GMT", "Thu, 01 Jan 1970 00:16:40 GMT"
+"""A second before the first object was put, and when it was."""
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
+@pytest.mark.parametrize(
+    ("fields", "of_read", "of_change"),
+    [
+        ({"If_Match": 'W/"tag1"'}, 412, 412),
+        ({"If_Match": '"*"'}, 412, 412),
+        ({"If_Match": 'W/"other", "tag1"', "If_Unmodified_Since": EARLIER}, 200, 200),
+        ({"If_None_Match": "*"}, 304, 412),
+        ({"If_None_Match": '"other"', "if_none_match": 'W/"tag1"'}, 304, 412),
+        ({"If_None_Match": '"other"', "If_Modified_Since": THEN}, 200, 200),
+        ({"If_Unmodified_Since": EARLIER}, 412, 412),
+        ({"If_Unmodified_Since": "Thu Jan  1 00:16:39 1970"}, 412, 412),
+        ({"If_Unmodified_Since": THEN}, 200, 200),
+        ({"If_Unmodified_Since": "yesterday"}, 200, 400),
+        ({"If_Modified_Since": THEN}, 304, 200),
+        ({"If_Modified_Since": EARLIER}, 200, 200),
+    ],
+)
+async def test_conditions_are_honoured(
+    tmp_path: Path, method: str, fields: dict[str, Any], of_read: int, of_change: int
+) -> None:
+    async with api(tmp_path) as client:
+        status = (await client.ask(method, "/v1/buckets/photos/a", **fields))[0]
+        assert status == (of_read if method == "GET" else of_change)
+        assert (client.kept() == {"a": 10}) == (method == "GET" or status != 200)
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize(("method", "key"), [("PUT", "a"), ("PUT", "new"), ("DELETE", "a")])
+async def test_what_is_put_after_a_date_was_compared_stays(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, method: str, key: str
+) -> None:
+    async with api(tmp_path) as client:
+
+        async def overtaken(*args: Any, **options: Any) -> Any:
+            monkeypatch.undo()
+            await client.ask("PUT", f"/v1/buckets/photos/{key}", b"123")
+            return await client.files.indexes.change(*args, **options)
+
+        monkeypatch.setattr(client.files.indexes, "change", overtaken)
+        assert (await client.ask(method, f"/v1/buckets/photos/{key}", If_Unmodified_Since=THEN))[0] == 412
+        assert client.kept()[key] == 3
+
+
+@pytest.mark.autojump
+async def test_a_condition_that_cannot_be_honoured_is_refused(tmp_path: Path) -> None:
+    async with api(tmp_path) as client:
+        for method, path in (
+            ("DELETE", "buckets/photos/a?version=null"),
+            ("DELETE", "buckets/photos"),
+            ("PATCH", "buckets/photos"),
+            ("POST", "versions/photos"),
+        ):
+            status, _, told = await client.ask(method, f"/v1/{path}", If_None_Match="*")
+            assert (status, b"on no condition" in told) == (400, True)

@@ -229,7 +229,10 @@ async def put_object(call: Call) -> ObjectDocument:
     await _check_room(call.services, upload.size_bytes)
     digests = digests_of(headers)
     body = checked(_body_of(call), digests) if digests else _body_of(call)
-    return document(await call.services.files.put(bucket, key, body, upload, change_s=CHANGE_S))
+    told = document(await call.services.files.put(bucket, key, body, upload, change_s=CHANGE_S))
+    if not told["modified_at"]:  # it is another one already, or this copy is behind: it was a moment ago
+        told["modified_at"] = when(await call.services.leaders_clock.now_ms())
+    return told
 
 
 async def _check_room(services: Services, announced_bytes: int) -> None:

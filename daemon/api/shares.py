@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from urllib.parse import quote
 
 from daemon.api.answers import CONTENT, Content, when
 from daemon.api.auth import LINK
-from daemon.api.body import INTEGER_MAX, json_of
+from daemon.api.body import json_of
 from daemon.api.buckets import contents
 from daemon.api.operations import Call, Operation, schema
+from daemon.api.tokens import LIFE_MS_MAX
 from daemon.config import is_loopback, split_address
 from daemon.documents.files import Share, StoredObject
 from mesh.errors import RefusedError, UnavailableError, UsageError
@@ -18,19 +20,31 @@ LINKS = "/v1/shared/"
 SHARE = schema(("bucket", "key", "life_ms"), bucket="string", key="string", life_ms="integer")
 PROOF = schema((), until="integer", proof="string")
 
+TIMELESS = ("public", "private", "no-cache", "no-store", "no-transform")
+"""What of a Cache-Control lets no cache keep anything for longer."""
+
+_AGE = re.compile(r"(max-age|s-maxage)=([0-9]+)")
+
 
 async def make_share(call: Call) -> Share:
     wanted = await json_of(call, SHARE)
     now_ms = await call.services.leaders_clock.now_ms()
     until_ms = now_ms + wanted["life_ms"]
-    if not now_ms < until_ms <= INTEGER_MAX:
-        raise UsageError("a link lives for some time", why="life_ms is in milliseconds, and more than 0")
+    if not 0 < wanted["life_ms"] <= LIFE_MS_MAX:
+        raise UsageError("a link lives for some time", why="life_ms is in milliseconds: more than 0, ten years at most")
     files = call.services.files
     keys_age_s = await files.indexes.refresh_ledger()  # or a key might prove it that was retired since
     call.note_age(max(keys_age_s, await files.refresh(wanted["bucket"], or_old=True)))
     proof = files.share(wanted["bucket"], wanted["key"], until_ms)
-    path = f"{LINKS}{quote(wanted['bucket'])}/{quote(wanted['key'])}?until={until_ms}&proof={proof}"
+    path = f"{LINKS}{quote(wanted['bucket'])}/{_in_path(wanted['key'])}?until={until_ms}&proof={proof}"
     return {"url": _origin(call) + path, "expires_at": when(until_ms)}
+
+
+def _in_path(key: str) -> str:
+    """Clients resolve `.` and `..` between slashes before they ask, also where the dots are escaped."""
+    if key in (".", ".."):
+        raise UsageError(f"no link can lead to {key!r}", why="clients take it for a folder", hint="use another key")
+    return quote(key, safe="" if {".", ".."} & set(key.split("/")) else "/")
 
 
 def _origin(call: Call) -> str:
@@ -54,10 +68,21 @@ async def open_share(call: Call) -> Content:
     except (RefusedError, UnavailableError):  # the bucket, or its key, may be newer than this node's copies
         await files.indexes.refresh_for_stranger(bucket)
         files.check_share(bucket, key, until_ms, proof)
-    if await call.services.leaders_clock.now_ms() >= until_ms:
+    left_ms = until_ms - await call.services.leaders_clock.now_ms()
+    if left_ms <= 0:
         why = f"it was good until {when(until_ms)}"
         raise RefusedError("this link has expired", why=why, hint="ask for another one", code="share.expired")
-    return await contents(call, bucket, key)
+    answer = await contents(call, bucket, key)
+    answer.headers["Cache-Control"] = _no_longer_than(left_ms // 1000, answer.headers["Cache-Control"])
+    return answer
+
+
+def _no_longer_than(left_s: int, cache_control: str) -> str:
+    """What the object's writer allows caches, within the link's life; without an age they would guess one."""
+    told = [each.strip() for each in cache_control.lower().split(",")]
+    ages = {"max-age": 0} | {age[1]: min(int(age[2]), left_s) for age in map(_AGE.fullmatch, told) if age}
+    kept = [each for each in told if each in TIMELESS]
+    return ", ".join([*kept, *(f"{name}={age_s}" for name, age_s in ages.items()), "must-revalidate"])
 
 
 OPERATIONS = (

@@ -332,3 +332,31 @@ async def test_a_condition_that_cannot_be_honoured_is_refused(tmp_path: Path) ->
         ):
             status, _, told = await client.ask(method, f"/v1/{path}", If_None_Match="*")
             assert (status, b"on no condition" in told) == (400, True)
+
+
+@pytest.mark.autojump
+async def test_a_link_arrives_as_it_was_made_and_no_cache_outlives_it(tmp_path: Path) -> None:
+    async with api(tmp_path) as client:
+
+        async def share(key: str, life_ms: int) -> Any:
+            wanted = json.dumps({"bucket": "photos", "key": key, "life_ms": life_ms})
+            return json.loads((await client.ask("POST", "/v1/shares", wanted.encode()))[2])
+
+        for said, told in (
+            ("public, Max-Age=31536000, s-maxage=99, stale-if-error=99", "public, max-age=30, s-maxage=30"),
+            ("max-age=5", "max-age=5"),
+            ("public", "public, max-age=0"),
+        ):
+            await client.ask("PUT", "/v1/buckets/photos/..%2Fx", b"1", Cache_Control=said)
+            link = (await share("../x", 30_000))["url"].removeprefix("http://127.0.0.1:6780")
+            status, fields, _ = await client.ask("GET", link)
+            assert (status, fields["cache-control"], "/../" in link) == (200, f"{told}, must-revalidate", False)
+        await client.ask("PUT", "/v1/buckets/photos/%2E%2E", b"1")
+        assert [(await share(*wrong))["status"] for wrong in (("..", 1000), ("a", 9 * 10**15))] == [400, 400]
+
+
+@pytest.mark.autojump
+async def test_a_put_that_was_overtaken_tells_a_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with api(tmp_path) as client:
+        monkeypatch.setattr(client.files, "known", lambda bucket, key: None)
+        assert json.loads((await client.ask("PUT", "/v1/buckets/photos/a", b"1"))[2])["modified_at"]

@@ -45,7 +45,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     show.add_argument("-r", "--recursive", action="store_true", help="all of it, not folder by folder")
     both = _in_bucket(place, "sync", "make a folder here and one there the same", sync, "freecloud storage sync photos")
     both.add_argument("folder", metavar="DIR", help="on this machine")
-    both.add_argument("--prefix", metavar="KEY", help="of the folder in the bucket (the name of DIR)")
+    both.add_argument("--prefix", metavar="KEY", help="of the folder in the bucket; / for all (the name of DIR)")
     both.add_argument("--down", action="store_true", help="make DIR as the bucket is, not the bucket as DIR is")
     both.add_argument("--delete", action="store_true", help="remove what the other side does not have")
     both.add_argument("--dry-run", action="store_true", help="print what it would do, and do nothing")

@@ -7,7 +7,9 @@ interrupted goes on where it was, and what is there already is not sent again.
 from __future__ import annotations
 
 import argparse
+import os
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -16,7 +18,7 @@ from cli import output, partials, storage, transfers
 from cli.options import client_of
 from cli.parallel import Reached, in_parallel
 from daemon.client import Client
-from mesh.errors import FailedError, NoQuorumError, UsageError
+from mesh.errors import FailedError, FreecloudError, MissingError, NoQuorumError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import Action, SyncStep
@@ -39,13 +41,20 @@ def run(options: argparse.Namespace) -> int:
     client, folder = client_of(options), Path(options.folder)
     if not options.down and not folder.is_dir():
         raise UsageError(f"{folder} is no folder here", hint="name one, or get one with --down")
-    prefix = (options.prefix or folder.resolve().name).strip("/") + "/"
+    prefix = "" if options.prefix == "/" else (options.prefix or folder.resolve().name).strip("/") + "/"
     if options.bucket == storage.BUCKET:
         storage.make_if_missing(client)
     objects = {each["key"]: each for each in storage.listed(client, options.bucket, prefix)}
+    if options.down and not objects:  # a slip of the finger must not empty the folder
+        hint = f"see `freecloud storage ls --bucket {options.bucket}`"
+        raise MissingError(f"there is nothing under {prefix or '/'!r} in {options.bucket}", hint=hint)
+    places = {key: folder / transfers.place_of(objects[key], prefix) for key in objects} if options.down else {}
     begun: list[Path] = []
     is_old = client.was_stale
-    steps = list(_down(folder, prefix, objects, begun) if options.down else _up(folder, prefix, objects, is_old=is_old))
+    if options.down:
+        steps = list(_down(folder, prefix, objects, places, begun))
+    else:
+        steps = list(_up(folder, prefix, objects, is_old=is_old))
     if not options.delete:
         steps = [step for step in steps if step.action != "remove"]
     if options.dry_run:
@@ -57,9 +66,25 @@ def run(options: argparse.Namespace) -> int:
         hint = "nothing was changed; --down into an empty folder, without --delete, gets what it has"
         raise NoQuorumError("no quorum: nothing is removed or replaced", why=why, hint=hint)
 
-    downloads = transfers.Downloads(client, options.bucket, folder)
+    if options.down and options.delete:
+        status = _mirror(client, options, steps, objects, places, begun)
+    else:
+        status = _carry_out(client, options, steps, objects)
+        if begun:
+            # All objects are here now. What was begun for another file is some other command's to go on with.
+            here = {partials.stem_of(path) for path in places.values() if path != folder}
+            for path in begun:
+                if partials.stem_in(path) in here:
+                    partials.remove_unused(path)
+    if not steps and not options.json:
+        output.note("nothing differs")
+    return status
 
-    def carry_out(step: Step, reached: Reached) -> Step:
+
+def _carry_out(client: Client, options: argparse.Namespace, steps: list[Step], objects: dict[str, StoredObject]) -> int:
+    downloads = transfers.Downloads(client, options.bucket, Path(options.folder))
+
+    def take(step: Step, reached: Reached) -> Step:
         if step.action == "remove":
             _remove(client, options, step)
         elif options.down:
@@ -69,16 +94,50 @@ def run(options: argparse.Namespace) -> int:
         return step
 
     sizes = [0 if step.action == "remove" else step.size_bytes for step in steps]
-    status = in_parallel(steps, carry_out, "done", lambda step: _tell(options, step, done=True), sizes)
-    if begun:
-        # All objects are here now. What was begun for another file is some other command's to go on with.
-        here = {partials.stem_of(folder / transfers.place_of(key.removeprefix(prefix))) for key in objects}
+    return in_parallel(steps, take, "done", lambda step: _tell(options, step, done=True), sizes)
+
+
+def _mirror(
+    client: Client,
+    options: argparse.Namespace,
+    steps: list[Step],
+    objects: dict[str, StoredObject],
+    places: dict[str, Path],
+    begun: list[Path],
+) -> int:
+    """`--down --delete`: a file that is to be a folder goes first, and so does a folder that is to be a file."""
+    top, status = Path(options.folder), 0
+    files = {path for key, path in places.items() if not transfers.is_folder(objects[key])}
+    folders = {top, *(set(places.values()) - files), *(above for path in places.values() for above in path.parents)}
+    gone = [step.path for step in steps if step.action == "remove"]
+    in_the_way = {path for path in (*gone, *begun) if path in folders or not files.isdisjoint(path.parents)}
+    first = [step for step in steps if step.action == "remove" and step.path in in_the_way]
+    rest = [step for step in steps if step.action != "remove" or step.path not in in_the_way]
+    try:
+        _carry_out(client, options, first, objects)
+    except FreecloudError as error:  # the others go on
+        status = output.fail(error)
+    for path in in_the_way.intersection(begun):
+        partials.remove_unused(path)
+    for name, _, _ in os.walk(top, topdown=False):  # it follows no link
+        if not files.isdisjoint((Path(name), *Path(name).parents)):
+            _prune(Path(name), folders)
+    try:
+        _carry_out(client, options, rest, objects)
         for path in begun:
-            if options.delete or partials.stem_in(path) in here:
-                partials.remove_unused(path)
-    if not steps and not options.json:
-        output.note("nothing differs")
+            partials.remove_unused(path)
+    finally:
+        for emptied in {path.parent for path in (*gone, *begun)}:
+            _prune(emptied, folders)
     return status
+
+
+def _prune(folder: Path, kept: set[Path]) -> None:
+    """Remove it if it is empty, and so those above it, up to one that is kept."""
+    with suppress(OSError):
+        while folder not in kept:
+            folder.rmdir()
+            folder = folder.parent
 
 
 def _up(folder: Path, prefix: str, objects: dict[str, StoredObject], *, is_old: bool) -> Iterator[Step]:
@@ -90,16 +149,23 @@ def _up(folder: Path, prefix: str, objects: dict[str, StoredObject], *, is_old: 
         if there is None or is_old or not transfers.is_same(path, there):
             yield Step("upload" if there is None else "replace", key, path, path.stat().st_size)
     for key, there in missing.items():
-        yield Step("remove", key, folder / key.removeprefix(prefix), there["size_bytes"])
+        path = folder / key.removeprefix(prefix)
+        if not (transfers.is_folder(there) and path.is_dir()):
+            yield Step("remove", key, path, there["size_bytes"])
 
 
-def _down(folder: Path, prefix: str, objects: dict[str, StoredObject], begun: list[Path]) -> Iterator[Step]:
+def _down(
+    folder: Path, prefix: str, objects: dict[str, StoredObject], places: dict[str, Path], begun: list[Path]
+) -> Iterator[Step]:
     """What makes the folder as the bucket is; the partial files in it are added to `begun`."""
     left = set(transfers.files_in(folder, begun.append)) if folder.exists() else set()
-    places = {key: folder / transfers.place_of(key.removeprefix(prefix)) for key in objects}
     transfers.check_apart((str(path), key) for key, path in places.items())
     for key, there in objects.items():
         path = places[key]
+        if transfers.is_folder(there):
+            if not path.is_dir():
+                yield Step("download", key, path, 0)
+            continue
         if path not in left:
             yield Step("download", key, path, there["size_bytes"])
         elif not transfers.is_same(path, there):

@@ -187,6 +187,9 @@ class Downloads:
         """Write an object to this machine; until all of it is there and is right, nothing has the file's name."""
         try:
             self._make_way(path)
+            if is_folder(there):
+                path.mkdir(exist_ok=True)
+                return
             if unless_same and path.is_file() and os.access(path, os.R_OK) and is_same(path, there):
                 self._tidy(path)
                 return
@@ -262,7 +265,7 @@ def _objects_under(client: Client, bucket: str, key: str) -> Iterator[tuple[Stor
     for each in storage.listed(client, bucket, folder):
         if each["key"] == key or each["key"].startswith(folder + "/"):
             found = True
-            yield each, str(place_of(each["key"][len(before) :]))
+            yield each, str(place_of(each, before))
     if not found:
         raise _missing(bucket, key)
 
@@ -271,10 +274,16 @@ def _missing(bucket: str, key: str) -> MissingError:
     return MissingError(f"no object {key!r} in {bucket}", hint=f"see `freecloud storage ls --bucket {bucket}`")
 
 
-def place_of(key: str) -> PurePosixPath:
+def is_folder(there: StoredObject) -> bool:
+    """Whether it only says that there is a folder, as other programs leave them."""
+    return there["key"].endswith("/") and not there["size_bytes"]
+
+
+def place_of(there: StoredObject, prefix: str) -> PurePosixPath:
     """Where an object goes below a folder. Keys are names and may say anything; a path out of it they are not,
     and no partial file either."""
-    place = PurePosixPath(key.lstrip("/"))
-    if ".." in place.parts or not place.parts or "\0" in key or partials.is_partial(place.name):
+    key = there["key"]
+    place = PurePosixPath(key.removeprefix(prefix).lstrip("/"))
+    if ".." in place.parts or not (place.parts or is_folder(there)) or "\0" in key or partials.is_partial(place.name):
         raise UsageError(f"{key!r} is no path for this machine", hint="write it with `storage cat`")
     return place

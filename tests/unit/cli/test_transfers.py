@@ -152,13 +152,13 @@ def test_a_file_system_without_locks_takes_downloads(
 
 
 def test_a_partial_file_is_no_file(bucket: Bucket, partial: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    bucket.objects.clear()
+    bucket.objects = {"mine/": b""}
     for words in (["upload", "mine"], ["upload", str(partial)], ["sync", "mine"], ["sync", "mine", "--down"]):
         assert main(["storage", *words]) == 0
     assert main(["storage", "sync", "mine", "--down", "--delete", "--dry-run"]) == 0
     assert partial.exists()
     assert main(["storage", "sync", "mine", "--down", "--delete"]) == 0
-    assert (capsys.readouterr().out, bucket.objects, here()) == ("", {}, {})
+    assert (capsys.readouterr().out, bucket.objects, here()) == ("", {"mine/": b""}, {})
     bucket.objects[str(partial)] = b"it would be taken for one"
     assert main(["storage", "download", "mine"]) == 2
 
@@ -237,3 +237,39 @@ def test_progress_is_shown_once_a_moment_and_to_a_terminal_alone(
     monkeypatch.setattr(output.Progress, "show", lambda _, text: shown.append(text))
     assert main(["storage", "download", "mine"]) == 0
     assert len(shown) == is_terminal
+
+
+def tree() -> list[str]:
+    return sorted(str(path.relative_to("mine")) + "/" * path.is_dir() for path in Path("mine").rglob("*"))
+
+
+def test_a_prefix_with_nothing_under_it_empties_no_folder(bucket: Bucket) -> None:
+    Path("mine/b").write_bytes(b"only here")
+    assert main(["storage", "sync", "mine", "--down", "--delete", "--prefix", "typo"]) == 3
+    assert tree() == ["b"]
+
+
+def test_a_slash_is_all_of_the_bucket(bucket: Bucket) -> None:
+    Path("mine/b").write_bytes(b"b")
+    for way in ([], ["--down"]):
+        assert main(["storage", "sync", "mine", "--prefix", "/", *way]) == 0
+    assert (sorted(bucket.objects), tree()) == (["b", "mine/a"], ["b", "mine/", "mine/a"])
+
+
+def test_a_folder_becomes_a_file_and_a_file_a_folder(bucket: Bucket) -> None:
+    for name in ("x/empty", "own"):
+        Path("mine", name).mkdir(parents=True)
+    for keys, after in (
+        (["x/y/z", "old/er/a"], ["old/", "old/er/", "old/er/a", "own/", "x/", "x/empty/", "x/y/", "x/y/z"]),
+        (["x"], ["own/", "x"]),
+        (["x/y"], ["own/", "x/", "x/y"]),
+        (["x/y/"], ["own/", "x/", "x/y/"]),
+    ):
+        bucket.objects = {f"mine/{key}": b"" for key in keys}
+        assert (main(["storage", "sync", "mine", "--down", "--delete"]), tree()) == (0, after)
+
+
+def test_an_empty_object_that_ends_in_a_slash_is_a_folder(bucket: Bucket, down: list[str]) -> None:
+    bucket.objects |= {"mine/": b"", "mine/sub/": b"", "mine/sub/b": b"b", "mine/void/": b""}
+    for words in (down, down, ["storage", "sync", "mine", "--delete"]):
+        assert (main(words), tree(), len(bucket.objects)) == (0, ["a", "sub/", "sub/b", "void/"], 5)

@@ -32,11 +32,13 @@ def in_parallel(
     done: str,
     tell: Callable[[Result], None],
     sizes: Sequence[int] = (),
+    names: Sequence[str] = (),
 ) -> int:
     """Do it to each, and tell of each in their order; what fails does not stop the others, and is told at the end.
 
     Args:
         sizes: The bytes of each, if bytes are moved.
+        names: Of each, to stand before what it fails with.
     """
     work = _Work(items, act, sizes or [0] * len(items))
     line = _Line(lambda: work.how_far(done))
@@ -52,6 +54,8 @@ def in_parallel(
             try:
                 result = work.result(number)
             except FreecloudError as error:
+                if names and repr(names[number]) not in error.what:
+                    error.what = f"{names[number]}: {error.what}"
                 errors.append(error)
             else:
                 line.clear()

@@ -37,6 +37,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud storage upload photos")
     put = _in_bucket(place, "upload", "put files and folders in", upload, "freecloud storage upload photos notes.txt")
     put.add_argument("paths", nargs="+", metavar="PATH", help="a folder with all that is in it, or a file")
+    put.add_argument("--force", action="store_true", help="also send what seems to be there")
     get = _in_bucket(place, "download", "get files and folders back", download, "freecloud storage download photos")
     about(get, "keys", "object", nargs="+", metavar="KEY", help="of an object, or of a folder of them")
     get.add_argument("--to", default=".", metavar="DIR", help="where to (here)")

@@ -94,7 +94,8 @@ def _carry_out(client: Client, options: argparse.Namespace, steps: list[Step], o
         return step
 
     sizes = [0 if step.action == "remove" else step.size_bytes for step in steps]
-    return in_parallel(steps, take, "done", lambda step: _tell(options, step, done=True), sizes)
+    keys = [step.key for step in steps]
+    return in_parallel(steps, take, "done", lambda step: _tell(options, step, done=True), sizes, keys)
 
 
 def _mirror(

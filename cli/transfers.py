@@ -45,14 +45,15 @@ def upload(options: argparse.Namespace) -> int:
 
     def put(pair: tuple[Path, str], reached: Reached) -> StoredObject:
         path, key = pair
-        there = None if key.startswith(expiring) else _object_at(client, options.bucket, key)
+        there = None if options.force or key.startswith(expiring) else _object_at(client, options.bucket, key)
         # What a node without a leader knows may be gone long since, and whoever is told "done" removes his own copy.
         if there and not client.was_stale and there["content_type"] == _kind_of(path) and is_same(path, there):
             return there
         return put_file(client, options.bucket, path, key, reached)
 
     sizes = [_size_of(path) for path, _ in files]
-    return in_parallel(files, put, "uploaded", lambda stored: storage.tell(options, stored, stored["key"]), sizes)
+    keys = [key for _, key in files]
+    return in_parallel(files, put, "uploaded", lambda stored: storage.tell(options, stored, stored["key"]), sizes, keys)
 
 
 def _expiring_in(client: Client, bucket: str) -> tuple[str, ...]:
@@ -171,7 +172,10 @@ def download(options: argparse.Namespace) -> int:
         return {"key": key, "path": str(top / place)}
 
     sizes = [there["size_bytes"] for there in wanted.values()]
-    return in_parallel(list(wanted), get, "downloaded", lambda done: storage.tell(options, done, done["path"]), sizes)
+    keys = [key for key, _ in wanted]
+    return in_parallel(
+        list(wanted), get, "downloaded", lambda done: storage.tell(options, done, done["path"]), sizes, keys
+    )
 
 
 class Downloads:

@@ -9,11 +9,13 @@ import os
 import sys
 from pathlib import Path
 from threading import Event
+from unittest.mock import Mock
 
 import pytest
 
 from cli import output, parallel
 from cli.main import main
+from mesh.errors import ExhaustedError
 from tests.unit.cli.memory_bucket import Bucket, put_in_place
 
 CONTENT = b"0123456789"
@@ -273,3 +275,21 @@ def test_an_empty_object_that_ends_in_a_slash_is_a_folder(bucket: Bucket, down: 
     bucket.objects |= {"mine/": b"", "mine/sub/": b"", "mine/sub/b": b"b", "mine/void/": b""}
     for words in (down, down, ["storage", "sync", "mine", "--delete"]):
         assert (main(words), tree(), len(bucket.objects)) == (0, ["a", "sub/", "sub/b", "void/"], 5)
+
+
+def test_force_sends_what_seems_to_be_there(bucket: Bucket) -> None:
+    Path("a").write_bytes(CONTENT)
+    for more in ([], [], ["--force"]):
+        assert main(["storage", "upload", "a", *more]) == 0
+    assert bucket.sent == ["a", "a"]
+
+
+@pytest.mark.parametrize("words", [["upload"], ["download"], ["sync"], ["sync", "--down"]])
+def test_a_file_that_fails_is_named(
+    bucket: Bucket, words: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Path("mine/a").write_bytes(b"other")
+    for name in ("send_file", "rest"):
+        monkeypatch.setattr(bucket, name, Mock(side_effect=ExhaustedError("too much")))
+    assert main(["storage", *words, "mine"]) == 1
+    assert "mine/a: too much" in capsys.readouterr().err

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.options import about, client_of, duration_ms, size_bytes, verb
 from daemon.client import Client, segment
-from mesh.errors import UsageError
+from mesh.errors import MissingError, UsageError
 
 if TYPE_CHECKING:
+    from cli.documents import BucketExpiry
     from daemon.documents.files import Bucket, BucketChanged, Buckets, Expiry, FilesStatus, Rekeying
 
 NO_QUOTA = "none"
@@ -29,12 +30,13 @@ def configure(place: Any) -> None:
     keep = verb(place, "versioning", "keep what objects were, or no more", set_versioning, VERSIONING_EXAMPLE)
     about(keep, "bucket", "bucket", metavar="BUCKET", help="its name")
     keep.add_argument("versioning", choices=["on", "off"], help="off leaves the old versions that there are")
-    expire = verb(place, "expire", "have objects go by themselves", set_expiry, EXPIRE_EXAMPLE)
+    expire = verb(place, "expire", "show or set what goes by itself (hourly)", show_or_set_expiry, EXPIRE_EXAMPLE)
     about(expire, "bucket", "bucket", metavar="BUCKET", help="its name")
     expire.add_argument("--prefix", default="", metavar="KEY", help="only of objects whose keys begin so")
     expire.add_argument("--after", metavar="TIME", help="since they were put, such as 30d (never)")
     expire.add_argument("--old-after", metavar="TIME", help="the same of old versions, since they are that (never)")
     expire.add_argument("--keep", type=int, metavar="N", help="so many old versions of each; alone: and no more")
+    expire.add_argument("--off", action="store_true", help="remove the rule of this prefix")
     remove = verb(place, "rb", "remove an empty bucket", remove_bucket, "freecloud storage rb backups")
     about(remove, "bucket", "bucket", metavar="BUCKET", help="its name")
     anew = verb(place, "rekey", "seal anew what a removed node could open", rekey, "freecloud storage rekey")
@@ -82,25 +84,51 @@ def set_versioning(options: argparse.Namespace) -> int:
     return _tell(options, answer, "keeps old versions" if options.versioning == "on" else "keeps no more old versions")
 
 
-def set_expiry(options: argparse.Namespace) -> int:
-    """For this prefix, whatever was set for it; for others it stays."""
-    client = client_of(options)
-    known = expiry_of(client, options.bucket)
-    old_after = 0 if options.keep is not None and options.old_after is None else _seconds(options.old_after)
-    now: Expiry = {
-        "prefix": options.prefix,
-        "after_s": _seconds(options.after),
-        "old_after_s": old_after,
-        "old_kept": options.keep or 0,
-    }
-    expires = now["after_s"] is not None or old_after is not None
-    wanted = [each for each in known if each["prefix"] != options.prefix] + [now] * expires
-    answer: BucketChanged = client.call("PATCH", path_of(options.bucket), body={"expiry": wanted})
-    return _tell(options, answer, f"{'lets' if expires else 'does not let'} {_whose(options.prefix)} expire")
+def show_or_set_expiry(options: argparse.Namespace) -> int:
+    """Show the rules; or set or remove that of one prefix, and those of others stay."""
+    client, rule = client_of(options), _rule_of(options)
+    if rule is not None and options.off:
+        raise UsageError("a rule is set or removed, not both", hint="--off goes with --prefix alone")
+    bucket = find(client, options.bucket)
+    if bucket is None:
+        raise MissingError(f"no bucket {options.bucket!r}", hint="see `freecloud storage buckets`")
+    rules = bucket["expiry"]
+    if rule is not None or options.off:
+        rules = [each for each in rules if each["prefix"] != options.prefix] + ([] if rule is None else [rule])
+        client.call("PATCH", path_of(options.bucket), body={"expiry": rules})
+    if options.json:
+        told: BucketExpiry = {"name": options.bucket, "expiry": rules}
+        output.result(told)
+        return 0
+    for each in bucket["expiry"]:
+        if each not in rules:
+            output.note(f"no longer in force for {_in_words(each)}")
+    for each in rules:
+        output.line(_in_words(each))
+    if not rules:
+        output.note(f"nothing expires in the bucket {options.bucket}")
+    return 0
 
 
-def _whose(prefix: str) -> str:
-    return f"what begins with {prefix}" if prefix else "its objects"
+def _rule_of(options: argparse.Namespace) -> Expiry | None:
+    old_after_s = 0 if options.keep is not None and options.old_after is None else _seconds(options.old_after)
+    after_s = _seconds(options.after)
+    if after_s is None and old_after_s is None:
+        return None
+    return {"prefix": options.prefix, "after_s": after_s, "old_after_s": old_after_s, "old_kept": options.keep or 0}
+
+
+def _in_words(rule: Expiry) -> str:
+    whose = f"keys that begin with {rule['prefix']}" if rule["prefix"] else "all keys"
+    kept = f", but for the last {rule['old_kept']} of each" if rule["old_kept"] else ""
+    return f"{whose}: objects {_fate(rule['after_s'])}; old versions {_fate(rule['old_after_s'])}{kept}"
+
+
+def _fate(after_s: int | None) -> str:
+    if not after_s:
+        return "stay" if after_s is None else "go"
+    unit, unit_s = next(each for each in (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)) if not after_s % each[1])
+    return f"go after {after_s // unit_s}{unit}"
 
 
 def _seconds(time: str | None) -> int | None:
@@ -109,7 +137,11 @@ def _seconds(time: str | None) -> int | None:
 
 def _quota_of(options: argparse.Namespace) -> int:
     """In bytes; 0: none."""
-    return 0 if options.quota == NO_QUOTA else size_bytes(options.quota)
+    if options.quota == NO_QUOTA:
+        return 0
+    if not (quota := size_bytes(options.quota)):
+        raise UsageError("a quota is more than 0", hint=f"write `{NO_QUOTA}` for no limit")
+    return quota
 
 
 def remove_bucket(options: argparse.Namespace) -> int:

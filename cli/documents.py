@@ -40,6 +40,13 @@ class Findings(TypedDict):
     findings: list[Finding]  # those of this machine first
 
 
+class BucketExpiry(TypedDict):
+    """What goes by itself in a bucket."""
+
+    name: str  # of the bucket
+    expiry: list[files.Expiry]  # the rules in force; each for another prefix
+
+
 class Downloaded(TypedDict):
     """An object that was written to this machine."""
 
@@ -141,8 +148,8 @@ PRINTED: dict[str, Any] = {
     "storage rb": files.BucketChanged,
     "storage quota": files.BucketChanged,
     "storage versioning": files.BucketChanged,
-    "storage expire": files.BucketChanged,
     "storage check": files.FilesChecked,
+    "storage expire": BucketExpiry,
     "storage rekey": files.Rekeying,
     "storage buckets": files.Buckets,
     "storage status": files.FilesStatus,

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from cli import buckets, output
 from cli.options import about, client_of, duration_ms, verb, verbs
 from daemon.client import Client, segment
+from mesh.errors import MissingError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import ObjectContent
@@ -58,6 +59,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     link.add_argument("--expires", default="1d", metavar="TIME", help="how long it is good, such as 1h (1d)")
     remove = _in_bucket(place, "rm", "remove objects", remove_objects, "freecloud storage rm notes.txt")
     about(remove, "keys", "object", nargs="+", metavar="KEY", help="of an object")
+    remove.add_argument("-r", "--recursive", action="store_true", help="folders too, with all that is in them")
     which = remove.add_mutually_exclusive_group()
     which.add_argument("--version", metavar="V", help="only what it was then, for good")
     which.add_argument("--all-versions", action="store_true", help="all that it was, too, for good")
@@ -296,7 +298,28 @@ def remove_objects(options: argparse.Namespace) -> int:
     def tell_removed(removed: ObjectRemoved) -> None:
         tell(options, removed, f"{removed['key']} was removed")
 
-    return in_parallel(list(options.keys), remove, "removed", tell_removed)
+    keys = list(options.keys)
+    if options.recursive:
+        keys = list(dict.fromkeys(each for key in keys for each in _keys_under(client, options, key)))
+    return in_parallel(keys, remove, "removed", tell_removed, names=keys)
+
+
+def _keys_under(client: Client, options: argparse.Namespace, key: str) -> list[str]:
+    """The object of this key, and those in the folder of this name; for --all-versions also those that were."""
+    from cli import versions
+
+    if options.version is not None:
+        raise UsageError("a version is of one object", hint="leave --recursive out, or use --all-versions")
+    if not key.strip("/"):  # what a script makes of an empty variable
+        raise UsageError(f"{key!r} names no folder", hint="name each that is to go")
+    if options.all_versions:
+        keys = (each["key"] for page in versions.listed(client, options.bucket, key) for each in page["versions"])
+    else:
+        keys = (each["key"] for each in listed(client, options.bucket, key))
+    found = [each for each in keys if each == key or each.startswith(key.removesuffix("/") + "/")]
+    if not found:
+        raise MissingError(f"no object or folder {key!r} in {options.bucket}", hint="see `freecloud storage ls`")
+    return found
 
 
 def tell(options: argparse.Namespace, document: Any, text: str) -> None:

@@ -96,7 +96,7 @@ def test_what_was_to_go_by_itself_is_gone_everywhere(mesh: Cluster, tmp_path: Pa
         ("logs/", 1, None),
         ("", None, 0),
     ]
-    storage(first, "expire", "files", "--prefix", "logs/")
+    storage(first, "expire", "files", "--prefix", "logs/", "--off")
     (bucket,) = first.client.get("/v1/buckets")["buckets"]
     assert [each["prefix"] for each in bucket["expiry"]] == [""]
     assert "0 to 100 old versions are kept" in storage(first, "expire", "files", "--keep", "101", status=2)

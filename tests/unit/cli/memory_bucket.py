@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 import pytest
 
-from cli import storage, sync, transfers
+from cli import buckets, storage, sync, transfers
 from mesh.errors import ConflictError, UnreachableError
 
 PLACE = "/v1/buckets/files/"
@@ -47,6 +47,10 @@ class Bucket:
         self.listed += len(keys)
         return {"objects": [self.document(key) for key in keys], "prefixes": [], "after": ""}
 
+    def call(self, method: str, path: str, *, body: dict[str, Any]) -> Any:
+        self.expiry = body.get("expiry", self.expiry)
+        return {"name": "files"}
+
     def send_file(self, method: str, path: str, content: BinaryIO, *, kind: str, on_sent: Callable[[int], None]) -> Any:
         key = unquote(path.removeprefix(PLACE))
         self.objects[key], self.kinds[key] = content.read(), kind
@@ -77,7 +81,7 @@ class Bucket:
 
 def put_in_place(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Bucket:
     made = Bucket()
-    for module in (storage, sync, transfers):
+    for module in (buckets, storage, sync, transfers):
         monkeypatch.setattr(module, "client_of", lambda options: made)
     monkeypatch.setenv("FREECLOUD_HOME", str(tmp_path / "home"))
     return made

@@ -79,3 +79,31 @@ def test_what_was_removed_does_not_come_back_while_its_versions_go(bucket: Bucke
     """Without its removal an object is again what it was before."""
     assert main(["storage", "rm", "a", "--all-versions"]) == 0
     assert bucket.removed == [("a", "1"), ("a", "2"), ("a", "removal")]
+
+
+def test_a_folder_is_removed_and_nothing_that_only_begins_like_it(bucket: Bucket) -> None:
+    bucket.objects = dict.fromkeys(["a/", "a/b", "a/c/d", "ab", "b", "b/c"], b"")
+    for words, status in (([""], 2), (["/"], 2), (["a", "--version", "1"], 2), (["a", "typo"], 3)):
+        assert (main(["storage", "rm", "-r", *words]), len(bucket.objects)) == (status, 6)
+    assert (main(["storage", "rm", "--recursive", "a", "a/c", "b/"]), list(bucket.objects)) == (0, ["ab", "b"])
+    assert (main(["storage", "rm", "-r", "a", "--all-versions"]), len(bucket.removed)) == (0, 3)
+
+
+def test_a_rule_is_told_in_words_and_goes_only_when_that_is_said(
+    bucket: Bucket, capsys: pytest.CaptureFixture[str]
+) -> None:
+    expire = ["storage", "expire", "files"]
+    for more in (["--after", "36h"], []):
+        assert main([*expire, *more]) == 0
+        assert capsys.readouterr().out == "all keys: objects go after 36h; old versions stay\n"
+    assert main([*expire, "--keep", "3"]) == 0
+    told = capsys.readouterr()
+    assert told.out == "all keys: objects stay; old versions go, but for the last 3 of each\n"
+    assert "no longer in force for all keys: objects go after 36h" in told.err
+    assert (main([*expire, "--off", "--keep", "1"]), main(["storage", "expire", "typo"])) == (2, 3)
+    assert (main([*expire, "--off"]), bucket.expiry) == (0, [])
+
+
+def test_a_quota_of_nothing_is_not_taken_for_none(bucket: Bucket, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["storage", "quota", "files", "0"]) == 2
+    assert "`none`" in capsys.readouterr().err

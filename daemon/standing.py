@@ -161,6 +161,9 @@ async def register(
             standing.check_alone()
             if entry.copied and not doubt.doubted:
                 continue  # meanwhile its owner has opened an epoch from this very memory
+            if error.stable_code == "fenced.store" and ledger.is_leader and not new_store:
+                new_store = True  # of an earlier start that found no quorum; it leads by its owner's word alone
+                continue
             raise _what_to_do(error, is_alone=ledger.quorum().voters == (node_id,)) from error
         else:
             return

@@ -50,7 +50,8 @@ def test_the_only_node_of_a_mesh_leaves_its_damaged_log_where_it_is_and_refuses(
 
 def test_one_of_two_keeps_its_damaged_log_says_what_is_wrong_and_recover_loses_nothing(folder: Path) -> None:
     with cluster(folder) as mesh:
-        other, victim = mesh.start(2)
+        # Of two equal logs `recover` takes that of the greater id: so it may be the one that was learnt anew.
+        other, victim = sorted(mesh.start(2), key=lambda node: node.status()["node"]["id"])
         wait_until("both vote", lambda: len(victim.status()["quorum"]["voters"]) == 2)
         kept = Kept()
         kept.add(victim)

@@ -32,6 +32,7 @@ class Answers:
         self.state = LedgerState()
         self.proposed: list[object] = []
         self.voters = (ME, NodeId("other"))
+        self.is_leader = False
         self.doubt = Doubt(ME, doubted=START.copied)
         self.standing = Standing(BOOT)
         self.on_answer: Callable[[], None] = lambda: None
@@ -103,6 +104,13 @@ async def test_who_hears_of_another_copy_while_the_ledger_is_asked_goes_by_the_a
             await answers.register()
     assert (heard, len(answers.proposed)) == ([None], 1)
     assert answers.standing.hear_of_another(word) is word
+
+
+async def test_a_log_that_was_never_registered_is_when_its_owner_has_opened_an_epoch_from_it() -> None:
+    answers = Answers(RefusedError("another log", code="fenced.store"), None)
+    answers.voters, answers.is_leader, answers.doubt.doubted = (ME,), True, False
+    await answers.register()
+    assert [cast(RegisterBoot, entry).new_store for entry in answers.proposed] == [False, True]
 
 
 async def test_a_memory_that_nobody_else_holds_is_never_moved_aside() -> None:

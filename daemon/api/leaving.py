@@ -132,6 +132,9 @@ async def _leave_a_quorum(services: Services, member: Member) -> tuple[NodeId, .
     """Return when the others can decide without this member: the voters on whom that rests."""
     deadline = change_deadline(services)
     await services.ledger.read_barrier(deadline=deadline)  # who started a moment ago knows the voters of before
+    with trio.move_on_after(GROUPS_S):  # who was removed a moment ago still votes, and would count as dead
+        while not services.ledger.state.active_members().keys() >= set(services.ledger.quorum().voters):
+            await services.pulse.wait_after(services.pulse.count)
     voters = services.ledger.quorum().voters
     if member.node_id not in voters:
         return ()

@@ -265,5 +265,10 @@ def cluster(folder: Path) -> Iterator[Cluster]:
     made = Cluster(folder)
     try:
         yield made
+    except Exception as error:
+        for node in made.nodes:  # their homes go with the test
+            with suppress(OSError):
+                error.add_note(f"the log of {node.name} ends:\n{made._log(node)}")
+        raise
     finally:
         made.stop()

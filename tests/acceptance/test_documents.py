@@ -84,8 +84,8 @@ COMMANDS = (
 )
 """Every command that takes one node, with what it needs."""
 
-NEVER_MET = {"Job"}
-"""Documents that no mesh gives in this version."""
+NEVER_MET = {"Job", "LostObject"}
+"""Documents that no mesh gives that is idle and well."""
 
 
 @pytest.fixture

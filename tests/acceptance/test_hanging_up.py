@@ -51,6 +51,7 @@ def lasting(bundle: str) -> list[Call]:
         Call("GET", "/v1/events", until=" 101 ", fields=upgrade.format("x" * 22)),
         Call("GET", "/v1/apps/listener/logs?follow=1", until="started"),
         Call("GET", "/v1/nodes/n1/leaving", until='"empty"'),
+        Call("GET", "/v1/files/check", until='"done"'),
         Call("POST", "/v1/apps/listener/exec", command, until="begun"),
         Call("POST", "/v1/apps", deploy, until="its source"),
         Call("POST", "/v1/apps", deploy, until="is agreed"),

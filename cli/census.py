@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def run(options: argparse.Namespace) -> int:
-    """1 if anything cannot be read."""
+    """1 if anything cannot be read, or was not checked."""
     progress = output.Progress()
     found: FilesChecked
     try:
@@ -26,7 +26,7 @@ def run(options: argparse.Namespace) -> int:
         output.result(found)
     else:
         _tell(found)
-    return 1 if found["lost"] else 0
+    return 1 if found["lost"] or found["unchecked"] or found["stale_groups"] else 0
 
 
 def _tell(found: FilesChecked) -> None:
@@ -38,6 +38,10 @@ def _tell(found: FilesChecked) -> None:
             "no answer": ", ".join(found["silent"]) or "-",
         }
     )
+    if found["unchecked"]:
+        output.note(f"! {found['unchecked']} objects could not be checked; try again, or through another node")
+    if found["stale_groups"]:
+        output.note("! no quorum: there may be objects that this node does not know; see `freecloud status`")
     if found["lost"]:
         rows = [[each["bucket"], each["key"], each["version"] or "-"] for each in found["named"]]
         output.table(["bucket", "key", "old version"], rows, empty="")

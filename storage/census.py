@@ -12,12 +12,13 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field
+from functools import partial
 
 import trio
 
 from consensus.layout.table import COPIES
 from mesh.dataclass import dataclass
-from mesh.errors import FreecloudError
+from mesh.errors import FreecloudError, UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
 from mesh.peers import Peers
@@ -25,7 +26,7 @@ from storage.copies import Copies
 from storage.files import Files
 from storage.hedged_fetch import first_given
 from storage.index_buckets import BucketFacts
-from storage.index_entries import StoredObject, Version
+from storage.index_entries import WITHIN, StoredObject, Version
 from storage.needed import pages_of
 from storage.places import ENOUGH, Places
 
@@ -50,20 +51,29 @@ class Count:
     """What a census has found so far. Old versions count as objects, and a chunk once for each that needs it."""
 
     answering: set[NodeId]
+    stale: list[int]  # groups without a quorum: they may have objects that this node does not know
     objects: int = 0
     chunks: int = 0
     short: int = 0  # chunks with fewer copies than there could be, among those who answer
     lost: int = 0  # objects that need a chunk which none of those has
     named: list[Owner] = field(default_factory=list)  # the first of these
-    unlisted: int = 0  # objects of which it is not known which chunks they need
-    _last: Owner | None = None
+    unlisted: int = 0  # other objects, whose list of chunks could not be read this time
+    last_lost: Owner | None = None
 
     def lose(self, owner: Owner) -> None:
         """What is lost of one object is told in a row."""
-        if owner != self._last:
-            self.lost, self._last = self.lost + 1, owner
+        if owner != self.last_lost:
+            self.lost, self.last_lost = self.lost + 1, owner
             if len(self.named) < NAMED_MAX:
                 self.named.append(owner)
+
+
+@dataclass(slots=True)
+class Spared:
+    """Whether a member may go."""
+
+    left: int = 0  # chunks that too few others have still; an object whose chunks are not known counts as one
+    relies_on: set[NodeId] = field(default_factory=set)  # who has the other copies
 
 
 Counted = Callable[[Count, Mapping[bytes, set[NodeId]]], Awaitable[None]]
@@ -96,7 +106,8 @@ class Census:
         self._files, self._copies, self._peers = files, copies, peers
         self._places, self._here = places, here
         self._jobs, self._note = jobs, note
-        self._spared: tuple[NodeId | None, set[NodeId], float] = None, set(), 0.0  # who, thanks to whom, until when
+        self._sparing = trio.Lock()
+        self._spared: dict[NodeId, tuple[Spared, float]] = {}  # and until when that holds
         self.lost = 0
         """As in `Count`, at the last one here."""
 
@@ -116,8 +127,11 @@ class Census:
         Raises:
             UnavailableError: This node has no copy of some index for now.
         """
-        await self._files.indexes.refresh_all()
-        count, waiting = Count(set(self._here())), list[tuple[Owner, bytes | None]]()
+        stale = sorted(await self._files.indexes.refresh_all())
+        if lacking := self._files.indexes.unavailable():
+            why = f"it has no copy of group {lacking[0]} yet"
+            raise UnavailableError("this node does not know all files", why=why, hint="ask another node")
+        count, waiting = Count(set(self._here()), stale), list[tuple[Owner, bytes | None]]()
         total = sum(bucket.objects + bucket.old_versions for bucket in self._files.buckets())
         with self._jobs.running("files.census", "counting the copies of all files", total) as job:
             for opened in self._files.indexes.each():
@@ -131,33 +145,44 @@ class Census:
         self.lost = count.lost
         return count
 
-    async def spare(self, member: NodeId) -> int:
-        """Give others what too few have beside this member; returns of how many chunks that is still so.
+    async def spare(self, member: NodeId) -> Spared:
+        """Give others what too few have beside this member. If it is silent, all that nobody has may be with it.
 
-        Of one that does not answer, all that nobody has may be the last copy. Raises as `take`.
+        Raises:
+            UnavailableError: As `take`; or the member answers, and may have chunks of objects that are not known here.
         """
-        who, relied_on, until = self._spared
-        if who == member and trio.current_time() < until and relied_on.issubset(self._here()):
-            return 0
-        left = 0
+        async with self._sparing:
+            now, here = trio.current_time(), self._here()
+            self._spared = {
+                node_id: (spared, until)
+                for node_id, (spared, until) in self._spared.items()
+                if now < until and spared.relies_on.issubset(here)
+            }
+            if member in self._spared:
+                return self._spared[member][0]
+            spared = Spared()
+            count = await self.take(partial(self._hand_over, member, spared))
+            if count.stale and member in count.answering:
+                raise UnavailableError("not all files are known", why=f"group {count.stale[0]} has no quorum")
+            spared.left += count.unlisted
+            if not (spared.left or count.stale):
+                self._spared[member] = spared, trio.current_time() + SPARED_S
+            return spared
 
-        async def counted(count: Count, held: Mapping[bytes, set[NodeId]]) -> None:
-            nonlocal left
-            others = set(self._here()) - {member}
-            for name, having in held.items():
-                if member in having:
-                    left += not await self._spread(name, having, others, count.answering)
-                elif member not in count.answering:
-                    left += not having
-
-        count = await self.take(counted)
-        if not left + count.unlisted:
-            self._spared = member, count.answering - {member}, trio.current_time() + SPARED_S
-        return left + count.unlisted
+    async def _hand_over(self, member: NodeId, spared: Spared, count: Count, held: Mapping[bytes, set[NodeId]]) -> None:
+        others = set(self._here()) - {member}
+        staying = others.intersection(each.node_id for each in self._places().others) or others
+        for name, having in held.items():
+            if member in having:
+                spared.left += not await self._spread(name, having, staying, count.answering)
+                spared.relies_on |= having & staying
+            elif member not in count.answering:
+                spared.left += not having
+                spared.relies_on |= having
 
     async def _spread(self, name: bytes, having: set[NodeId], others: set[NodeId], answering: set[NodeId]) -> bool:
-        """Whether enough of those others have this chunk, by now."""
-        wanted = min(ENOUGH, len(others)) - len(having & others)
+        """Whether enough of those others have this chunk, by now; who is given it is added to `having`."""
+        wanted = max(1, min(ENOUGH, len(others))) - len(having & others)
         if wanted <= 0:
             return True
         deadline, lacking = trio.current_time() + GIVE_S, (others & answering) - having
@@ -166,6 +191,7 @@ class Census:
             if sealed is not None and wanted and node_id in lacking:
                 with suppress(FreecloudError):  # the next one; what nobody takes is counted
                     await self._copies.give(node_id, name, sealed, deadline=deadline)
+                    having.add(node_id)
                     wanted -= 1
         return not wanted
 
@@ -182,6 +208,8 @@ class Census:
             return
         count.objects += 1
         owner = bucket.name, version.past.key, -1 if version.is_newest else version.number
+        if version.past.content.depth == WITHIN:
+            return
         names = self._files.chunks_of(bucket, version.past.content)
         while True:
             try:
@@ -189,7 +217,6 @@ class Census:
             except StopAsyncIteration:
                 return
             except FreecloudError:
-                count.unlisted += 1
                 waiting.append((owner, None))
             if len(waiting) >= BATCH:
                 await self._count(count, waiting, counted)
@@ -203,7 +230,9 @@ class Census:
         await self._ask(few, held, count.answering)
         for owner, name in waiting:
             count.chunks += name is not None
-            if name is None or not held[name]:
+            if name is None:
+                count.unlisted += owner != count.last_lost  # else the list itself is what is lost
+            elif not held[name]:
                 count.lose(owner)
             elif len(held[name]) < min(COPIES, len(count.answering)):
                 count.short += 1

@@ -359,7 +359,8 @@ class Copies:
     async def _ask_all(self, name: bytes, deadline: float) -> bytes | None:
         """Its holders first, and guests last."""
         places = self._places()
-        others = [node_id for node_id in places.order(name) if node_id != self._me]
+        known = () if places.table is None else places.table.nodes  # one that drains may have stood in before
+        others = [node_id for node_id in dict.fromkeys((*places.order(name), *known)) if node_id != self._me]
         others.sort(key=lambda node_id: not self._is_here(node_id))
         return await first_given(self._peers, name, others, ranked(name, places.guests), deadline=deadline)
 

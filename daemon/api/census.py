@@ -42,6 +42,8 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
             {"bucket": bucket, "key": key, "version": None if number < 0 else version_name(number)}
             for bucket, key, number in (count.named if done else ())
         ],
+        "unchecked": count.unlisted,
+        "stale_groups": count.stale,
         "silent": sorted(each.name for each in members if each.trusted and each.node_id not in count.answering),
         "done": done,
     }

@@ -11,7 +11,7 @@ from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
 from consensus.groups.placement import wished_voters
 from consensus.layout.table import COPIES
 from consensus.ledger_entries import RemoveMember
-from consensus.records import Member
+from consensus.records import Member, MemberStatus
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
@@ -36,6 +36,9 @@ GROUPS_S = 3.0
 COUNT_S = 15.0
 """For the copies of all files to be counted while somebody waits for one answer."""
 
+COUNT_REST = 4
+"""So many times as long as a count took pass before the next one."""
+
 
 async def drain_node(call: Call) -> NodeDraining:
     member = find_member(call.services, call.path("name"))
@@ -55,15 +58,17 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
     told: NodeLeaving | None = None
     while told is None or not told["empty"]:
         seen = services.pulse.count
-        left = _left_on(services, member)
-        if left["empty"] and member.trusted:
-            left["pieces"] = await services.census.spare(member.node_id)
+        left, began = _left_on(services, member), trio.current_time()
+        is_draining = services.ledger.state.members.get(member.node_id, member).status is MemberStatus.DRAINING
+        if left["empty"] and member.trusted and is_draining:
+            left["pieces"] = (await services.census.spare(member.node_id)).left
             left["empty"] = not left["pieces"]
-        if left != told:
-            told = left
-            await emit(left)
-        elif left["pieces"]:
-            await trio.sleep(COUNT_S)  # nothing signals that another node has room again
+        if left["pieces"]:
+            await emit(told := left)
+            # Nothing signals that another node has room again.
+            await trio.sleep(max(GROUPS_S, COUNT_REST * (trio.current_time() - began)))
+        elif left != told:
+            await emit(told := left)
         elif left["groups"]:
             for hosted in _moving_from(services, member):
                 hosted.rouse()  # an observer would hear of it seconds later
@@ -120,7 +125,7 @@ async def remove_node(call: Call) -> NodeRemoved:
         # A copy that sleeps may know the voters of before, and none of the files.
         unknown = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
         relies_on |= _leave_the_files(services, member, knows_all=not unknown)
-        await _leave_the_pieces(services, member)
+        relies_on |= await _leave_the_pieces(services, member)
         relies_on |= await _leave_the_groups(services, member)
     entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
     await services.ledger.propose(entry, deadline=change_deadline(services))
@@ -214,17 +219,23 @@ def _leave_the_files(services: Services, member: Member, *, knows_all: bool = Tr
     return frozenset(relies_on)
 
 
-async def _leave_the_pieces(services: Services, member: Member) -> None:
+async def _leave_the_pieces(services: Services, member: Member) -> frozenset[NodeId]:
     """The same by what nodes really have: a holder that was away lacks what came meanwhile, and is given it now.
 
     Raises:
         RefusedError: Some have too few other copies still, or there are too many to see to them at once.
     """
+    if not member.trusted:
+        return frozenset()
     why = f"they were not all counted and copied within {COUNT_S:g} s"
     with trio.move_on_after(COUNT_S):
-        if not member.trusted or not (left := await services.census.spare(member.node_id)):
-            return
-        why = f"it is so with {left} pieces; see `freecloud storage check`"
+        try:
+            spared = await services.census.spare(member.node_id)
+        except UnavailableError as error:
+            raise _still_needed(member, "may have", str(error)) from error
+        if not spared.left:
+            return frozenset(spared.relies_on)
+        why = f"it is so with {spared.left} pieces; see `freecloud storage check`"
     raise _still_needed(member, "may have", why)
 
 

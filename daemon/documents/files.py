@@ -154,6 +154,8 @@ class FilesChecked(TypedDict):
     short: int  # pieces with fewer copies than the nodes that answer could have
     lost: int  # objects that cannot be read
     named: list[LostObject]  # the first thousand of those, in the last line
+    unchecked: int  # other objects, whose list of pieces could not be read this time
+    stale_groups: list[int]  # without a quorum: their objects are those that this node last knew
     silent: list[str]  # trusted nodes that have not answered: they may have more
     done: bool  # this is the last line
 

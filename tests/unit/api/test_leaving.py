@@ -20,6 +20,7 @@ from daemon.pulse import Pulse
 from daemon.services import Services
 from gossip.members import MemberState
 from mesh.errors import RefusedError
+from storage.census import Spared
 from tests.unit.consensus.test_ledger_state import member
 
 MEMBERS = [replace(member(number), trusted=True) for number in range(1, 6)]
@@ -53,7 +54,7 @@ def services_of(
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
         files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
         groups=SimpleNamespace(hosted={}, wait_news=trio.sleep_until),
-        census=SimpleNamespace(spare=AsyncMock(return_value=0)),
+        census=SimpleNamespace(spare=AsyncMock(return_value=Spared())),
         pulse=Pulse(),
     )
     return cast(Services, cast(Any, services))
@@ -139,8 +140,8 @@ async def test_a_node_is_not_empty_while_a_group_moves_away_from_it() -> None:
 
 @pytest.mark.autojump
 async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_not() -> None:
-    services: Any = services_of(settled(MEMBERS[:4]), MEMBERS)
-    services.census.spare, emit = AsyncMock(side_effect=[3, 3, 3, 0]), AsyncMock()
+    services: Any = services_of(settled(MEMBERS[:4]), [*MEMBERS[:4], replace(MEMBERS[4], status=MemberStatus.DRAINING)])
+    services.census.spare, emit = AsyncMock(side_effect=[Spared(3), Spared(3), Spared()]), AsyncMock()
     with pytest.raises(RefusedError, match="3 pieces"):
         await _leave_the_pieces(services, MEMBERS[4])
     await _follow(services, MEMBERS[4], emit)

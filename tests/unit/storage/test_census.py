@@ -8,16 +8,19 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from math import inf
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
 import trio.testing
 
 from consensus.disk import NoSpace
+from mesh.errors import UnavailableError
 from mesh.job import Jobs
-from storage.census import Census
-from storage.chunks import CHUNK_BYTES
+from storage.census import Census, Spared
+from storage.chunks import CHUNK_BYTES, ChunkCipher, name_of
 from storage.incoming import Upload, streamed
+from storage.indexes import Indexes
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.keepers import Keeper, Mesh, keepers
 
@@ -77,7 +80,7 @@ async def test_an_object_without_copies_is_named_once_and_not_in_the_log(tmp_pat
 async def test_a_holder_that_missed_chunks_gets_them_before_another_one_goes(tmp_path: Path) -> None:
     async with kept_by(tmp_path, 3) as kept:
         kept.lose(0)
-        assert await kept.census.spare(kept.nodes[1].id) == 0
+        assert (await kept.census.spare(kept.nodes[1].id)).left == 0
         assert all(map(kept.nodes[0].holds, kept.names))
 
 
@@ -87,7 +90,7 @@ async def test_who_stood_in_hands_over_what_no_table_gives_it(tmp_path: Path) ->
         for name in kept.names:
             stand_in.shelf.put(name, holders[0].shelf.get(name))
         kept.lose(0, 1, 2)
-        assert await kept.census.spare(stand_in.id) == 0
+        assert (await kept.census.spare(stand_in.id)).left == 0
         assert [sum(each.holds(name) for each in holders) for name in kept.names] == [2, 2]
 
 
@@ -98,16 +101,16 @@ async def test_nobody_is_spared_while_others_have_no_room(tmp_path: Path, monkey
     async with kept_by(tmp_path, 3) as kept:
         kept.lose(0)
         monkeypatch.setattr(kept.nodes[0].copies, "_check_copy", refuse)
-        assert [await kept.census.spare(kept.nodes[1].id) for _ in range(2)] == [2, 2]
+        assert [(await kept.census.spare(kept.nodes[1].id)).left for _ in range(2)] == [2, 2]
 
 
 async def test_who_is_away_is_spared_only_as_long_as_those_are_here_who_have_its_chunks(tmp_path: Path) -> None:
     async with kept_by(tmp_path, 3) as kept:
         kept.lose(0)
         kept.mesh.away.add(kept.nodes[1].id)
-        assert await kept.census.spare(kept.nodes[1].id) == 0
+        assert (await kept.census.spare(kept.nodes[1].id)).left == 0
         kept.mesh.away.add(kept.nodes[2].id)
-        assert await kept.census.spare(kept.nodes[1].id) == 2
+        assert (await kept.census.spare(kept.nodes[1].id)).left == 2
 
 
 async def test_an_object_whose_list_of_chunks_is_gone_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -116,3 +119,34 @@ async def test_an_object_whose_list_of_chunks_is_gone_is_lost(tmp_path: Path, mo
         assert (await kept.census.take()).chunks == 3
         kept.lose(0, 1, 2)
         assert (await kept.census.take()).lost == 1
+        assert not (await kept.census.spare(kept.nodes[1].id)).left, "nothing more is lost with it"
+
+
+async def test_the_only_one_who_answers_is_not_spared(tmp_path: Path) -> None:
+    async with kept_by(tmp_path, 3) as kept:
+        kept.mesh.away |= {node.id for node in kept.nodes[1:]}
+        assert (await kept.census.spare(kept.nodes[0].id)).left == 2
+
+
+async def test_those_who_drain_together_rely_on_who_stays_and_not_on_each_other(tmp_path: Path) -> None:
+    async with kept_by(tmp_path, 4) as kept:
+        kept.mesh.others = kept.mesh.others[3:]
+        assert await kept.census.spare(kept.nodes[1].id) == Spared(0, {kept.nodes[3].id})
+        assert all(map(kept.nodes[3].holds, kept.names))
+
+
+async def test_an_old_index_spares_nobody_who_answers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with kept_by(tmp_path, 3) as kept:
+        monkeypatch.setattr(Indexes, "refresh_all", AsyncMock(return_value={7: 30.0}))
+        assert (await kept.census.take()).stale == [7]
+        with pytest.raises(UnavailableError, match="group 7"):
+            await kept.census.spare(kept.nodes[1].id)
+
+
+async def test_a_chunk_is_fetched_from_one_that_stood_in_and_drains_now(tmp_path: Path) -> None:
+    async with keepers(tmp_path, 4, holding=0) as ((reader, *_, leaving), mesh):
+        mesh.give_to([each.node_id for each in mesh.others], draining=[leaving.id])
+        mesh.others = mesh.others[:3]
+        sealed = ChunkCipher(bytes(32)).seal(b"content").ciphertext
+        leaving.shelf.put(name_of(sealed), sealed)
+        assert await reader.copies.fetch(name_of(sealed), deadline=trio.current_time() + 30) == sealed

@@ -20,6 +20,8 @@ from tests.e2e.cluster import Cluster, Daemon, freecloud, wait_until
 from tests.e2e.terminal import in_terminal
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "whereami" / "app.yaml"
+ZONE = "the-flat-upstairs-behind-the-kitchen"
+
 NARROW = 60
 PARSERS = list(all_parsers())
 COMMAND = f"{sys.executable} -m cli.main"
@@ -48,7 +50,7 @@ def node() -> Iterator[Daemon]:
     folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
     made = Cluster(folder)
     try:
-        first, _, third = made.start(3, "--zone", "the-flat-upstairs-behind-the-kitchen", "--label", "disk=ssd")
+        first, _, third = made.start(3, "--zone", ZONE, "--label", "disk=ssd")
         for words, typed in (
             (["deploy", "--manifest", str(EXAMPLE)], ""),
             (["secrets", "set", "A_RATHER_LONG_NAME_OF_A_SECRET"], "value"),
@@ -158,7 +160,10 @@ def shell(line: str, home: Path, **environment: str) -> subprocess.CompletedProc
 def test_a_terminal_is_shown_what_a_join_waits_for(node: Daemon, tmp_path: Path) -> None:
     token = node.run("invite").out.strip()
     address = node.addresses["mesh"]
-    shown = in_terminal("join", token, "--detach", "--name", "n1", columns=NARROW, home=tmp_path / "home")
+    # In another zone it would be given a living voter's place, and take the quorum along when it goes.
+    shown = in_terminal(
+        "join", token, "--detach", "--name", "n1", "--zone", ZONE, columns=NARROW, home=tmp_path / "home"
+    )
     try:
         assert shown.status == 0, shown.raw
         assert f"asking {address}" in shown.raw

@@ -1,6 +1,6 @@
 """Who lives is kept for each pair of nodes, not for each group (rule C4): one timer for all that sleep.
 
-A node tells each follower of its sleeping groups twice a second, in one notice, which those are. A follower that is
+A node tells each follower of its sleeping groups once a second, in one notice, which those are. A follower that is
 level with one sleeps, too; one that is not has the leader woken. When the notices of a node cease, all groups that
 slept under it elect.
 
@@ -22,9 +22,9 @@ from mesh.machine import ASLEEP
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
 
-TELL_EVERY_S = 0.5
-SILENT_S = 1.4
-"""Two notices in a row are missing; with the election that makes less than three seconds, also if it takes two."""
+TELL_EVERY_S = 1.0
+SILENT_S = 1.7
+"""A notice is overdue by an election timeout; with the election that makes less than three seconds, also with two."""
 
 COMPARE_EVERY_S = 3.0
 
@@ -115,7 +115,8 @@ class Liveness:
                 for node_id in group.configuration.everyone():
                     lulls.setdefault(node_id, []).append(Lull(number, *lull))
         before = self._telling
-        self._telling = {to: Notice(Asleep(tuple(told))) for to, told in lulls.items() if to != self._me}
+        notices = {told: Notice(Asleep(told)) for told in map(tuple, lulls.values())}  # equal ones are encoded once
+        self._telling = {to: notices[tuple(told)] for to, told in lulls.items() if to != self._me}
         self._send += [(to, notice) for to, notice in self._telling.items() if notice != before.get(to)]
         self._tell_at = min(self._tell_at, _next(now, TELL_EVERY_S)) if self._telling else ASLEEP
         self._compare_at = min(self._compare_at, _next(now, COMPARE_EVERY_S)) if self._copies() else ASLEEP

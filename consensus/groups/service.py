@@ -10,6 +10,8 @@ import random
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
+from itertools import groupby
+from operator import itemgetter
 
 import trio
 
@@ -84,7 +86,7 @@ class Groups:
         self._parts: dict[int, RestingPart] = {}
         self._unopened: dict[int, Recovered] = {}  # by number, while the disk has no room to open them
         self._liveness = Liveness(me.node_id)
-        self._sleep = Sleep()
+        self._sleep = Sleep(patient=True)
         self._unlooked: dict[int, HostedGroup] = {}  # their stewards have not seen what has changed
         self._steward_at = self._rest_at = ASLEEP
         self._used: set[int] = set()  # slots, since the last look for files to close
@@ -334,8 +336,8 @@ class Groups:
 
     def _perform(self) -> None:
         output = self._liveness.take_output()
-        for to, notice in output.send:
-            self._peers.notify(to, NOTICE, notice)
+        for notice, sent in groupby(output.send, itemgetter(1)):
+            self._peers.notify_all([to for to, _ in sent], NOTICE, notice)
         for number in output.fed:
             self._by_number[number].wake()
 

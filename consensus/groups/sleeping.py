@@ -31,8 +31,8 @@ IDLE_ELECTIONS = 2
 OBSERVING_S = 6.0
 """Without news; longer than a question of its stays open."""
 
-PATIENCE_S = 0.75
-"""Of a follower that was woken alone, beyond its timeout: its leader's node says more often that it sleeps on."""
+PATIENCE_S = 1.2
+"""After its leader's last notice, before the timeout of a follower that was woken alone begins: the next is due."""
 
 FIRST_STAND_S, FIRST_STANDS = 0.03, 20
 """The founder stands again and again, until the others have heard of the group: somebody waits for it."""
@@ -150,7 +150,8 @@ class SleepingGroup(Group):
         if not self.is_asleep:
             return
         if self._replica is not None:
-            self._replica.raft.sleep.end(now, patience_s=None if is_deserted else PATIENCE_S)
+            patience_s = max(0.0, self._core.heard_at + PATIENCE_S - now)
+            self._replica.raft.sleep.end(now, patience_s=None if is_deserted else patience_s)
             self._replica.raft.tick(now)
             self._replica.started_at = now  # it has not missed its leader so far
         self.is_asleep, self.sleeps_under = False, None

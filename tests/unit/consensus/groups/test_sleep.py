@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from consensus.group_effects import Mode
-from consensus.groups.liveness import COMPARE_EVERY_S, TELL_EVERY_S, Asleep
+from consensus.groups.liveness import COMPARE_EVERY_S, SILENT_S, TELL_EVERY_S, Asleep
 from consensus.pull import PullRequest
 from consensus.raft.outputs import ReadReady
 from mesh.errors import UnavailableError
@@ -109,3 +109,28 @@ def test_entries_of_an_epoch_that_was_given_up_are_not_passed_on() -> None:
     group.noted_epoch = 2
     with pytest.raises(UnavailableError, match="given up"):
         group.serve_pull(mesh.now, newcomer)
+
+
+@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("silent_s", [0.0, SILENT_S / 2, SILENT_S - 0.1])
+def test_followers_that_are_asked_after_their_leader_fell_silent_elect_in_time_too(silent_s: float, seed: int) -> None:
+    mesh = Sleepers("abc", seed=seed)
+    mesh.fall_asleep()
+    mesh.told.clear()
+    assert mesh.run(2 * TELL_EVERY_S, lambda: bool(mesh.told))
+    mesh.crash("a")
+    mesh.run(silent_s)
+    for name in "bc":
+        mesh.group(name).read(mesh.now, 1)
+    assert mesh.run(3 - silent_s, lambda: bool(mesh.leader()))
+
+
+@pytest.mark.parametrize("step", range(5))
+def test_followers_that_wake_for_nothing_leave_their_leader_in_office(step: int) -> None:
+    mesh = Sleepers("abc", seed=step)
+    mesh.fall_asleep()
+    mesh.run(step * TELL_EVERY_S / 5)
+    for name in "bc":
+        mesh.group(name).rouse(mesh.now)
+    assert not mesh.run(5, lambda: not mesh.group("a").is_asleep)
+    assert all(group.is_asleep for group in mesh.all())

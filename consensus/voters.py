@@ -110,10 +110,11 @@ def _without_zone_majority(
     if not crowded or len(chosen) < 3:
         return chosen
     others = sorted(node for node in spare if node not in chosen and eligible[node].member.zone not in crowded)
-    leaving = sorted(node for node in chosen if eligible[node].member.zone in crowded and node != me)
-    if not others or not leaving:
+    crowd = [node for node in chosen if eligible[node].member.zone in crowded and node != me]
+    if not others or not crowd:
         return chosen
-    return [node for node in chosen if node != leaving[-1]] + others[:1]
+    leaving = max(crowd, key=lambda node: (not eligible[node].alive, node))
+    return [node for node in chosen if node != leaving] + others[:1]
 
 
 def is_eligible(member: Member) -> bool:

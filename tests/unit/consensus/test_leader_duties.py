@@ -245,6 +245,15 @@ def test_voters_spread_over_zones_where_they_can() -> None:
     assert step.learners >= ids(3, 4)
 
 
+@pytest.mark.parametrize("silent", [2, 3])
+def test_a_crowded_zone_gives_up_the_voter_that_has_just_died(silent: int) -> None:
+    seen = candidates(4, caught_up=(4,), zones="aaab")
+    seen[member(silent).node_id] = replace(seen[member(silent).node_id], alive=False, down_for_s=1.0)
+    step = next_step(ME, seen, ids(1, 2, 3), ids(4))
+    assert step is not None
+    assert step.voters == ids(1, 2, 3, 4) - ids(silent)
+
+
 def test_repeated_steps_reach_a_fixed_point_from_any_size() -> None:
     for count in range(1, 10):
         voters, learners = ids(1), frozenset[NodeId]()

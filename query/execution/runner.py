@@ -25,6 +25,9 @@ T = TypeVar("T")
 ON_THE_LOOP_S = 0.004
 """Less than a tick of a busy machine's scheduler."""
 
+TURNS_MAX = 2
+"""A busy machine has this process stand still anywhere: a job whose turn has passed in that way gets another one."""
+
 STEPS = 5000
 """Of SQLite's machine between two looks at the clock: some 0.2 ms."""
 
@@ -174,28 +177,30 @@ class Runner:
         ends = self._ends = time.monotonic() + self.limit_s
         self.was_aside = False
         if not is_long and (not self._statement or self._turns.gives(self._statement)):
-            self._until = time.monotonic() + ON_THE_LOOP_S
-            try:
-                return self._turns.take(partial(translated, job), 2 * ON_THE_LOOP_S)
-            except apsw.InterruptError:
-                self._until = self._ends = NEVER
-                if self._statement:
-                    self._turns.was_long(self._statement)
+            for _ in range(TURNS_MAX):
+                self._until, self._ends, began = time.monotonic() + ON_THE_LOOP_S, ends, time.thread_time()
+                try:
+                    return self._turns.take(partial(translated, job), 2 * ON_THE_LOOP_S)
+                except apsw.InterruptError:
+                    stood_still = time.monotonic() > self._until and time.thread_time() - began < ON_THE_LOOP_S / 2
+                finally:
+                    self._until = self._ends = NEVER  # what is done between the jobs has no limit
                 if again is not None:
                     again()
-            finally:
-                self._until = self._ends = NEVER  # what is done between the jobs has no limit
+                if not stood_still:
+                    break
+            if self._statement:
+                self._turns.was_long(self._statement)
         if may_leave is not None and (not is_long or not self._turns.gives(self._statement)) and may_leave():
             raise TakesLong
         self._ends, self.was_aside = ends, True
-        began = time.monotonic()
         try:
             return await self._in_thread(partial(translated, job))
         except apsw.InterruptError as error:
             raise self._ended() from error
         finally:
             self._ends = NEVER
-            if may_leave is not None and time.monotonic() - began > ON_THE_LOOP_S:
+            if may_leave is not None and self._aside.used_s > ON_THE_LOOP_S:
                 self._turns.was_long(self._statement)
 
     async def _in_thread(self, job: Callable[[], T]) -> T:

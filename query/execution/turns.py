@@ -11,6 +11,7 @@ import ctypes
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from types import FrameType
@@ -99,10 +100,12 @@ class Aside:
         self._lock = threading.Lock()
         self._thread = 0
         self._is_ended = False
+        self.used_s = 0.0
+        """Of a processor, by the last job. The clock would tell how busy the loop is, whose thread goes first."""
 
     def begin(self) -> None:
         """A job is to follow; from now on it can be ended."""
-        self._is_ended = False
+        self._is_ended, self.used_s = False, 0.0
 
     def run(self, job: Callable[[], T]) -> T:
         """The result of the job.
@@ -110,7 +113,7 @@ class Aside:
         Raises:
             InterruptError: It was ended.
         """
-        thread = threading.get_ident()
+        thread, began = threading.get_ident(), time.thread_time()
         _give_way()
         with self._lock:
             if self._is_ended:
@@ -125,6 +128,7 @@ class Aside:
         finally:
             if self._is_left():
                 _spare_the_next()
+            self.used_s = time.thread_time() - began
 
     def _is_left(self) -> bool:
         """The thread is free from now on; returns whether the job was ended meanwhile."""

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import apsw
@@ -14,7 +15,7 @@ import pytest
 import trio
 
 from query.errors import SqlError
-from query.execution.runner import Runner
+from query.execution.runner import Runner, TakesLong
 from query.execution.sqlite_errors import translated
 from query.execution.turns import PASSES, Aside, Turns
 from query.session.session import SqlSession
@@ -101,6 +102,63 @@ def test_a_turn_ends_though_its_first_end_was_passed_over(monkeypatch: pytest.Mo
     assert turns.take(lambda: 1, 1.0) == 1
 
 
+class Clocks:
+    """They go on when they are told to."""
+
+    def __init__(self) -> None:
+        self.passed_s = self.used_s = 0.0
+
+    def monotonic(self) -> float:
+        return self.passed_s
+
+    def thread_time(self) -> float:
+        return self.used_s
+
+
+@pytest.fixture
+def clocks(monkeypatch: pytest.MonkeyPatch) -> Clocks:
+    made = Clocks()
+    for module in ("runner", "turns"):
+        monkeypatch.setattr(f"query.execution.{module}.time", made)
+    return made
+
+
+@pytest.mark.parametrize(("stops", "used_s", "is_long"), [(1, 0.0, False), (2, 0.0, True), (1, 1.0, True)])
+async def test_a_statement_is_not_long_because_the_process_stood_still_once(
+    clocks: Clocks, stops: int, used_s: float, is_long: bool
+) -> None:
+    turns = Turns()
+    runner = Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), turns)
+
+    def job() -> None:
+        if clocks.passed_s < stops:
+            clocks.passed_s, clocks.used_s = clocks.passed_s + 1, clocks.used_s + used_s
+            raise apsw.InterruptError
+
+    runner.begin_statement(7)
+    runner.may_leave = lambda: True
+    with pytest.raises(TakesLong) if is_long else nullcontext():
+        await runner.run(job)
+    assert turns.gives(7) is not is_long
+
+
+@pytest.mark.parametrize("used_s", [0.0, 1.0])
+async def test_a_statement_comes_back_to_the_loop_if_its_thread_has_only_waited(clocks: Clocks, used_s: float) -> None:
+    turns = Turns()
+    runner = Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), turns)
+
+    def job() -> None:
+        clocks.passed_s, clocks.used_s = clocks.passed_s + 1, clocks.used_s + used_s
+
+    turns.was_long(7)
+    for _ in range(PASSES + 1):
+        runner.begin_statement(7)
+        runner.may_leave = lambda: False
+        await runner.run(job)
+    assert runner.was_aside is bool(used_s)
+
+
+@pytest.mark.usefixtures("clocks")
 async def test_a_statement_that_was_too_long_is_not_tried_on_the_loop_again_and_again() -> None:
     turns, at = Turns(), []
     runner = Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), turns)

@@ -301,7 +301,9 @@ def _pieces_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
         if response.length:
             raise http.client.IncompleteRead(b"", response.length)
     except (OSError, http.client.HTTPException) as error:
-        raise _gone(error) from error
+        why = "the daemon went away, or could not read the rest"
+        hint = "try again; see `freecloud status` and `freecloud storage check`"
+        raise UnreachableError("the answer broke off", why=why, hint=hint) from error
 
 
 def _lines_of(response: http.client.HTTPResponse) -> Iterator[bytes]:

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 SIGNS = {"upload": "+", "download": "+", "replace": "~", "remove": "-"}
 
+NODE_KEY = "identity/node.pem"
+
 
 @dataclass(frozen=True, slots=True)
 class Step:
@@ -38,10 +40,12 @@ class Step:
 
 
 def run(options: argparse.Namespace) -> int:
+    if "" in (options.folder, options.prefix):  # as an unset variable of a script gives it
+        raise UsageError("a name is empty", hint="this folder is `.`, and the whole bucket `--prefix /`")
     client, folder = client_of(options), Path(options.folder)
     if not options.down and not folder.is_dir():
         raise UsageError(f"{folder} is no folder here", hint="name one, or get one with --down")
-    prefix = "" if options.prefix == "/" else (options.prefix or folder.resolve().name).strip("/") + "/"
+    prefix = ((options.prefix or folder.resolve().name).strip("/") + "/").lstrip("/")
     if options.bucket == storage.BUCKET:
         storage.make_if_missing(client)
     objects = {each["key"]: each for each in storage.listed(client, options.bucket, prefix)}
@@ -57,6 +61,11 @@ def run(options: argparse.Namespace) -> int:
         steps = list(_up(folder, prefix, objects, is_old=is_old))
     if not options.delete:
         steps = [step for step in steps if step.action != "remove"]
+    if options.down:
+        steps += _links_to(steps, objects, places)
+        _spare_homes(folder, steps)
+    elif options.delete and steps and not any(folder.iterdir()):  # as a disk that is not mounted leaves it
+        raise UsageError(f"{folder} is empty", hint="to remove all, `freecloud storage rm --recursive`")
     if options.dry_run:
         for step in steps:
             _tell(options, step, done=False)
@@ -82,6 +91,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _carry_out(client: Client, options: argparse.Namespace, steps: list[Step], objects: dict[str, StoredObject]) -> int:
+    """Nothing is removed before all has arrived: what was renamed would else be there under neither name."""
     downloads = transfers.Downloads(client, options.bucket, Path(options.folder))
 
     def take(step: Step, reached: Reached) -> Step:
@@ -93,9 +103,31 @@ def _carry_out(client: Client, options: argparse.Namespace, steps: list[Step], o
             transfers.put_file(client, options.bucket, step.path, step.key, reached)
         return step
 
-    sizes = [0 if step.action == "remove" else step.size_bytes for step in steps]
-    keys = [step.key for step in steps]
-    return in_parallel(steps, take, "done", lambda step: _tell(options, step, done=True), sizes, keys)
+    for are_removed in (False, True):
+        some = [step for step in steps if (step.action == "remove") is are_removed]
+        sizes = [] if are_removed else [step.size_bytes for step in some]
+        in_parallel(
+            some, take, "done", lambda step: _tell(options, step, done=True), sizes, [step.key for step in some]
+        )
+    return 0
+
+
+def _links_to(steps: list[Step], objects: dict[str, StoredObject], places: dict[str, Path]) -> list[Step]:
+    """Links that have the right bytes only until these steps are taken become files."""
+    links = {key: path for key, path in places.items() if path.is_symlink() and path.is_file()}
+    taken, changed = {step.key for step in steps}, {os.path.realpath(step.path) for step in steps if links}
+    return [
+        Step("replace", key, path, objects[key]["size_bytes"])
+        for key, path in links.items()
+        if key not in taken and os.path.realpath(path) in changed
+    ]
+
+
+def _spare_homes(folder: Path, steps: list[Step]) -> None:
+    """Raises UsageError if something would be removed or replaced that a node keeps: its key, or the files' copies."""
+    for above in {above for step in steps if step.action != "download" for above in step.path.parents}:
+        if above.is_relative_to(folder) and (above / NODE_KEY).exists():
+            raise UsageError(f"{above} is the home of a node", hint="nothing was changed; name a folder without it")
 
 
 def _mirror(
@@ -143,15 +175,15 @@ def _prune(folder: Path, kept: set[Path]) -> None:
 
 def _up(folder: Path, prefix: str, objects: dict[str, StoredObject], *, is_old: bool) -> Iterator[Step]:
     """What makes the bucket as the folder is; what an old listing has may be gone long since."""
-    missing = dict(objects)
-    for path in sorted(transfers.files_in(folder)):
+    missing, left_out = dict(objects), set[Path]()
+    for path in sorted(transfers.files_in(folder, on_other=left_out.add)):
         key = prefix + path.relative_to(folder).as_posix()
         there = missing.pop(key, None)
         if there is None or is_old or not transfers.is_same(path, there):
             yield Step("upload" if there is None else "replace", key, path, path.stat().st_size)
     for key, there in missing.items():
         path = folder / key.removeprefix(prefix)
-        if not (transfers.is_folder(there) and path.is_dir()):
+        if left_out.isdisjoint((path, *path.parents)) and not (transfers.is_folder(there) and path.is_dir()):
             yield Step("remove", key, path, there["size_bytes"])
 
 

@@ -105,7 +105,9 @@ def _leave_out(partial: Path) -> None:
 # --- both ways ------------------------------------------------------------------------------------------------
 
 
-def files_in(top: Path, on_partial: Callable[[Path], None] = _leave_out) -> Iterator[Path]:
+def files_in(
+    top: Path, on_partial: Callable[[Path], None] = _leave_out, on_other: Callable[[Path], None] = lambda path: None
+) -> Iterator[Path]:
     """All files below a folder; what else is there is told.
 
     Raises:
@@ -126,6 +128,7 @@ def files_in(top: Path, on_partial: Callable[[Path], None] = _leave_out) -> Iter
                 yield file
             else:
                 output.note(f"{file} was left out: it is no file, and no folder of its own")
+                on_other(file)
 
 
 def check_apart(pairs: Iterable[tuple[str, str]]) -> None:
@@ -227,6 +230,9 @@ class Downloads:
         """False if the object is another one by now."""
         with partials.held(path, there["etag"]) as (partial, file):
             was_begun = os.fstat(file.fileno()).st_size > 0
+            mode = path.stat().st_mode & 0o777 if path.is_file() else None
+            if mode is not None:
+                _set_mode(file, mode | 0o600)  # what was private is so on its way, too
             try:
                 # What lay here may have been damaged, so that deserves a second try; what came in one go does not.
                 if not (self._fill(there, file, reached) or (was_begun and self._fill(there, file, reached))):
@@ -237,6 +243,9 @@ class Downloads:
                     raise
                 file.truncate(0)
                 return False
+            if mode is not None:
+                _set_mode(file, mode)
+                os.fsync(file.fileno())  # or a power cut may leave neither the old bytes nor the new
             partial.replace(path)
         return True
 
@@ -259,6 +268,11 @@ class Downloads:
         file.seek(0)
         file.truncate()
         return False
+
+
+def _set_mode(file: BinaryIO, mode: int) -> None:
+    if os.fstat(file.fileno()).st_mode & 0o777 != mode:  # file systems without modes refuse any
+        os.fchmod(file.fileno(), mode)
 
 
 def _objects_under(client: Client, bucket: str, key: str) -> Iterator[tuple[StoredObject, str]]:

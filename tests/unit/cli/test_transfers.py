@@ -15,7 +15,9 @@ import pytest
 
 from cli import output, parallel
 from cli.main import main
+from daemon.home import Home
 from mesh.errors import ExhaustedError
+from mesh.identity import KEY_FILE
 from tests.unit.cli.memory_bucket import Bucket, put_in_place
 
 CONTENT = b"0123456789"
@@ -200,7 +202,9 @@ def test_a_node_without_a_leader_is_not_believed_that_a_file_is_there(bucket: Bu
 
 def test_sync_destroys_nothing_by_an_old_listing_and_does_not_believe_it(bucket: Bucket) -> None:
     bucket.was_stale, sync = True, ["storage", "sync", "mine"]
+    Path("mine/folder").mkdir()
     assert main([*sync, "--delete"]) == 5
+    Path("mine/folder").rmdir()
     assert (main([*sync, "--down"]), here()) == (0, {"a": CONTENT})
     assert (main(sync), bucket.sent) == (0, ["mine/a"])
     Path("mine/b").write_bytes(b"new")
@@ -293,3 +297,50 @@ def test_a_file_that_fails_is_named(
         monkeypatch.setattr(bucket, name, Mock(side_effect=ExhaustedError("too much")))
     assert main(["storage", *words, "mine"]) == 1
     assert "mine/a: too much" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("words", [["", "--prefix", "mine", "--down"], ["mine", "--prefix", ""], ["mine"]])
+def test_an_empty_name_or_folder_removes_nothing(bucket: Bucket, words: list[str]) -> None:
+    Path("thesis").write_bytes(b"only here")
+    assert main(["storage", "sync", *words, "--delete"]) == 2
+    assert Path("thesis").exists() and list(bucket.objects) == ["mine/a"]
+
+
+@pytest.mark.parametrize("way", [[], ["--down"]])
+def test_what_was_renamed_stays_until_it_has_arrived(
+    bucket: Bucket, way: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("mine/b").write_bytes(CONTENT)
+    for name in ("send_file", "rest"):
+        monkeypatch.setattr(bucket, name, Mock(side_effect=ExhaustedError("too much")))
+    assert main(["storage", "sync", "mine", "--delete", *way]) == 1
+    assert (tree(), list(bucket.objects)) == (["b"], ["mine/a"])
+
+
+def test_a_link_becomes_a_file_when_what_it_leads_to_goes(bucket: Bucket) -> None:
+    Path("mine/first").write_bytes(CONTENT)
+    Path("mine/a").symlink_to("first")
+    assert main(["storage", "sync", "mine", "--down", "--delete"]) == 0
+    assert here() == {"a": CONTENT}
+
+
+def test_what_is_left_out_keeps_its_objects(bucket: Bucket) -> None:
+    bucket.objects["mine/moved/b"] = b"b"
+    Path("mine/moved").symlink_to("..")
+    assert main(["storage", "sync", "mine", "--delete"]) == 0
+    assert list(bucket.objects) == ["mine/moved/b"]
+
+
+def test_the_home_of_a_node_is_not_emptied(bucket: Bucket) -> None:
+    key = Home(Path("mine/node")).identity / KEY_FILE
+    key.parent.mkdir(parents=True)
+    key.touch()
+    assert main(["storage", "sync", "mine", "--down", "--delete"]) == 2
+    assert key.exists()
+
+
+@pytest.mark.parametrize("mode", [0o600, 0o400, 0o755])
+def test_a_file_that_is_replaced_keeps_its_mode(bucket: Bucket, down: list[str], mode: int) -> None:
+    Path("mine/a").touch(mode)
+    assert main(down) == 0
+    assert (here(), Path("mine/a").stat().st_mode & 0o777) == ({"a": CONTENT}, mode)

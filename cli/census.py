@@ -17,7 +17,9 @@ def run(options: argparse.Namespace) -> int:
     progress = output.Progress()
     found: FilesChecked
     try:
-        for found in client_of(options).lines("GET", "/v1/files/check"):
+        for found in client_of(options).lines(
+            "GET", "/v1/files/check", query={"read": "true"} if options.read else None
+        ):
             if not found["done"]:
                 progress.show(f"{found['objects']} objects")
     finally:

@@ -71,7 +71,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     buckets.configure(place)
     verb(place, "buckets", "every bucket", list_buckets, "freecloud storage buckets")
     verb(place, "status", "how well files are kept", show_status, "freecloud storage status")
-    verb(place, "check", "count all copies now, and name what cannot be read", check, "freecloud storage check")
+    parser = verb(place, "check", "count all copies now, and name what is lost", check, "freecloud storage check")
+    parser.add_argument("--read", action="store_true", help="have each node read its copies, which finds rot")
 
 
 def _in_bucket(place: Any, name: str, summary: str, run: Any, example: str) -> argparse.ArgumentParser:
@@ -246,6 +247,8 @@ def show_status(options: argparse.Namespace) -> int:
             "under old keys": f"{old} objects; see `freecloud storage rekey --help`" if old else "0",
         }
     )
+    if lost := status.get("lost"):
+        output.note(f"! {lost} objects could not be read at the last count; `freecloud storage check` names them")
     buckets.note_unavailable(status)
     return 0
 

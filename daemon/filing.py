@@ -96,7 +96,16 @@ class Filing:
         self.rekey = Rekey(self.files, ledger, keys, jobs, note, KeptNames(home.rekey))
         throttle = Throttle(limits.files_repair_mib_a_second * MIB)
         self.upkeep = self._make_upkeep(uploads, throttle, pulse, jobs)
-        self.census = Census(self.files, self._copies, peers, places=self.places, here=self._here, jobs=jobs, note=note)
+        self.census = Census(
+            self.files,
+            self._copies,
+            peers,
+            places=self.places,
+            members=self._trusted,
+            here=self._here,
+            jobs=jobs,
+            note=note,
+        )
         self.guest_copies = self._make_guest_copies(peers, limits.guests_asked_after_s, pulse, jobs)
         self._moves = self._make_moves(throttle, pulse, jobs)
         self.debts = Debts(peers, server, self.upkeep, self._moves)

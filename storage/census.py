@@ -1,7 +1,8 @@
 """Counting the copies of all that objects need: from the index to the nodes, where `upkeep` goes the other way.
 
 The layout says who should have a chunk, and a node knows only what it has. So nothing else finds an object of which no
-copy is left, or that a node which is about to be removed has the last ones. Chunks are not read: that is `scrub`'s.
+copy is left, or that a node which is about to be removed has the last ones. Nodes answer by their indexes, which know
+nothing of rot: so they read the copies for whose sake another node may go.
 
 Source: `hdfs fsck`, and the scan by which HDFS ends a decommissioning.
 """
@@ -9,7 +10,7 @@ Source: `hdfs fsck`, and the scan by which HDFS ends a decommissioning.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field
 from functools import partial
@@ -18,10 +19,11 @@ import trio
 
 from consensus.layout.table import COPIES
 from mesh.dataclass import dataclass
-from mesh.errors import FreecloudError, UnavailableError
+from mesh.errors import DamagedError, FreecloudError, MissingError, UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
 from mesh.peers import Peers
+from storage.chunk_calls import VOUCH, FetchChunk
 from storage.copies import Copies
 from storage.files import Files
 from storage.hedged_fetch import first_given
@@ -35,15 +37,20 @@ AGAIN_S = 600.0
 """While something is lost: a node may have come back with it."""
 
 SPARED_S = 600.0
-"""So long it is remembered that a member can be spared. What is put meanwhile has a copy on another node anyway."""
+"""So long it is remembered that a member can be spared. What is put since the count began has a copy on one other node,
+and nobody knows on which: so that holds only while none of them has gone, fallen silent, or begun to drain."""
 
 NAMED_MAX = 1000
 BATCH = 512
+READ_AT_ONCE = 4
 ASK_S = 5.0
 GIVE_S = 60.0
 
 Owner = tuple[str, str, int]
 """Of a chunk: bucket, key, and the number of an old version; -1 for the object as it is."""
+
+Readers = Callable[[set[NodeId]], set[NodeId]]
+"""Who of those that say they have a chunk is to read it, before that is believed."""
 
 
 @dataclass(slots=True)
@@ -52,6 +59,7 @@ class Count:
 
     answering: set[NodeId]
     stale: list[int]  # groups without a quorum: they may have objects that this node does not know
+    readers: Readers
     objects: int = 0
     chunks: int = 0
     short: int = 0  # chunks with fewer copies than there could be, among those who answer
@@ -73,7 +81,7 @@ class Spared:
     """Whether a member may go."""
 
     left: int = 0  # chunks that too few others have still; an object whose chunks are not known counts as one
-    relies_on: set[NodeId] = field(default_factory=set)  # who has the other copies
+    relies_on: set[NodeId] = field(default_factory=set)  # none of them may be removed before it
 
 
 Counted = Callable[[Count, Mapping[bytes, set[NodeId]]], Awaitable[None]]
@@ -87,7 +95,8 @@ class Census:
         files: What refers to chunks.
         copies, peers: The ways to them.
         places: Who should hold what.
-        here: The trusted members that seem to be alive.
+        members: The trusted ones.
+        here: Those of them that seem to be alive.
         jobs: Told of what is under way.
         note: Told of losses, as (kind, text).
     """
@@ -99,15 +108,17 @@ class Census:
         peers: Peers,
         *,
         places: Callable[[], Places],
+        members: Callable[[], Collection[NodeId]],
         here: Callable[[], Collection[NodeId]],
         jobs: Jobs,
         note: Callable[[str, str], None],
     ) -> None:
         self._files, self._copies, self._peers = files, copies, peers
-        self._places, self._here = places, here
+        self._places, self._members, self._here = places, members, here
         self._jobs, self._note = jobs, note
         self._sparing = trio.Lock()
         self._spared: dict[NodeId, tuple[Spared, float]] = {}  # and until when that holds
+        self._spared_among: object = None
         self.lost = 0
         """As in `Count`, at the last one here."""
 
@@ -121,7 +132,7 @@ class Census:
                     await self.take()
                     due = trio.current_time() + EVERY_S
 
-    async def take(self, counted: Counted | None = None) -> Count:
+    async def take(self, counted: Counted | None = None, readers: Readers = lambda having: set()) -> Count:
         """Count all; of a group that has no quorum, what this node knows.
 
         Raises:
@@ -131,7 +142,7 @@ class Census:
         if lacking := self._files.indexes.unavailable():
             why = f"it has no copy of group {lacking[0]} yet"
             raise UnavailableError("this node does not know all files", why=why, hint="ask another node")
-        count, waiting = Count(set(self._here()), stale), list[tuple[Owner, bytes | None]]()
+        count, waiting = Count(set(self._here()), stale, readers), list[tuple[Owner, bytes | None]]()
         total = sum(bucket.objects + bucket.old_versions for bucket in self._files.buckets())
         with self._jobs.running("files.census", "counting the copies of all files", total) as job:
             for opened in self._files.indexes.each():
@@ -152,16 +163,16 @@ class Census:
             UnavailableError: As `take`; or the member answers, and may have chunks of objects that are not known here.
         """
         async with self._sparing:
-            now, here = trio.current_time(), self._here()
-            self._spared = {
-                node_id: (spared, until)
-                for node_id, (spared, until) in self._spared.items()
-                if now < until and spared.relies_on.issubset(here)
-            }
-            if member in self._spared:
+            among = set(self._members()), set(self._here()), self._places().others
+            if among != self._spared_among:
+                self._spared, self._spared_among = {}, among
+            if member in self._spared and trio.current_time() < self._spared[member][1]:
                 return self._spared[member][0]
-            spared = Spared()
-            count = await self.take(partial(self._hand_over, member, spared))
+            spared = Spared(relies_on=set(self._members()) - {member})
+            count = await self.take(
+                partial(self._hand_over, member, spared),
+                lambda having: having - {member} if member in having else set(),
+            )
             if count.stale and member in count.answering:
                 raise UnavailableError("not all files are known", why=f"group {count.stale[0]} has no quorum")
             spared.left += count.unlisted
@@ -175,10 +186,8 @@ class Census:
         for name, having in held.items():
             if member in having:
                 spared.left += not await self._spread(name, having, staying, count.answering)
-                spared.relies_on |= having & staying
             elif member not in count.answering:
                 spared.left += not having
-                spared.relies_on |= having
 
     async def _spread(self, name: bytes, having: set[NodeId], others: set[NodeId], answering: set[NodeId]) -> bool:
         """Whether enough of those others have this chunk, by now; who is given it is added to `having`."""
@@ -223,18 +232,19 @@ class Census:
 
     async def _count(self, count: Count, waiting: list[tuple[Owner, bytes | None]], counted: Counted | None) -> None:
         """Their holders are asked, and everybody for those that have too few copies there."""
-        places = self._places()
+        places, copies = self._places(), min(COPIES, len(self._members()))
         held: dict[bytes, set[NodeId]] = {name: set() for _, name in waiting if name is not None}
         await self._ask({name: places.holders(name) for name in held}, held, count.answering)
         few = {name: count.answering.difference(places.holders(name)) for name in held if len(held[name]) < COPIES}
         await self._ask(few, held, count.answering)
+        await self._read(held, count)
         for owner, name in waiting:
             count.chunks += name is not None
             if name is None:
                 count.unlisted += owner != count.last_lost  # else the list itself is what is lost
             elif not held[name]:
                 count.lose(owner)
-            elif len(held[name]) < min(COPIES, len(count.answering)):
+            elif len(held[name]) < copies:
                 count.short += 1
         waiting.clear()
         if counted is not None:
@@ -262,3 +272,27 @@ class Census:
         async with trio.open_nursery() as nursery:
             for node_id, names in by_node.items():
                 nursery.start_soon(ask, node_id, names)
+
+    async def _read(self, held: Mapping[bytes, set[NodeId]], count: Count) -> None:
+        """Take those out of `held` who cannot read what they said they have; they have set it aside then."""
+
+        async def read(node_id: NodeId, names: Iterator[bytes]) -> None:
+            for name in names:
+                if node_id not in count.answering:
+                    held[name].remove(node_id)
+                    continue
+                try:
+                    await self._peers.call(node_id, VOUCH, FetchChunk(name), deadline=trio.current_time() + ASK_S)
+                except FreecloudError as error:
+                    held[name].remove(node_id)
+                    if not isinstance(error, MissingError | DamagedError):
+                        count.answering.discard(node_id)
+
+        by_node: dict[NodeId, list[bytes]] = defaultdict(list)
+        for name, having in held.items():
+            for node_id in count.readers(having):
+                by_node[node_id].append(name)
+        async with trio.open_nursery() as nursery:
+            for node_id, names in by_node.items():
+                for shared in [iter(names)] * READ_AT_ONCE:
+                    nursery.start_soon(read, node_id, shared)

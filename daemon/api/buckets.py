@@ -139,6 +139,8 @@ async def make_bucket(call: Call) -> BucketChanged:
     name, quota = call.path("bucket"), call.query("quota_bytes", "0")
     if not (quota.isascii() and quota.isdigit() and len(quota) < 17):
         raise UsageError(f"quota_bytes is a number of bytes, not {quota!r}")
+    if (headers := call.headers).get("content-length", "0") != "0" or "transfer-encoding" in headers:
+        raise UsageError("a bucket has no content", hint="an object has a key behind the bucket's name")
     await call.services.files.make_bucket(name, int(quota), deadline=change_deadline(call.services))
     return {"name": name}
 
@@ -359,6 +361,7 @@ async def files_status(call: Call) -> FilesStatus:
         "pieces_here": here.chunks,
         "bytes_here": here.stored_bytes,
         "missing": sum(holder["missing"] for holder in holders),
+        "lost": services.census.lost,
         "done_in_s": ceil(max(left_s, default=0.0)) if is_known else None,
         "on_guests": services.guest_copies.held,
         "damaged": here.damaged,

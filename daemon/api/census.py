@@ -5,20 +5,26 @@ from __future__ import annotations
 import trio
 
 from daemon.api.answers import LINES, Emit, Lines
-from daemon.api.operations import Call, Operation
+from daemon.api.operations import Call, Operation, schema
 from daemon.documents.files import FilesChecked
 from daemon.services import Services
+from mesh.errors import UsageError
 from storage.census import Count
 from storage.index_rules import version_name
+
+CHECK = schema((), read="boolean")
 
 TELL_EVERY_S = 1.0
 
 
 async def check_files(call: Call) -> Lines[FilesChecked]:
-    return Lines(lambda emit: _follow(call.services, emit))
+    read = call.query("read", "false")
+    if read not in ("true", "false"):
+        raise UsageError(f"read is true or false, not {read!r}")
+    return Lines(lambda emit: _follow(call.services, emit, reads=read == "true"))
 
 
-async def _follow(services: Services, emit: Emit[FilesChecked]) -> None:
+async def _follow(services: Services, emit: Emit[FilesChecked], *, reads: bool) -> None:
     """How far it is, now and then; the last line has all."""
     tell_at = trio.current_time() + TELL_EVERY_S
 
@@ -28,7 +34,8 @@ async def _follow(services: Services, emit: Emit[FilesChecked]) -> None:
             await emit(_document(services, count, done=False))
             tell_at = trio.current_time() + TELL_EVERY_S
 
-    await emit(_document(services, await services.census.take(counted), done=True))
+    count = await services.census.take(counted, lambda having: having if reads else set())
+    await emit(_document(services, count, done=True))
 
 
 def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
@@ -51,6 +58,13 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
 
 OPERATIONS = (
     Operation(
-        "GET", "/v1/files/check", "data", "count the copies of all files", check_files, FilesChecked, media_type=LINES
+        "GET",
+        "/v1/files/check",
+        "data",
+        "count the copies of all files",
+        check_files,
+        FilesChecked,
+        media_type=LINES,
+        query=CHECK,
     ),
 )

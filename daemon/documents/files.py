@@ -170,6 +170,7 @@ class FilesStatus(TypedDict):
     pieces_here: int  # copies on this node
     bytes_here: int  # that they take
     missing: int  # copies that any node has found missing on another one, and still has to give
+    lost: int  # objects with a piece that nobody had, when this node counted last
     done_in_s: int | None  # for those and all moves, at their pace; null: not known yet, stuck, or a holder is silent
     on_guests: int  # copies that nodes which are not trusted had of these when they were last asked for proofs
     damaged: int  # pieces on this node's disk that were not what they were, since its start

@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 
 from cli.storage import path_of
+from mesh.errors import FreecloudError
 from tests.e2e import mounts, rivals
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.cuts import agree
@@ -134,6 +135,40 @@ def test_nobody_is_removed_with_the_last_copies_and_what_has_none_is_named(folde
         assert any("storage check" in warning for warning in first.status()["warnings"])
         first.client.send_file("PUT", path_of(BUCKET, "novel"), io.BytesIO(content))
         assert first.run("storage", "check").status == 0
+
+
+def test_what_was_put_after_two_nodes_were_drained_stays_when_both_are_removed(folder: Path) -> None:
+    content = random.Random(4).randbytes(3 << 20)
+    with cluster(folder) as mesh:
+        first, *others = nodes = mesh.start(3)
+        wait_until("all hold their shares", lambda: is_at_rest(first, len(nodes)))
+        first.client.call("PUT", f"/v1/buckets/{BUCKET}")
+        for flag in ("--wait", "--off"):
+            assert [first.run("nodes", "drain", node.name, flag).status for node in others] == [0, 0]
+        first.client.send_file("PUT", path_of(BUCKET, "novel"), io.BytesIO(content))
+        wait_until("three copies", lambda: is_at_rest(first, len(nodes)) and checked(first)["short"] == 0)
+        for file in first.home.glob("chunks/??/*"):
+            file.unlink()
+        for node in others:
+            done = first.run("nodes", "remove", node.name)
+            assert done.status == 0, done.err
+        assert b"".join(first.client.content("GET", path_of(BUCKET, "novel"))) == content
+
+
+def test_an_object_whose_end_is_gone_is_told_so_and_named_in_no_log(folder: Path) -> None:
+    with cluster(folder) as mesh:
+        (node,) = mesh.start(1)
+        with pytest.raises(FreecloudError, match="no content"):
+            node.client.send_file("PUT", f"/v1/buckets/{BUCKET}", io.BytesIO(b"its key was forgotten"))
+        node.client.call("PUT", f"/v1/buckets/{BUCKET}")
+        node.client.send_file("PUT", path_of(BUCKET, "novel"), io.BytesIO(random.Random(5).randbytes(41 << 19)))
+        min(node.home.glob("chunks/??/*"), key=lambda file: file.stat().st_size).unlink()
+        assert node.run("storage", "check", "--read").status == 1
+        assert "1 objects could not be read" in node.run("storage", "status").err
+        done = node.run("storage", "download", "novel", "--bucket", BUCKET, "--to", str(folder))
+        assert done.status == 5 and "broke off" in done.err, done.err
+        log = (node.home / "daemon.log").read_text()
+        assert "novel" not in log and BUCKET not in log
 
 
 def checked(node: Daemon) -> Any:

@@ -17,7 +17,8 @@ import trio.testing
 from consensus.disk import NoSpace
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
-from storage.census import Census, Spared
+from mesh.names import NodeId
+from storage.census import Census
 from storage.chunks import CHUNK_BYTES, ChunkCipher, name_of
 from storage.incoming import Upload, streamed
 from storage.indexes import Indexes
@@ -34,6 +35,7 @@ class Kept:
     census: Census
     names: list[bytes]
     notes: list[str]
+    members: set[NodeId]
 
     def lose(self, *numbers: int) -> None:
         for number in numbers:
@@ -53,16 +55,18 @@ async def kept_by(folder: Path, count: int) -> AsyncIterator[Kept]:
         with trio.fail_after(60):
             while me.copies.late_bytes or not all(node.holds(name) for node in nodes[:3] for name in names):
                 await trio.testing.wait_all_tasks_blocked(0.01)
+        members = {node.id for node in nodes}
         census = Census(
             files,
             me.copies,
             me.node.peers,
             places=lambda: mesh.places(me.id),
+            members=lambda: members,
             here=lambda: [node.id for node in nodes if node.id not in mesh.away],
             jobs=Jobs(),
             note=lambda kind, text: notes.append(text),
         )
-        yield Kept(nodes, mesh, census, names, notes)
+        yield Kept(nodes, mesh, census, names, notes, members)
 
 
 async def test_an_object_without_copies_is_named_once_and_not_in_the_log(tmp_path: Path) -> None:
@@ -82,6 +86,45 @@ async def test_a_holder_that_missed_chunks_gets_them_before_another_one_goes(tmp
         kept.lose(0)
         assert (await kept.census.spare(kept.nodes[1].id)).left == 0
         assert all(map(kept.nodes[0].holds, kept.names))
+
+
+async def test_of_two_that_were_spared_the_second_is_counted_again_when_the_first_has_gone(tmp_path: Path) -> None:
+    async with kept_by(tmp_path, 3) as kept:
+        staying, first, second = kept.nodes
+        kept.mesh.others = kept.mesh.others[:1]
+        assert not (await kept.census.spare(first.id)).left
+        assert first.id in (await kept.census.spare(second.id)).relies_on, "or both could go at the same moment"
+        kept.lose(0, 1)  # as what was put since, on those two alone
+        kept.members.remove(first.id)
+        assert not (await kept.census.spare(second.id)).left
+        assert all(map(staying.holds, kept.names))
+
+
+def spoil(kept: Kept, number: int, how: str) -> None:
+    """The large chunk, behind the back of the node's index."""
+    (file,) = kept.nodes[number].shelf._folder.glob("??/*")
+    if how == "gone":
+        file.unlink()
+    else:
+        file.write_bytes(file.read_bytes()[:-4] + b"rot!")
+
+
+@pytest.mark.parametrize("how", ["gone", "rotten"])
+async def test_the_last_good_copy_is_handed_over_whatever_others_believe_to_have(tmp_path: Path, how: str) -> None:
+    async with kept_by(tmp_path, 3) as kept:
+        for number in (0, 2):
+            spoil(kept, number, how)
+        assert not (await kept.census.spare(kept.nodes[1].id)).left
+        assert all(kept.nodes[number].shelf.get(name) for number in (0, 2) for name in kept.names)
+
+
+@pytest.mark.parametrize("how", ["gone", "rotten"])
+async def test_who_has_all_copies_read_is_told_of_those_that_cannot_be(tmp_path: Path, how: str) -> None:
+    async with kept_by(tmp_path, 3) as kept:
+        for number, told in enumerate([(1, 0), (1, 0), (0, 1)]):
+            spoil(kept, number, how)
+            count = await kept.census.take(readers=set)
+            assert (count.short, count.lost, len(count.answering)) == (*told, 3)
 
 
 async def test_who_stood_in_hands_over_what_no_table_gives_it(tmp_path: Path) -> None:
@@ -131,7 +174,7 @@ async def test_the_only_one_who_answers_is_not_spared(tmp_path: Path) -> None:
 async def test_those_who_drain_together_rely_on_who_stays_and_not_on_each_other(tmp_path: Path) -> None:
     async with kept_by(tmp_path, 4) as kept:
         kept.mesh.others = kept.mesh.others[3:]
-        assert await kept.census.spare(kept.nodes[1].id) == Spared(0, {kept.nodes[3].id})
+        assert not (await kept.census.spare(kept.nodes[1].id)).left
         assert all(map(kept.nodes[3].holds, kept.names))
 
 

@@ -59,6 +59,7 @@ from query.types import (
 )
 from query.values.calendar import DAY_US
 from query.values.intervals import unpack
+from query.volatile import once
 
 MOMENTS = {
     "current_date": DATE,
@@ -117,13 +118,16 @@ class Calls(Expressions):
             return Extreme(type_, tuple(items), name == "greatest", common_typmod(items))
         if name == "nullif" and len(call.arguments) == 2:
             first, second = (self.bind(each, scope) for each in call.arguments)
-            equal = self.operate("=", first, second, call.at)
-            # The first one as `=` has it: NULLIF(1, 2.5) is a numeric.
-            first = self.known(self.as_operand("=", first, second, call.at))
-            return Choice(first.type, ((equal, Constant(first.type, None)),), first, first.typmod)
+            return once(lambda value: self._unless_equal(value, second, call.at), first)
         if name == "grouping":
             return Grouped(tuple(self.known(self.bind(each, scope)) for each in call.arguments))
         return None
+
+    def _unless_equal(self, first: Bound, second: Bound, at: int) -> Bound:
+        """NULLIF gives the first one as `=` has it: NULLIF(1, 2.5) is a numeric."""
+        equal = self.operate("=", first, second, at)
+        first = self.known(self.as_operand("=", first, second, at))
+        return Choice(first.type, ((equal, Constant(first.type, None)),), first, first.typmod)
 
     # --- functions --------------------------------------------------------------------------------------------
 

@@ -11,6 +11,7 @@ from query.bind.array_casts import with_cast_items
 from query.bind.coercions import Coercions, common_typmod, located
 from query.bind.folding import folded
 from query.bind.guesses import missing_column, missing_relation
+from query.bind.rows_compared import rows_compared
 from query.bind.scope import Relation, Scope
 from query.bound import (
     Among,
@@ -40,14 +41,12 @@ from query.resolution.types import array_of, format_type, read_type, type_of
 from query.types import ARRAY_OF, BOOL, INT2, INT4, INT8, JSONB, NUMERIC, RECORD, TEXT, UNKNOWN, VARCHAR
 from query.values.array_form import DIMENSIONS_MAX
 from query.values.codecs import codec_of
+from query.volatile import once
 
 INT4_MAX, INT8_MAX = 2**31, 2**63
 
 ITEMS = 999_999
 """The relation of an array's elements, the same each time: `a = ANY (b)` twice is the same expression."""
-
-ORDERED = {"<": False, "<=": False, ">": True, ">=": True}
-"""How rows are compared: column by column, and the first that differs decides."""
 
 
 class Expressions(Coercions):
@@ -193,7 +192,7 @@ class Expressions(Coercions):
         if isinstance(left, RowOf) and isinstance(right, RowOf):
             if (left.source or right.source) and found.operator in ("=", "<>"):
                 return self._records_compared(found.operator, left, right, found.at)
-            return self._rows_compared(found.operator, left.items, right.items, found.at)
+            return rows_compared(self.operate, found.operator, left.items, right.items, found.at)
         return self.operate(found.operator, left, right, found.at)
 
     def operate(self, name: str, left: Bound | None, right: Bound, at: int) -> Bound:
@@ -219,21 +218,6 @@ class Expressions(Coercions):
         is_missing = Logic("or", (IsWhat(left, "null", negated=False), IsWhat(right, "null", negated=False)))
         found = same if name == "=" else Logic("not", (same,))
         return Choice(BOOL, ((is_missing, Constant(BOOL, None)),), found)
-
-    def _rows_compared(self, name: str, left: Sequence[Bound], right: Sequence[Bound], at: int) -> Bound:
-        if len(left) != len(right):
-            raise SqlError("42601", "unequal number of entries in row expressions", position=at + 1)
-        if name in ("=", "<>"):
-            pairs = tuple(self.operate(name, one, other, at) for one, other in zip(left, right, strict=True))
-            return pairs[0] if len(pairs) == 1 else Logic("and" if name == "=" else "or", pairs)
-        if name not in ORDERED:
-            raise SqlError("0A000", f"could not determine interpretation of row comparison operator {name}")
-        strict = ">" if ORDERED[name] else "<"
-        found = self.operate(name, left[-1], right[-1], at)
-        for one, other in zip(reversed(left[:-1]), reversed(right[:-1]), strict=True):
-            equal = Logic("and", (self.operate("=", one, other, at), found))
-            found = Logic("or", (self.operate(strict, one, other, at), equal))
-        return found
 
     def _same(self, left: Bound, right: Bound, at: int) -> Bound:
         if isinstance(left, RowOf) and isinstance(right, RowOf):
@@ -285,7 +269,7 @@ class Expressions(Coercions):
 
     def _equal(self, left: Bound, right: Bound, at: int) -> Bound:
         if isinstance(left, RowOf) and isinstance(right, RowOf):
-            return self._rows_compared("=", left.items, right.items, at)
+            return rows_compared(self.operate, "=", left.items, right.items, at)
         return self.operate("=", left, right, at)
 
     def _items(self, written: tree.Expression, scope: Scope) -> Sequence[Bound]:
@@ -323,7 +307,7 @@ class Expressions(Coercions):
         if len(items) != len(columns):
             few = "few" if len(columns) < len(items) else "many"
             raise SqlError("42601", f"subquery has too {few} columns", position=at + 1)
-        condition = self._rows_compared(operator, items, columns, at)
+        condition = rows_compared(self.operate, operator, items, columns, at)
         return ComparedWith(condition, query, source, all_)
 
     def _subquery(self, found: tree.SubQuery, scope: Scope) -> Bound:
@@ -338,7 +322,12 @@ class Expressions(Coercions):
 
     def _case(self, found: tree.Case, scope: Scope) -> Bound:
         before = 0 if scope.rows is None else len(scope.rows)
-        subject = None if found.subject is None else self.known(self.bind(found.subject, scope))
+        if found.subject is None:
+            return self._branches(found, scope, before, None)
+        subject = self.known(self.bind(found.subject, scope))
+        return once(lambda value: self._branches(found, scope, before, value), subject)
+
+    def _branches(self, found: tree.Case, scope: Scope, before: int, subject: Bound | None) -> Bound:
         conditions, results = [], []
         for when, then in found.branches:
             condition = self.bind(when, scope)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgpack
 
 from query import types
@@ -23,6 +25,7 @@ from query.bound import (
     Relabel,
     Windowed,
 )
+from query.bound_parts import all_parts
 from query.emit import columns
 from query.emit.elements import make_array
 from query.emit.expressions import NATIVE_EQUALITY, Expressions
@@ -34,6 +37,7 @@ from query.functions.all import find
 from query.functions.library import Aggregate, Inline, Rows, Scalar
 from query.store.numerics import scaled
 from query.types import Value
+from query.volatile import VOLATILE, is_volatile
 
 WINDOW_FUNCTIONS = {
     "window_row_number": "row_number",
@@ -107,13 +111,14 @@ class Aggregates(Expressions):
         filtered = "" if value.filter is None else f" FILTER (WHERE {self.condition(value.filter)})"
         if value.distinct and not over:
             return self._distinct_aggregate(value, found) + filtered
-        if (scaled := self._scaled_aggregate(value, filtered + over)) is not None:
+        in_parts = not is_volatile(value)  # each part would call it anew
+        if in_parts and (scaled := self._scaled_aggregate(value, filtered + over)) is not None:
             return scaled
-        if not over and (computed := self._computed_aggregate(value)) is not None:
+        if in_parts and not over and (computed := self._computed_aggregate(value)) is not None:
             return computed
         order = f" ORDER BY {self.sorting(value.order)}" if value.order else ""
         texts = [self.text(argument) for argument in value.arguments]
-        if found.parts:
+        if in_parts and found.parts:
             assert found.finish is not None, "parts are put together"
             parts = (f"{_with(part, texts, '', order)}{filtered}{over}" for part in found.parts)
             return self.named(f"{value.function} finish", found.finish, *parts)
@@ -174,6 +179,8 @@ class Aggregates(Expressions):
         keys = [self.key(argument) for argument in value.arguments]
         if found.text and len(texts) == 1 and (keys == texts or value.function == "count(any)"):
             return _with(found.text, keys, "DISTINCT ", "")
+        if any(map(is_volatile, value.arguments)):
+            raise unsupported("such an aggregate of DISTINCT values of a volatile function")
         if found.make is None:
             found = Aggregate(_Joined)  # string_agg, the only one of several arguments that is SQLite's own
         key = keys[0] if len(keys) == 1 else self.named("packed", PACKED, *keys)
@@ -203,7 +210,19 @@ class Aggregates(Expressions):
         function = WINDOW_FUNCTIONS.get(value.call.function)
         if function is None:
             raise unsupported(f"window function {value.call.function}")
-        return f"{function}({', '.join(map(self.text, value.call.arguments))}){over}"
+        return self._window_function(function, value.call.arguments, over)
+
+    def _window_function(self, function: str, arguments: Sequence[Bound], over: str) -> str:
+        """SQLite's do not give NULL for a number that is NULL, and its `lag` sees no further than one row ahead."""
+        texts, place = list(map(self.text, arguments)), 0 if function == "ntile" else 1
+        match arguments[place : place + 1]:
+            case []:
+                return f"{function}({', '.join(texts)}){over}"
+            case [Constant(value=int(known))] if known >= 0:
+                return f"{function}({', '.join(texts)}){over}"
+        number, sign = texts[place], "-" if function == "lag" else ""
+        texts[place] = f"{sign}coalesce({number}, 1)"
+        return f"(CASE WHEN {number} IS NOT NULL THEN {'lead' if sign else function}({', '.join(texts)}){over} END)"
 
     # --- queries in expressions -------------------------------------------------------------------------------
 
@@ -225,6 +244,7 @@ class Aggregates(Expressions):
         rows = self.query(value.query)
         if not value.all and (wanted := self._looked_for(value)) is not None:
             return f"({wanted} IN ({rows}))"
+        _refuse_volatile(value.condition)
         condition = f"SELECT {self.text(value.condition)} AS v FROM ({rows}) AS r{value.source}"
         return _summed(condition, value.all)
 
@@ -246,16 +266,24 @@ class Aggregates(Expressions):
         return found[0] if len(found) == 1 else f"({', '.join(found)})"
 
     def _compared_with_items(self, value: ComparedWithItems) -> str:
+        _refuse_volatile(value.array)
         if not value.all and (wanted := self._looked_for(value)) is not None:
             called = sql_name("items or null")  # SQLite finds these by an index
             self.functions.setdefault(called, Needed(called, Rows(_items_or_null, ("c1",), strict=False), arity=1))
             return f"({wanted} IN (SELECT c1 FROM {called}({self.text(value.array)})))"
+        _refuse_volatile(value.condition)
         called = sql_name("items of an array")
         self.functions.setdefault(called, Needed(called, Rows(_items, ("c1",)), arity=1))
         rows = f"{called}({self.text(value.array)}) AS r{value.source}"
         condition = f"SELECT {self.text(value.condition)} AS v FROM {rows}"
         found = _summed(condition, value.all)
         return f"(CASE WHEN {self.text(value.array)} IS NULL THEN NULL ELSE {found} END)"
+
+
+def _refuse_volatile(value: Bound) -> None:
+    """SQLite would call it for each item, or once for all rows. What a query of its own calls is that one's matter."""
+    if any(isinstance(part, Apply) and part.function in VOLATILE for part in all_parts(value)):
+        raise unsupported("a volatile function in such a comparison with ANY or ALL")
 
 
 def _has_one_row(body: BoundSelect) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from hashlib import sha256
 
 from query import types
@@ -41,6 +42,7 @@ from query.functions.library import Aggregate, Inline, Rows, Scalar
 from query.resolution.types import type_of
 from query.store.numerics import SCALE_SIGNS
 from query.values.keys import key_of
+from query.volatile import is_volatile, once
 
 NATIVE_EQUALITY = "({0} = {1})"
 
@@ -103,6 +105,10 @@ class Expressions:
 
     def _in_order(self, value: Logic) -> str:
         """AND and OR as a value: what the first operand decides, the others cannot spoil by an error."""
+        first, *rest = value.operands
+        if any(map(is_volatile, value.operands[:-1])):
+            second = rest[0] if len(rest) == 1 else replace(value, operands=tuple(rest))
+            return self.text(once(lambda known: replace(value, operands=(known, second)), first))
         *before, found = map(self.condition, value.operands)
         test, result = ("NOT {}", 0) if value.operator == "and" else ("{}", 1)
         for operand in reversed(before):
@@ -180,15 +186,28 @@ class Expressions:
 
     def _extreme(self, value: Extreme) -> str:
         """SQLite's `max` of several values is NULL if one of them is."""
+        if is_volatile(value):
+            return self.text(once(lambda *items: replace(value, items=items), *value.items))
         items = [self.text(item) for item in value.items]
         if len(items) == 1:
             return items[0]
         if value.type != types.NUMERIC and all(map(_is_known, value.items)):
             return f"{'max' if value.greatest else 'min'}({', '.join(items)})"
+        if any(isinstance(item, Apply) and item.function == "value_aside" for item in value.items):
+            return self._extreme_in_place(value, items)
         rows = " UNION ALL ".join(f"SELECT {item} AS v" for item in items)
         key = self.key_of("v", value.type)
         direction = " DESC" if value.greatest else ""
         return f"(SELECT v FROM ({rows}) WHERE v IS NOT NULL ORDER BY {key}{direction} LIMIT 1)"
+
+    def _extreme_in_place(self, value: Extreme, items: Sequence[str]) -> str:
+        """Without a query, which SQLite computes once for all rows unless it speaks of a column."""
+        keys, beats = [self.key_of(item, value.type) for item in items], ">" if value.greatest else "<"
+        branches = []
+        for place, item in enumerate(items):
+            unbeaten = "".join(f" AND ({key} {beats} {keys[place]}) IS NOT 1" for key in keys[place + 1 :])
+            branches.append(f"WHEN {item} IS NOT NULL{unbeaten} THEN {item}")
+        return f"(CASE {' '.join(branches)} END)"
 
     # --- functions --------------------------------------------------------------------------------------------
 
@@ -221,6 +240,8 @@ class Expressions:
         if not isinstance(found, Inline):
             raise unsupported(f"function {value.function} at this place")
         if found.otherwise is None:
+            if found.text.count("{") > len(value.arguments) and is_volatile(value):
+                return self.text(once(lambda *known: replace(value, arguments=known), *value.arguments))
             return found.text.format(*map(self.text, value.arguments))
         if not all(map(self._is_plain, value.arguments)):
             return self.call(value.function, found.otherwise, value.arguments)

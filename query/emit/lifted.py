@@ -1,7 +1,8 @@
 """SELECT in two steps, for what SQLite cannot do in one: the groups are made within, all else is computed around them.
 
 GROUPING SETS are one query for each set, put together by UNION ALL. Functions that give rows, in SELECT's list, are
-called for rows that are grouped and numbered already.
+called for rows that are grouped and numbered already. Volatile functions are called before rows are grouped or sorted
+by them, and else behind the sort.
 """
 
 from __future__ import annotations
@@ -25,6 +26,8 @@ from query.bound import (
     Windowed,
 )
 from query.bound_parts import relations_of, rewritten
+from query.types import INT8
+from query.volatile import is_volatile
 
 
 class _Lifted:
@@ -117,6 +120,46 @@ def without_doubles(query: BoundQuery, body: BoundSelect, source: int) -> BoundQ
     around = BoundSelect(columns, Derived(source, inner), group=columns, is_grouped=True)
     order = tuple(replace(key, expression=columns[key.target - 1]) for key in query.order)
     return replace(query, body=around, order=order)
+
+
+def with_keys_computed(query: BoundQuery, body: BoundSelect, source: int) -> BoundQuery:
+    """GROUP BY what is volatile: SQLite would call it once more, to show the key of each group."""
+    own, inner = set(sources_of(body.source)), list(filter(is_volatile, body.group))
+
+    def column(part: Any) -> Any:
+        if isinstance(part, ColumnOf) and part.source in own and part not in inner:
+            inner.append(part)
+        if isinstance(part, Aggregated):  # what that calls is no key, however it looks
+            return rewritten(part, lambda each: column(each) if isinstance(each, ColumnOf) else None)
+        return ColumnOf(part.type, source, inner.index(part) + 1, part.typmod) if part in inner else None
+
+    around, order = rewritten((replace(body, source=None, where=None), query.order), column)
+    rows = Derived(source, _query(BoundSelect(tuple(inner), body.source, body.where)))
+    return replace(query, body=replace(around, source=rows), order=order)
+
+
+def sorted_first(query: BoundQuery, body: BoundSelect, found: int, ordered: int) -> BoundQuery:
+    """Rows are found with what they are sorted by; they are sorted and cut; then their other columns are computed.
+
+    Args:
+        found, ordered: Numbers that no relation has.
+    """
+    step = _Lifted(body, ordered, windows=True)
+    step.inner = list(dict.fromkeys((*(key.expression for key in query.order), *body.distinct_on)))
+
+    def column(source: int, value: Bound) -> Bound:
+        return ColumnOf(value.type, source, step.inner.index(value) + 1, value.typmod)
+
+    targets = tuple(column(ordered, each) if each in step.inner else rewritten(each, step) for each in body.targets)
+    rows = Derived(found, _query(replace(body, targets=tuple(step.inner), distinct_on=())))
+    columns, distinct_on = (tuple(column(found, each) for each in some) for some in (step.inner, body.distinct_on))
+    order = tuple(replace(key, expression=column(found, key.expression), target=0) for key in query.order)
+    cut = replace(
+        _query(BoundSelect(columns, rows, distinct_on=distinct_on)),
+        order=order, limit=query.limit, with_ties=query.with_ties,
+        offset=query.offset or Constant(INT8, 0),  # or SQLite would make one query of the two
+    )  # fmt: skip
+    return BoundQuery(BoundSelect(targets, Derived(ordered, cut)), query.outputs)
 
 
 def _sets(body: BoundSelect) -> BoundQuery:

@@ -32,14 +32,15 @@ from query.bound import (
 )
 from query.bound_parts import all_parts, common_uses
 from query.emit.functions import Functions, sql_name
-from query.emit.lifted import lifted, sources_of, without_doubles
+from query.emit.lifted import lifted, sorted_first, sources_of, with_keys_computed, without_doubles
 from query.emit.literals import literal
 from query.emit.rows_beside import RowsBeside
 from query.errors import SqlError, unsupported
 from query.functions.library import Scalar
 from query.resolution.system_tables import SEQUENCE
 from query.resolution.types import type_of
-from query.types import INTERVAL, JSON, JSONB, NUMERIC, RECORD, Value
+from query.types import INT8, INTERVAL, JSON, JSONB, NUMERIC, RECORD, Value
+from query.volatile import gives_volatile, is_volatile
 
 LIFTED_FROM = 1_000_000
 """More relations than a statement has: the numbers of those that are made here are above."""
@@ -69,12 +70,7 @@ class Emitter(RowsBeside):
     def query(self, query: BoundQuery) -> str:
         """A query with all its clauses; it can stand in brackets."""
         common = self._common(query.common, common_uses(query)) if query.common else ""
-        if isinstance(query.body, BoundSelect) and _needs_steps(query.body):
-            self._steps += 1
-            query = lifted(query, query.body, LIFTED_FROM + self._steps)
-        if isinstance(query.body, BoundSelect) and query.body.distinct and _has_keys(query):
-            self._steps += 1
-            query = without_doubles(query, query.body, LIFTED_FROM + self._steps)
+        query = self._in_steps(query)
         if query.with_ties or (isinstance(query.body, BoundSelect) and query.body.distinct_on):
             return common + self._numbered(query)
         if query.locked:
@@ -89,6 +85,32 @@ class Emitter(RowsBeside):
         if query.order:
             body = self._ordered(query, body)
         return common + body + self._limits(query)
+
+    def _in_steps(self, query: BoundQuery) -> BoundQuery:
+        """The same query, as SQLite can do it."""
+        if isinstance(query.body, BoundSelect) and any(map(is_volatile, query.body.group)):
+            query = with_keys_computed(query, query.body, self._new_source())
+        if isinstance(query.body, BoundSelect) and _needs_steps(query.body):
+            query = lifted(query, query.body, self._new_source())
+        if not isinstance(body := query.body, BoundSelect):
+            return query
+        if body.distinct:
+            return without_doubles(query, body, self._new_source()) if _has_keys(query) else query
+        if (query.order or body.distinct_on) and not (query.locked or body.rows) and gives_volatile(query):
+            return sorted_first(query, body, self._new_source(), self._new_source())
+        return query
+
+    def _new_source(self) -> int:
+        self._steps += 1
+        return LIFTED_FROM + self._steps
+
+    def _within(self, query: BoundQuery, *, is_joined: bool = False) -> str:
+        """One whose rows another query reads. SQLite would compute a column wherever that one names it (hence OFFSET),
+        else not at all (WITH), and anew for each row that it is joined with (MATERIALIZED)."""
+        if not gives_volatile(query):
+            return self.query(query)
+        rows = self.query(replace(query, offset=query.offset or Constant(INT8, 0)))
+        return f"WITH once AS {'MATERIALIZED ' * is_joined}({rows}) SELECT * FROM once"
 
     def _ordered(self, query: BoundQuery, body: str) -> str:
         """With ORDER BY. A result's column that sorts as it is needs no expression of its own."""
@@ -133,6 +155,8 @@ class Emitter(RowsBeside):
                 if each.materialized is not None
                 else uses[each.number] > 1 + each.recursive or bool(each.query.locked) or None
             )
+            if not each.recursive and gives_volatile(each.query):
+                is_kept = True
             hint = "" if is_kept is None else "MATERIALIZED " if is_kept else "NOT MATERIALIZED "
             if each.recursive:
                 self._with[each.number] = ""  # nobody else can name it before it is there
@@ -226,8 +250,14 @@ class Emitter(RowsBeside):
         return f"SELECT {columns} FROM (VALUES {rows})"
 
     def _set(self, body: BoundSet) -> str:
-        left, right = self._side(body.left), self._side(body.right)
-        if _has_keys(body.left) and not (body.all and body.operator == "union"):
+        is_plain = body.all and body.operator == "union"
+        left, right = (
+            f"SELECT * FROM ({self._within(side)})"
+            if not is_plain and _has_keys(side) and gives_volatile(side)
+            else self._side(side)
+            for side in (body.left, body.right)
+        )
+        if _has_keys(body.left) and not is_plain:
             return self._set_by_keys(body, left, right)
         if not body.all or body.operator == "union":
             return f"{left} {body.operator.upper()}{' ALL' if body.all else ''} {right}"
@@ -261,7 +291,7 @@ class Emitter(RowsBeside):
 
     # --- FROM -------------------------------------------------------------------------------------------------
 
-    def _source(self, source: BoundSource) -> str:
+    def _source(self, source: BoundSource, *, is_joined: bool = False) -> str:
         if not isinstance(source, Joined):
             self._declared.add(source.source)
         match source:
@@ -275,7 +305,7 @@ class Emitter(RowsBeside):
                 self._stored[source.source] = self._catalog.table(source.table)
                 return f"t{source.table} AS r{source.source}"
             case Derived():
-                return f"({self.query(source.query)}) AS r{source.source}"
+                return f"({self._within(source.query, is_joined=is_joined)}) AS r{source.source}"
             case CommonScan():
                 self._named_outside = self._named_outside or source.common not in self._with
                 return f"w{source.common} AS r{source.source}"
@@ -294,7 +324,7 @@ class Emitter(RowsBeside):
             self._nullable.update(sources_of(source.right))
         if source.kind in ("right", "full"):
             self._nullable.update(sources_of(source.left))
-        left, right = self._source(source.left), self._source(source.right)
+        left, right = self._source(source.left, is_joined=True), self._source(source.right, is_joined=True)
         is_plain = source.condition is None and source.kind in ("inner", "cross")
         if isinstance(source.right, Joined) and not (is_plain and _goes_on(source.right)):
             right = f"({right})"

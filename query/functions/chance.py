@@ -11,6 +11,7 @@ from query.errors import SqlError
 from query.functions.floats import Float
 from query.functions.library import Library
 from query.settings import Moment
+from query.types import Value
 
 LIBRARY = Library()
 
@@ -51,3 +52,15 @@ def setseed(moment: Moment, seed: Float) -> str:
 def gen_random_uuid(moment: Moment) -> bytes:
     """A UUID of version 4 (RFC 9562, section 5.4)."""
     return (source(moment).getrandbits(128) & _WITHOUT_VERSION | _VERSION).to_bytes(16, "big")
+
+
+@LIBRARY.scalar("put_aside", momentary=True, constant=False, strict=False)
+def put_aside(moment: Moment, place: int, value: Value) -> int:
+    """See `query.volatile`."""
+    moment.aside[place] = value
+    return 1
+
+
+@LIBRARY.scalar("value_aside", momentary=True, constant=False)
+def value_aside(moment: Moment, place: int) -> Value:
+    return moment.aside[place]

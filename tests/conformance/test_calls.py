@@ -22,6 +22,8 @@ select 'ab'::char(5) like 'ab', 'ab'::char(5) like 'ab%', 'ab'::char(5) ~ 'b$', 
 select length('ab'::char(5)), 'ab'::char(5) = 'ab', 'ab'::char(5) || '|', 'ab'::char(3)::text || '|'
 select substring('abcdefg' similar 'a*#"%#"g*' escape '#'), substring('foobar' from 'o(.)b'), 'abc' similar to '(a|b)%'
 select array[true, false]::text[], array[1, 2]::float8[], array['1', '2']::int[]
+select lag(x, -2) over w, lag(x, x - 2, 9) over w, lead(x, null, 9) over w from generate_series(1, 5) x window w as ()
+select ntile(null) over (), nth_value(x, null) over (), lag(x, x / 2) over (order by x) from generate_series(1, 5) x
 select '{1.5,2.5}'::numeric[]::int[]
 select x from (values ('abc'), ('ab\\'), ('b')) v (x) where x like 'ab\\\\\\\\' or x like 'a%c'
 """.strip().split("\n")

@@ -1,0 +1,33 @@
+"""Comparisons of rows: column by column, and the first that differs decides."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from query.bound import Bound, Logic
+from query.errors import SqlError
+from query.volatile import once
+
+Operate = Callable[[str, Bound, Bound, int], Bound]
+"""Binds an operator between two values, at a place of the text."""
+
+
+def rows_compared(operate: Operate, name: str, left: Sequence[Bound], right: Sequence[Bound], at: int) -> Bound:
+    """The operator of this name between two rows."""
+    if len(left) != len(right):
+        raise SqlError("42601", "unequal number of entries in row expressions", position=at + 1)
+    if name in ("=", "<>"):
+        pairs = tuple(operate(name, one, other, at) for one, other in zip(left, right, strict=True))
+        return pairs[0] if len(pairs) == 1 else Logic("and" if name == "=" else "or", pairs)
+    if name not in ("<", "<=", ">", ">="):
+        raise SqlError("0A000", f"could not determine interpretation of row comparison operator {name}")
+
+    def before(rest: Bound, one: Bound, other: Bound) -> Bound:
+        equal = Logic("and", (operate("=", one, other, at), rest))
+        return Logic("or", (operate(name[0], one, other, at), equal))
+
+    found = operate(name, left[-1], right[-1], at)
+    for one, other in zip(reversed(left[:-1]), reversed(right[:-1]), strict=True):
+        found = once(partial(before, found), one, other)
+    return found

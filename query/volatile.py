@@ -1,0 +1,86 @@
+"""What gives something else each time, as `random()` does, is computed once wherever it was written once.
+
+SQLite cannot name a value within an expression. So one function puts it aside, and another one gives it back.
+
+Source: PostgreSQL 15, section 38.7, "Function Volatility Categories".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from query.bound import (
+    Apply,
+    ArrayOfRows,
+    Bound,
+    BoundQuery,
+    BoundSelect,
+    BoundSet,
+    BoundValues,
+    Choice,
+    Constant,
+    OnlyValue,
+)
+from query.bound_parts import all_parts, rewritten
+from query.types import BOOL, INT4
+
+VOLATILE = frozenset(
+    (
+        *("drandom", "setseed", "gen_random_uuid", "clock_timestamp", "timeofday"),
+        *("nextval_oid", "setval_oid", "setval3_oid", "set_config_by_name"),
+        *("pg_sleep", "pg_sleep_for(interval)", "pg_cancel_backend", "pg_terminate_backend"),
+    )
+)
+"""Functions of which it can be seen how often they were called."""
+
+
+def is_volatile(value: Bound) -> bool:
+    """Whether it calls one of those."""
+    return any(
+        (isinstance(part, Apply) and part.function in VOLATILE)
+        or (isinstance(part, OnlyValue | ArrayOfRows) and gives_volatile(part.query))
+        for part in all_parts(value)
+    )
+
+
+def gives_volatile(query: BoundQuery) -> bool:
+    """Whether one of its columns does."""
+    return any(map(is_volatile, _columns(query)))
+
+
+def _columns(query: BoundQuery) -> Iterator[Bound]:
+    match query.body:
+        case BoundSelect():
+            yield from query.body.targets
+        case BoundValues():
+            yield from (item for row in query.body.rows for item in row)
+        case BoundSet():
+            yield from _columns(query.body.left)
+            yield from _columns(query.body.right)
+
+
+def once(make: Callable[..., Bound], *values: Bound) -> Bound:
+    """What `make` makes of these values; it may use each several times, but not within a query or an aggregate."""
+    names = [Apply(value.type, "value_aside", (), value.typmod) if is_volatile(value) else value for value in values]
+    found = make(*names)
+    for name, value in zip(reversed(names), reversed(values), strict=True):
+        if name is not value:
+            found = _with_aside(found, name, value)
+    return found
+
+
+def _with_aside(body: Bound, name: Bound, value: Bound) -> Bound:
+    """Its place is one that nothing within has, and the same for equal expressions."""
+    within = 0
+
+    def count(part: Any) -> None:
+        nonlocal within
+        within += isinstance(part, Apply) and part.function == "put_aside"
+
+    rewritten(body, count)
+    place = Constant(INT4, within)
+    body = rewritten(
+        body, lambda part: Apply(name.type, "value_aside", (place,), name.typmod) if part is name else None
+    )
+    return Choice(body.type, ((Apply(BOOL, "put_aside", (place, value)), body),), None, body.typmod)

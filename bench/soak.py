@@ -87,12 +87,14 @@ def sql_answers(smoke: bool) -> tuple[Part, ...]:
         "generated": ("--count", "100") if smoke else ("--count", "1000000", "--keep", ".soak/generated"),
         "regression_statements": ("select_having",) if smoke else (),
         "function_calls": ("--each", "1" if smoke else "1000"),
+        "listed": ("--each", "1" if smoke else "100"),
     }
     about = {
         "sqllogictest": "All queries of SQLite's sqllogictest that PostgreSQL answers, answered as it does.",
         "generated": "A million generated queries: PostgreSQL's answers, or a refusal by name.",
         "regression_statements": "Every statement of PostgreSQL's own regression files, sent to both servers.",
         "function_calls": "Every function, called with what is interesting for it.",
+        "listed": "Each function that sql.md lists, and each operator, in a hundred statements to both servers.",
     }
     return tuple(Part(f"sql.{name}", ("-m", f"tests.conformance.{name}", *sizes[name]), about[name]) for name in sizes)
 

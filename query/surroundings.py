@@ -57,7 +57,7 @@ class Surroundings(Protocol):
     def all_parameters(self) -> Mapping[str, str]:
         """All of them by name: SHOW ALL."""
 
-    def set_parameter(self, name: str, value: str, *, local: bool) -> str:
+    def set_parameter(self, name: str, value: str | None, *, local: bool) -> str:
         """As SET; returns what SHOW would say then."""
 
     def next_value(self, sequence: int) -> int:

@@ -115,7 +115,9 @@ class Connection:
         """The function with what it is told besides its arguments."""
         call: Callable[..., Any] = does.call
         if isinstance(does, Rows) and does.defined:
-            return lambda *arguments: None if None in arguments else does.call(self.moment, defined, *arguments)
+            return lambda *arguments: (
+                None if does.strict and None in arguments else does.call(self.moment, defined, *arguments)
+            )
         if does.typed:
             typed = call
             call = (

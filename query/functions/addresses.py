@@ -92,6 +92,11 @@ def with_mask_length(value: bytes, length: int) -> bytes:
     return pack(Address(address.family, address.number, length))
 
 
+@LIBRARY.scalar("cidr_set_masklen")
+def network_with_mask_length(value: bytes, length: int) -> bytes:
+    return pack(unpack(with_mask_length(value, length)).network)
+
+
 # --- networks within others -----------------------------------------------------------------------------------
 
 
@@ -171,7 +176,7 @@ def plus(value: bytes, steps: int) -> bytes:
 
 @LIBRARY.scalar("inetmi_int8")
 def minus(value: bytes, steps: int) -> bytes:
-    return plus(value, -steps)
+    return plus(value, steps if steps == -(2**63) else -steps)  # PostgreSQL's negation wraps around
 
 
 @LIBRARY.scalar("inetmi")

@@ -241,7 +241,7 @@ def _both(type_name: str, part: Callable[..., Field | None], *, momentary: bool 
         return None if value is None else float(value)
 
     LIBRARY.add(f"extract_{type_name}", Scalar(as_numeric, momentary=momentary))
-    if type_name not in ("date", "timetz"):
+    if type_name not in ("date", "timetz", "interval"):
         LIBRARY.add(f"{type_name}_part", Scalar(as_float, momentary=momentary))
 
 
@@ -271,3 +271,15 @@ def part_of_date(name: str, date: int) -> float | None:
 
 
 _both("interval", of_interval)
+
+
+@LIBRARY.scalar("interval_part")
+def part_of_interval(name: str, interval: bytes) -> float:
+    """As `part_of_timetz`."""
+    if unit_named(name, "interval") != "epoch":
+        return float(of_interval(name, interval))
+    months, days, time_us = unpack(interval)
+    years = int(months / 12)
+    return (
+        float(time_us) / SECOND_US + 365.25 * 86_400 * years + 30.0 * 86_400 * (months - 12 * years) + 86_400.0 * days
+    )

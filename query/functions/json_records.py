@@ -52,8 +52,8 @@ def _row(text: str, columns: Sequence[Column], settings: Settings) -> tuple[Valu
     return tuple(_value(found_members.get(column), type_, typmod, settings) for column, type_, typmod in columns)
 
 
-def _record(moment: Moment, columns: Sequence[Column], text: str) -> Iterator[tuple[Value, ...]]:
-    yield _row(text, columns, moment.settings)
+def _record(moment: Moment, columns: Sequence[Column], text: str | None) -> Iterator[tuple[Value, ...]]:
+    yield _row("{}" if text is None else text, columns, moment.settings)
 
 
 def _recordset(name: str) -> Callable[..., Iterator[tuple[Value, ...]]]:
@@ -71,5 +71,5 @@ def _recordset(name: str) -> Callable[..., Iterator[tuple[Value, ...]]]:
 
 for _type in ("json", "jsonb"):
     _set = f"{_type}_to_recordset"
-    LIBRARY.add(f"{_type}_to_record", Rows(_record, columns=(), momentary=True, defined=True))
+    LIBRARY.add(f"{_type}_to_record", Rows(_record, columns=(), strict=False, momentary=True, defined=True))
     LIBRARY.add(_set, Rows(_recordset(_set), columns=(), momentary=True, defined=True))

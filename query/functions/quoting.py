@@ -49,6 +49,12 @@ def cast_to_text(moment: Moment, type_: int, value: Value) -> str:
     return ("true" if value else "false") if type_ == types.BOOL else written(moment, type_, value)
 
 
+@LIBRARY.scalar("quote_literal(anyelement)", momentary=True, typed=True)
+@LIBRARY.scalar("quote_nullable(anyelement)", momentary=True, typed=True, strict=False)
+def quote_any(moment: Moment, kinds: Sequence[int], value: Value) -> str:
+    return quote_nullable(None if value is None else cast_to_text(moment, kinds[0], value))
+
+
 @LIBRARY.scalar("text_concat", momentary=True, typed=True, strict=False)
 def concat(moment: Moment, kinds: Sequence[int], *values: Value) -> str:
     """All values that are not NULL, one behind the other."""

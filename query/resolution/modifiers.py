@@ -143,4 +143,6 @@ def decode(type_: int, modifier: int) -> str:
         kept, digits = interval_fields(modifier), second_digits(type_, modifier)
         named = "" if kept == ALL_FIELDS else next(f" {name}" for name, bits in INTERVAL_FIELDS.items() if bits == kept)
         return named if digits is None else f"{named}({digits})"
-    return f"({modifier if type_ in ZONED else length_of(type_, modifier)})"
+    if type_ in ZONED:
+        return f"({modifier})"
+    return f"({length})" if (length := length_of(type_, modifier) or 0) > 0 else ""

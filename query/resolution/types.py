@@ -225,6 +225,8 @@ def format_type(oid: int, modifier: int | None = None) -> str:
     if modifier == -1 and type_.name in ("bpchar", "bit"):
         return "bpchar" if oid == BPCHAR else '"bit"'
     told = modifiers.decode(oid, -1 if modifier is None else modifier) if oid in modifiers.MODIFIED else ""
+    if oid not in modifiers.MODIFIED and type_.name not in SPELLED and modifier is not None and modifier >= 0:
+        told = f"({modifier})"
     if oid in ZONES:
         return type_.name.removesuffix("tz") + told + ZONES[oid]
     spelled = SPELLED.get(type_.name, type_.name)

@@ -80,7 +80,7 @@ class Asked:
     def all_parameters(self) -> Mapping[str, str]:
         return {name: text for name, text, _ in self._state.parameters.all_shown()}
 
-    def set_parameter(self, name: str, value: str, *, local: bool) -> str:
+    def set_parameter(self, name: str, value: str | None, *, local: bool) -> str:
         return setting.change_to(self._state, name, value, local=local)
 
     # --- sequences --------------------------------------------------------------------------------------------

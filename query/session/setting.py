@@ -46,9 +46,9 @@ def change(state: SessionState, name: str, values: Sequence[str] | None, *, loca
     state.set(changed)
 
 
-def change_to(state: SessionState, name: str, value: str, *, local: bool) -> str:
+def change_to(state: SessionState, name: str, value: str | None, *, local: bool) -> str:
     """`set_config`: the same with a value as one text; returns what SHOW says then."""
-    change(state, name, values_of(name, value), local=local)
+    change(state, name, None if value is None else values_of(name, value), local=local)
     return state.parameters.shown(name)
 
 

@@ -6,18 +6,19 @@ Source: PostgreSQL 15, sections 9.26.3 to 9.26.6.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache, partial
 
-from query.catalog import PG_CATALOG
+from query.catalog import PG_CATALOG, PG_TEMP
 from query.definitions import Role, Sequence, Table, View
 from query.errors import SqlError
 from query.functions.library import Library
-from query.resolution.system_rows import system_relation
+from query.resolution.system_rows import system_relation, system_rows
 from query.resolution.types import format_type
 from query.settings import Moment
-from query.system import written
+from query.system import wanted, written
 from query.system.databases import PG_CLASS, descriptions_of
 from query.system.library import seen_at, system_records
-from query.system.names import find_relation, is_visible, parts_of, qualified, relation_name, shown_type
+from query.system.names import is_visible, qualified, relation_name, shown_type
 from query.system.references import find, read
 from query.types import REGCLASS, Value
 
@@ -44,7 +45,15 @@ def role_name(moment: Moment, number: int) -> str:
 
 
 def _finder(type_: int) -> Callable[[Moment, str], int | None]:
-    return lambda moment, name: find(seen_at(moment), type_, name)
+    def found(moment: Moment, name: str) -> int | None:
+        try:
+            return find(seen_at(moment), type_, name)
+        except SqlError as error:
+            if error.sqlstate != "42725":  # several have that name
+                raise
+            return None
+
+    return found
 
 
 for _name, _type in {
@@ -73,23 +82,26 @@ def table_is_visible(moment: Moment, number: int) -> int | None:
 
 
 @LIBRARY.scalar("pg_type_is_visible", momentary=True)
-def type_is_visible(moment: Moment, number: int) -> int:
-    return int("." not in shown_type(seen_at(moment), number))
+def type_is_visible(moment: Moment, number: int) -> int | None:
+    shown = shown_type(seen_at(moment), number)
+    return None if shown in ("-", "???") else int("." not in shown)
 
 
-LIBRARY.inline(
-    "1",  # they are all in pg_catalog, where everybody looks
-    "pg_collation_is_visible",
-    "pg_conversion_is_visible",
-    "pg_function_is_visible",
-    "pg_opclass_is_visible",
-    "pg_operator_is_visible",
-    "pg_opfamily_is_visible",
-    "pg_ts_config_is_visible",
-    "pg_ts_dict_is_visible",
-    "pg_ts_parser_is_visible",
-    "pg_ts_template_is_visible",
-)
+@cache
+def _numbers_in(table: str) -> frozenset[Value]:
+    return frozenset(row[0] for row in system_rows(table))
+
+
+def _is_there(table: str, number: int) -> int | None:
+    """These are all in pg_catalog, where everybody looks."""
+    return 1 if number in _numbers_in(table) else None
+
+
+LIBRARY.scalar("pg_function_is_visible")(partial(_is_there, "pg_proc"))
+for _name in ("collation", "conversion", "opclass", "operator", "opfamily"):
+    LIBRARY.scalar(f"pg_{_name}_is_visible")(partial(_is_there, f"pg_{_name}"))
+for _name in ("config", "dict", "parser", "template"):
+    LIBRARY.scalar(f"pg_ts_{_name}_is_visible")(partial(_is_there, f"pg_ts_{_name}"))
 
 
 # --- definitions ----------------------------------------------------------------------------------------------
@@ -136,22 +148,17 @@ def view(moment: Moment, number: int, *_: int) -> str | None:
 
 @LIBRARY.scalar("pg_get_viewdef_name", "pg_get_viewdef_name_ext", momentary=True)
 def view_named(moment: Moment, name: str, *_: int) -> str | None:
-    number = find_relation(seen_at(moment), parts_of(name))
-    if number is None:
-        raise SqlError("42P01", f'relation "{name}" does not exist')
-    return view(moment, number)
+    return view(moment, wanted.relation(seen_at(moment), name))
 
 
 @LIBRARY.scalar("pg_get_serial_sequence", momentary=True)
 def serial_sequence(moment: Moment, table: str, column: str) -> str | None:
     """The sequence that belongs to a column."""
     seen = seen_at(moment)
-    found = seen.catalog.find(find_relation(seen, parts_of(table)) or 0)
+    relation = wanted.relation(seen, table)
+    found, number = seen.catalog.find(relation), wanted.column(seen, relation, column)
     if not isinstance(found, Table):
-        raise SqlError("42P01", f'relation "{table}" does not exist')
-    number = next((each.number for each in found.columns if each.name == column and each.is_visible), 0)
-    if not number:
-        raise SqlError("42703", f'column "{column}" of relation "{found.name}" does not exist')
+        return None
     for each in seen.catalog.relations(found.schema):
         if isinstance(each, Sequence) and (each.table, each.column) == (found.oid, number):
             return qualified(relation_name(seen, each.oid) or ())
@@ -218,4 +225,19 @@ LIBRARY.inline(
     "pg_partition_root",
     "pg_statistics_obj_is_visible",
 )
-LIBRARY.inline("0", "pg_trigger_depth", "pg_relation_is_publishable", "row_security_active", "row_security_active_name")
+LIBRARY.inline("0", "pg_trigger_depth")
+
+
+@LIBRARY.scalar("row_security_active", "row_security_active_name", momentary=True)
+def has_policies(moment: Moment, table: int | str) -> int:
+    if isinstance(table, str):
+        wanted.relation(seen_at(moment), table)
+    return 0
+
+
+@LIBRARY.scalar("pg_relation_is_publishable", momentary=True)
+def is_publishable(moment: Moment, number: int) -> int | None:
+    """By its kind; there are no publications."""
+    seen = seen_at(moment)
+    name = relation_name(seen, number)
+    return None if name is None else int(isinstance(seen.catalog.find(number), Table) and name[0] != PG_TEMP)

@@ -12,11 +12,12 @@ from mesh.dataclass import dataclass
 from query.definitions import Database, Index, Role, Schema, Sequence, Table, View
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
-from query.privileges import is_member, on_column
+from query.privileges import is_member, on_column, rights_of
 from query.settings import Moment
+from query.system import wanted
 from query.system.access_lists import holds
 from query.system.library import Seen, seen_at
-from query.system.names import INFORMATION_SCHEMA_OID, find_relation, parts_of, relation_name, schema_number
+from query.system.names import INFORMATION_SCHEMA_OID, relation_name
 from query.system.references import find as find_reference
 
 LIBRARY = Library()
@@ -32,6 +33,8 @@ OF_TABLES = {
 }
 OF_COLUMNS = {word: OF_TABLES[word] for word in ("select", "insert", "update", "references")}
 """By PostgreSQL's words, the letters of `definitions.Grant`."""
+
+OF_ROLES = {"member": "m", "usage": "u", "member with admin option": "a", "usage with admin option": "a"}
 
 HIDDEN = frozenset({1260, 2964})
 """System tables that not everybody reads: `pg_authid` has passwords; by their numbers."""
@@ -78,27 +81,6 @@ def letters_of(privileges: str, known: dict[str, str]) -> list[tuple[str, bool]]
 # --- what -----------------------------------------------------------------------------------------------------
 
 
-def _relation(seen: Seen, name: str) -> int:
-    number = find_relation(seen, parts_of(name))
-    if number is None:
-        raise SqlError("42P01", f'relation "{name}" does not exist')
-    return number
-
-
-def _schema(seen: Seen, name: str) -> int:
-    number = schema_number(seen, name)
-    if number is None:
-        raise SqlError("3F000", f'schema "{name}" does not exist')
-    return number
-
-
-def _database(seen: Seen, name: str) -> int:
-    found = seen.catalog.database(name)
-    if found is None:
-        raise SqlError("3D000", f'database "{name}" does not exist')
-    return found.oid
-
-
 def _reference(type_: int, what: str, sqlstate: str) -> Callable[[Seen, str], int]:
     def find(seen: Seen, name: str) -> int:
         number = find_reference(seen, type_, name)
@@ -114,23 +96,23 @@ def _is_relation(seen: Seen, number: int) -> bool:
 
 
 KINDS = {
-    "table": Kind(OF_TABLES | {"rule": ""}, _relation, _is_relation),
-    "any_column": Kind(OF_COLUMNS, _relation, _is_relation),
-    "sequence": Kind({"usage": "U", "select": "r", "update": "w"}, _relation, _is_relation),
+    "table": Kind(OF_TABLES | {"rule": ""}, wanted.relation, _is_relation),
+    "any_column": Kind(OF_COLUMNS, wanted.relation, _is_relation),
+    "sequence": Kind({"usage": "U", "select": "r", "update": "w"}, wanted.relation, _is_relation),
     "schema": Kind(
         {"usage": "U", "create": "C"},
-        _schema,
+        wanted.schema,
         lambda seen, number: number == INFORMATION_SCHEMA_OID or isinstance(seen.catalog.find(number), Schema),
     ),
     "database": Kind(
         {"create": "C", "connect": "c", "temporary": "T", "temp": "T"},
-        _database,
+        wanted.database,
         lambda seen, number: isinstance(seen.catalog.find(number), Database),
     ),
     "function": Kind({"execute": "X"}, _reference(2202, "function", "42883"), lambda seen, number: True),
     "type": Kind({"usage": "U"}, _reference(2206, "type", "42704"), lambda seen, number: True),
-    "language": Kind({"usage": "U"}, lambda seen, name: 12, lambda seen, number: True),
-    "tablespace": Kind({"create": "C"}, lambda seen, name: 1663, lambda seen, number: True),
+    "language": Kind({"usage": "U"}, wanted.language, lambda seen, number: True),
+    "tablespace": Kind({"create": "C"}, wanted.tablespace, lambda seen, number: True),
 }
 """By the name in the functions' names."""
 
@@ -152,14 +134,23 @@ def _asked(kind: Kind, *, has_role: bool) -> Callable[..., int | None]:
         seen = seen_at(moment)
         role = _role(seen, arguments[0]) if has_role else seen.role
         what, privileges = arguments[-2:]
+        is_sequence = kind is KINDS["sequence"]
+        if is_sequence:  # PostgreSQL looks at these first here, and last elsewhere
+            letters_of(str(privileges), kind.letters)
         number = what if isinstance(what, int) else kind.find(seen, what)
+        letters = letters_of(str(privileges), kind.letters)
         if not kind.exists(seen, number):
             return None
-        wanted = letters_of(str(privileges), kind.letters)
+        if (
+            is_sequence
+            and not isinstance(seen.catalog.find(number), Sequence)
+            and (name := relation_name(seen, number))
+        ):
+            raise SqlError("42809", f'"{name[1]}" is not a sequence')
         if kind.letters is OF_COLUMNS and isinstance(table := seen.catalog.find(number), Table):
             numbers = [column.number for column in table.columns if column.is_visible]
-            wanted += [(on_column(letter, of), grantable) for letter, grantable in wanted for of in numbers]
-        return int(any(may(seen, role, number, letter, grantable=grantable) for letter, grantable in wanted))
+            letters += [(on_column(letter, of), grantable) for letter, grantable in letters for of in numbers]
+        return int(any(may(seen, role, number, letter, grantable=grantable) for letter, grantable in letters))
 
     return has
 
@@ -178,21 +169,13 @@ def _asked_of_column(*, has_role: bool) -> Callable[..., int | None]:
         seen = seen_at(moment)
         role = _role(seen, arguments[0]) if has_role else seen.role
         what, column, privileges = arguments[-3:]
-        number = what if isinstance(what, int) else _relation(seen, what)
-        found = seen.catalog.find(number)
-        if isinstance(found, Table):
-            names = {each.name if isinstance(column, str) else each.number for each in found.columns}
-            if column not in names:
-                if isinstance(column, int):
-                    return None
-                raise SqlError("42703", f'column "{column}" of relation "{found.name}" does not exist')
-        if not _is_relation(seen, number):
+        number = what if isinstance(what, int) else wanted.relation(seen, what)
+        of, letters = wanted.column(seen, number, column), letters_of(str(privileges), OF_COLUMNS)
+        if of is None:
             return None
-        wanted = letters_of(str(privileges), OF_COLUMNS)
-        if isinstance(found, Table):
-            of = next(each.number for each in found.columns if column in (each.name, each.number))
-            wanted += [(on_column(letter, of), grantable) for letter, grantable in wanted]
-        return int(any(may(seen, role, number, letter, grantable=grantable) for letter, grantable in wanted))
+        if of > 0:
+            letters += [(on_column(letter, of), grantable) for letter, grantable in letters]
+        return int(any(may(seen, role, number, letter, grantable=grantable) for letter, grantable in letters))
 
     return has
 
@@ -206,10 +189,14 @@ for _who, _what, _column in product(("name_", "id_", ""), ("name", "id"), ("name
 def _has_role(*, has_role: bool) -> Callable[..., int]:
     def has(moment: Moment, *arguments: str | int) -> int:
         seen = seen_at(moment)
+        if "public" in arguments[:-1]:
+            raise SqlError("42704", 'role "public" does not exist')
         role = _role(seen, arguments[0]) if has_role else seen.role
-        of = _role(seen, arguments[-2])
-        letters_of(str(arguments[-1]), {"member": "m", "usage": "u", "member with admin option": "a"})
-        return int(role is not None and of is not None and is_member(seen.catalog, role, of))
+        of, asked = _role(seen, arguments[-2]), letters_of(str(arguments[-1]), OF_ROLES)
+        if role is None or "s" in role.attributes or of is None:
+            return int(role is not None and "s" in role.attributes)
+        held = {"m": is_member(seen.catalog, role, of), "u": of.oid in rights_of(seen.catalog, role).roles}
+        return int(any(held.get(letter) and not grantable for letter, grantable in asked))
 
     return has
 

@@ -131,7 +131,11 @@ def _find_operator(seen: Seen, text: str) -> int | None:
 
 
 def _find_operator_signature(seen: Seen, text: str) -> int | None:
-    name, _, arguments = text.rstrip().removesuffix(")").partition("(")
+    name, bracket, arguments = text.rstrip().removesuffix(")").partition("(")
+    if not bracket:
+        raise SqlError("22P02", "expected a left parenthesis")
+    if "," not in arguments:
+        raise SqlError("42P02", "missing argument", hint="Use NONE to denote the missing argument of a unary operator.")
     sides = [0 if each.strip().lower() == "none" else find_type(seen, each) for each in arguments.split(",")]
     for each in system_records("pg_operator"):
         if each["oprname"] == name.strip() and [each["oprleft"], each["oprright"]] == sides:

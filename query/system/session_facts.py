@@ -20,7 +20,23 @@ from query.values.array_form import listed
 
 LIBRARY = Library()
 
-UTF8 = 6
+ENCODINGS = (
+    *("SQL_ASCII", "EUC_JP", "EUC_CN", "EUC_KR", "EUC_TW", "EUC_JIS_2004", "UTF8", "MULE_INTERNAL"),
+    *(f"LATIN{number}" for number in range(1, 11)),
+    *("WIN1256", "WIN1258", "WIN866", "WIN874", "KOI8R", "WIN1251", "WIN1252"),
+    *(f"ISO_8859_{number}" for number in range(5, 9)),
+    *("WIN1250", "WIN1253", "WIN1254", "WIN1255", "WIN1257", "KOI8U"),
+    *("SJIS", "BIG5", "GBK", "UHC", "GB18030", "JOHAB", "SHIFT_JIS_2004"),
+)
+"""By their numbers, which `pg_conversion` has. Source: `pg_wchar.h`."""
+
+ALIASES = {
+    **{f"ISO8859{part}": f"LATIN{number}" for number, part in enumerate((1, 2, 3, 4, 9, 10, 13, 14, 15, 16), 1)},
+    **dict.fromkeys(("ABC", "TCVN", "TCVN5712", "VSCII"), "WIN1258"),
+    **dict.fromkeys(("MSKANJI", "SHIFTJIS", "WIN932"), "SJIS"),
+    "UNICODE": "UTF8", "ALT": "WIN866", "KOI8": "KOI8R", "WIN": "WIN1251", "WIN936": "GBK", "WIN949": "UHC",
+    "WIN950": "BIG5",
+}  # fmt: skip
 
 
 def session_of(moment: Moment) -> Surroundings:
@@ -104,7 +120,7 @@ def current_setting_or_null(moment: Moment, name: str, missing_ok: int) -> str |
 def set_config(moment: Moment, name: str | None, value: str | None, is_local: int | None) -> str:
     if name is None:
         raise SqlError("22004", "SET requires parameter name")
-    return session_of(moment).set_parameter(name, value or "", local=bool(is_local))
+    return session_of(moment).set_parameter(name, value, local=bool(is_local))
 
 
 # --- the server -----------------------------------------------------------------------------------------------
@@ -117,15 +133,23 @@ def encoding() -> str:
 
 @LIBRARY.scalar("PG_encoding_to_char")
 def encoding_name(number: int) -> str:
-    return "UTF8" if number == UTF8 else "SQL_ASCII" if number == 0 else ""
+    return ENCODINGS[number] if 0 <= number < len(ENCODINGS) else ""
 
 
 @LIBRARY.scalar("PG_char_to_encoding")
 def encoding_number(name: str) -> int:
-    return UTF8 if name.lower().replace("-", "") in ("utf8", "unicode") else -1
+    plain = "".join(filter(str.isalnum, name)).upper().replace("WINDOWS", "WIN")
+    plain = ALIASES.get(plain, plain)
+    return next((number for number, each in enumerate(ENCODINGS) if each.replace("_", "") == plain), -1)
 
 
-LIBRARY.inline("0", "pg_is_in_recovery", "pg_is_other_temp_schema", "pg_jit_available", "pg_is_wal_replay_paused")
+LIBRARY.inline("0", "pg_is_in_recovery", "pg_jit_available")
+LIBRARY.inline("({0} * 0)", "pg_is_other_temp_schema")
+
+
+@LIBRARY.scalar("pg_is_wal_replay_paused", constant=False)
+def is_replay_paused() -> int:
+    raise SqlError("55000", "recovery is not in progress")
 
 
 @LIBRARY.scalar("pg_my_temp_schema", momentary=True)

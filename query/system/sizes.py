@@ -6,11 +6,12 @@ Source: PostgreSQL 15, section 9.27.7; `dbsize.c`.
 from __future__ import annotations
 
 import re
-from decimal import ROUND_DOWN, ROUND_HALF_UP, Decimal
+from decimal import ROUND_HALF_UP, Decimal
 
 from query.errors import SqlError
 from query.functions.library import Library
 from query.settings import Moment
+from query.system import wanted
 from query.system.library import seen_at
 from query.system.names import relation_name
 from query.system.session_facts import session_of
@@ -32,15 +33,14 @@ _SIZE = re.compile(r"\s*([+-]?(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?)\s*(.*?)\s*", re
 
 def pretty(size: Decimal) -> str:
     """A size in a unit that leaves it a few digits."""
-    if abs(size) < BYTES_MAX:
+    if not size.is_finite():
+        return f"{size} {UNITS[-1]}"
+    if size.copy_abs() < BYTES_MAX:
         return f"{size:f} bytes"
-    size = (size / 512).to_integral_value(ROUND_DOWN)
-    place = 1
-    while abs(size) >= HALVES_MAX and place < len(UNITS) - 1:
-        size = (size / 1024).to_integral_value(ROUND_DOWN)
-        place += 1
-    rounded = ((size + (1 if size > 0 else -1)) / 2).to_integral_value(ROUND_DOWN)
-    return f"{rounded} {UNITS[place]}"
+    halves, place = abs(int(size)) // 512, 1
+    while halves >= HALVES_MAX and place < len(UNITS) - 1:
+        halves, place = halves // 1024, place + 1
+    return f"{Decimal((halves + 1) // 2).copy_sign(size):f} {UNITS[place]}"
 
 
 @LIBRARY.scalar("pg_size_pretty")
@@ -76,20 +76,22 @@ def bytes_of(text: str) -> int:
 @LIBRARY.scalar("pg_relation_size(regclass)", "pg_relation_size", "pg_table_size", momentary=True, constant=False)
 def relation_size(moment: Moment, number: int, fork: str = "main") -> int | None:
     """Of a table without its indexes, or of an index."""
-    size = session_of(moment).size_bytes(number) if fork == "main" else 0
-    if size is None and relation_name(seen_at(moment), number) is not None:
-        return 0  # a view, or an index that SQLite does without
-    return size
+    if relation_name(seen_at(moment), number) is None:
+        return None
+    size = session_of(moment).size_bytes(number) if fork == "main" else None
+    return size or 0  # a view has none, nor has an index that SQLite does without
 
 
 @LIBRARY.scalar("pg_total_relation_size", momentary=True, constant=False)
 def whole_size(moment: Moment, number: int) -> int | None:
     size, indexes = relation_size(moment, number), indexes_size(moment, number)
-    return None if size is None else size + indexes
+    return None if size is None or indexes is None else size + indexes
 
 
 @LIBRARY.scalar("pg_indexes_size", momentary=True, constant=False)
-def indexes_size(moment: Moment, number: int) -> int:
+def indexes_size(moment: Moment, number: int) -> int | None:
+    if relation_name(seen_at(moment), number) is None:
+        return None
     session = session_of(moment)
     catalog = session.catalog
     found = catalog.find(number)
@@ -97,16 +99,19 @@ def indexes_size(moment: Moment, number: int) -> int:
     return sum(session.size_bytes(index) or 0 for index in (*keys, *(each.oid for each in catalog.indexes(number))))
 
 
-@LIBRARY.scalar(
-    "pg_database_size_oid",
-    "pg_database_size_name",
-    "pg_tablespace_size_oid",
-    "pg_tablespace_size_name",
-    momentary=True,
-    constant=False,
-)
+@LIBRARY.scalar("pg_database_size_oid", "pg_database_size_name", momentary=True, constant=False)
 def database_size(moment: Moment, which: int | str) -> int | None:
     """All databases lie in one file, and nobody measures one alone."""
+    if isinstance(which, str):
+        wanted.database(seen_at(moment), which)
+    return session_of(moment).size_bytes(0)
+
+
+@LIBRARY.scalar("pg_tablespace_size_oid", "pg_tablespace_size_name", momentary=True, constant=False)
+def tablespace_size(moment: Moment, which: int | str) -> int | None:
+    """That file, too."""
+    if isinstance(which, str):
+        wanted.tablespace(seen_at(moment), which)
     return session_of(moment).size_bytes(0)
 
 

@@ -99,11 +99,11 @@ def index_column(seen: Seen, number: int, place: int) -> str | None:
     found, owner = seen.catalog.find(number), seen.catalog.owner_of(number)
     if isinstance(found, Index):
         table = seen.catalog.table(found.table)
-        return _what_is_indexed(seen, table, found.parts[place - 1]) if place <= len(found.parts) else ""
+        return _what_is_indexed(seen, table, found.parts[place - 1]) if 0 < place <= len(found.parts) else ""
     key = next((key for key in owner.keys if key.oid == number), None) if owner is not None else None
     if owner is None or key is None:
         return None
-    return quoted(owner.columns[key.columns[place - 1] - 1].name) if place <= len(key.columns) else ""
+    return quoted(owner.columns[key.columns[place - 1] - 1].name) if 0 < place <= len(key.columns) else ""
 
 
 # --- constraints ----------------------------------------------------------------------------------------------

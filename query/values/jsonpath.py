@@ -279,8 +279,8 @@ def is_predicate(node: Node) -> bool:
 @lru_cache(maxsize=128)
 def parse(text: str) -> Path:
     """The tree of a path; 42601 for what is none."""
-    if not text:
-        raise SqlError("22P02", 'invalid input syntax for type jsonpath: ""')
+    if not text.strip():
+        raise SqlError("22P02", f'invalid input syntax for type jsonpath: "{text}"')
     return _Parser(text).path()
 
 

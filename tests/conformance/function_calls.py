@@ -84,7 +84,7 @@ TYPE_NAMES = {
     types.BOOL: "bool", types.BYTEA: "bytea", types.CHAR: '"char"', types.NAME: "name", types.INT8: "int8",
     types.INT2: "int2", types.INT4: "int4", types.TEXT: "text", types.OID: "oid", types.FLOAT4: "float4",
     types.FLOAT8: "float8", types.BPCHAR: "bpchar", types.VARCHAR: "varchar", types.NUMERIC: "numeric",
-    types.UUID: "uuid", 1009: "text[]",
+    types.UUID: "uuid", types.INET: "inet", types.CIDR: "cidr", 1009: "text[]",
     **MORE_NAMES,
 }  # fmt: skip
 OF_SESSIONS = [

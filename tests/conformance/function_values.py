@@ -51,6 +51,8 @@ TEXT = [
 BYTEA = words(r"\x \x00 \x01 \xff \x6162 \x616263 \x0001ff80 \x20616220 \x5c \x25 \x615f62")
 
 VALUES: dict[int, list[str]] = {
+    types.INET: words("10.1.2.3 10.1.2.3/8 10.0.0.0/8 0.0.0.0/0 255.255.255.255 ::1 ::ffff:1.2.3.4 2001:db8::7/64"),
+    types.CIDR: words("10.0.0.0/8 10.1.2.3/32 192.168.128.0/17 0.0.0.0/0 ::/0 2001:db8::/32"),
     types.BOOL: ["t", "f"],
     types.INT2: INT2,
     types.INT4: INT4,

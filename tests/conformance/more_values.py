@@ -383,7 +383,7 @@ MORE_ARGUMENTS: dict[tuple[str, int], list[str]] = {
     **{
         (name, place): TIMESTAMPS[:7] + TIMESTAMPS[14:]
         for place in range(2)
-        for name in ("timestamp_age", "timestamptz_age", "timestamp_mi")
+        for name in ("timestamp_age", "timestamptz_age", "timestamp_mi", "age(timestamp)", "age(timestamptz)")
     },
     ("make_interval", 6): ["0", "1.5", "-2.25", "59.9999999", "1e9", "NaN", "Infinity"],
     **{

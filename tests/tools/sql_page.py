@@ -118,7 +118,7 @@ def abilities() -> str:
     """Types, statements and functions, as a page has them."""
     does, refuses = trio.run(_statements)
     types = sorted(name for name, type_ in all_types().by_name.items() if type_.kind == "b" and _has_type(type_.oid))
-    known = _functions()
+    known = listed_functions()
     system = [name for name in known if name.startswith(("pg_", "has_"))]
     parts = {
         "Types": [name for name in types if name[0] != "_"],
@@ -159,7 +159,7 @@ def _has_type(oid: int) -> bool:
     return True
 
 
-def _functions() -> list[str]:
+def listed_functions() -> list[str]:
     implemented = {name for line in functions.index().splitlines() for name in line.partition("\t")[2].split(" ")}
     called = {operator[4] for operator in table("operators").all()}
     found = set()

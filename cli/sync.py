@@ -63,9 +63,9 @@ def run(options: argparse.Namespace) -> int:
         steps = [step for step in steps if step.action != "remove"]
     if options.down:
         steps += _links_to(steps, objects, places)
-        _spare_homes(folder, steps)
-    elif options.delete and steps and not any(folder.iterdir()):  # as a disk that is not mounted leaves it
-        raise UsageError(f"{folder} is empty", hint="to remove all, `freecloud storage rm --recursive`")
+        _spare_homes(steps)
+    elif options.delete and steps and not any(names for _, _, names in os.walk(folder)):  # a disk that is not mounted
+        raise UsageError(f"there are no files in {folder}", hint="to remove all, `freecloud storage rm --recursive`")
     if options.dry_run:
         for step in steps:
             _tell(options, step, done=False)
@@ -123,10 +123,11 @@ def _links_to(steps: list[Step], objects: dict[str, StoredObject], places: dict[
     ]
 
 
-def _spare_homes(folder: Path, steps: list[Step]) -> None:
+def _spare_homes(steps: list[Step]) -> None:
     """Raises UsageError if something would be removed or replaced that a node keeps: its key, or the files' copies."""
-    for above in {above for step in steps if step.action != "download" for above in step.path.parents}:
-        if above.is_relative_to(folder) and (above / NODE_KEY).exists():
+    folders = {each.resolve() for each in {step.path.parent for step in steps if step.action != "download"}}
+    for above in {above for folder in folders for above in (folder, *folder.parents)}:
+        if os.access(above / NODE_KEY, os.F_OK):
             raise UsageError(f"{above} is the home of a node", hint="nothing was changed; name a folder without it")
 
 

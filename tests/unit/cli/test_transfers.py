@@ -202,9 +202,9 @@ def test_a_node_without_a_leader_is_not_believed_that_a_file_is_there(bucket: Bu
 
 def test_sync_destroys_nothing_by_an_old_listing_and_does_not_believe_it(bucket: Bucket) -> None:
     bucket.was_stale, sync = True, ["storage", "sync", "mine"]
-    Path("mine/folder").mkdir()
+    Path("mine/other").touch()
     assert main([*sync, "--delete"]) == 5
-    Path("mine/folder").rmdir()
+    Path("mine/other").unlink()
     assert (main([*sync, "--down"]), here()) == (0, {"a": CONTENT})
     assert (main(sync), bucket.sent) == (0, ["mine/a"])
     Path("mine/b").write_bytes(b"new")
@@ -301,6 +301,7 @@ def test_a_file_that_fails_is_named(
 
 @pytest.mark.parametrize("words", [["", "--prefix", "mine", "--down"], ["mine", "--prefix", ""], ["mine"]])
 def test_an_empty_name_or_folder_removes_nothing(bucket: Bucket, words: list[str]) -> None:
+    Path("mine/lost+found").mkdir()
     Path("thesis").write_bytes(b"only here")
     assert main(["storage", "sync", *words, "--delete"]) == 2
     assert Path("thesis").exists() and list(bucket.objects) == ["mine/a"]
@@ -327,15 +328,17 @@ def test_a_link_becomes_a_file_when_what_it_leads_to_goes(bucket: Bucket) -> Non
 def test_what_is_left_out_keeps_its_objects(bucket: Bucket) -> None:
     bucket.objects["mine/moved/b"] = b"b"
     Path("mine/moved").symlink_to("..")
+    Path("mine/c").touch()
     assert main(["storage", "sync", "mine", "--delete"]) == 0
-    assert list(bucket.objects) == ["mine/moved/b"]
+    assert list(bucket.objects) == ["mine/moved/b", "mine/c"]
 
 
 def test_the_home_of_a_node_is_not_emptied(bucket: Bucket) -> None:
     key = Home(Path("mine/node")).identity / KEY_FILE
     key.parent.mkdir(parents=True)
     key.touch()
-    assert main(["storage", "sync", "mine", "--down", "--delete"]) == 2
+    for folder in ("mine", str(key.parent)):
+        assert main(["storage", "sync", folder, "--prefix", "mine", "--down", "--delete"]) == 2
     assert key.exists()
 
 

@@ -96,16 +96,7 @@ class Filing:
         self.rekey = Rekey(self.files, ledger, keys, jobs, note, KeptNames(home.rekey))
         throttle = Throttle(limits.files_repair_mib_a_second * MIB)
         self.upkeep = self._make_upkeep(uploads, throttle, pulse, jobs)
-        self.census = Census(
-            self.files,
-            self._copies,
-            peers,
-            places=self.places,
-            members=self._trusted,
-            here=self._here,
-            jobs=jobs,
-            note=note,
-        )
+        self.census = self._make_census(peers, jobs)
         self.guest_copies = self._make_guest_copies(peers, limits.guests_asked_after_s, pulse, jobs)
         self._moves = self._make_moves(throttle, pulse, jobs)
         self.debts = Debts(peers, server, self.upkeep, self._moves)
@@ -124,6 +115,23 @@ class Filing:
             refresh=self._refresh,
             is_here=self._is_here,
             check_copy=self._check_copy,
+        )
+
+    def _make_census(self, peers: Peers, jobs: Jobs) -> Census:
+        def starts(*, trusted: bool) -> dict[NodeId, bytes]:
+            members = self._ledger.state.active_members().values()
+            return {each.node_id: each.boot.nonce for each in members if each.trusted is trusted}
+
+        return Census(
+            self.files,
+            self._copies,
+            peers,
+            places=self.places,
+            members=lambda: starts(trusted=True),
+            here=self._here,
+            guests=lambda: starts(trusted=False),
+            jobs=jobs,
+            note=self._note,
         )
 
     def _make_upkeep(self, uploads: Uploads, throttle: Throttle, pulse: Pulse, jobs: Jobs) -> Upkeep:

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from contextlib import suppress
 from dataclasses import field
 from functools import partial
+from itertools import compress
 
 import trio
 
@@ -26,6 +27,7 @@ from mesh.peers import Peers
 from storage.chunk_calls import VOUCH, FetchChunk
 from storage.copies import Copies
 from storage.files import Files
+from storage.guest_calls import GUEST_ASK, Named
 from storage.hedged_fetch import first_given
 from storage.index_buckets import BucketFacts
 from storage.index_entries import WITHIN, StoredObject, Version
@@ -38,7 +40,7 @@ AGAIN_S = 600.0
 
 SPARED_S = 600.0
 """So long it is remembered that a member can be spared. What is put since the count began has a copy on one other node,
-and nobody knows on which: so that holds only while none of them has gone, fallen silent, or begun to drain."""
+and nobody knows on which: so that holds only while none of them has gone, is silent, has started anew, or drains."""
 
 NAMED_MAX = 1000
 BATCH = 512
@@ -49,8 +51,8 @@ GIVE_S = 60.0
 Owner = tuple[str, str, int]
 """Of a chunk: bucket, key, and the number of an old version; -1 for the object as it is."""
 
-Readers = Callable[[set[NodeId]], set[NodeId]]
-"""Who of those that say they have a chunk is to read it, before that is believed."""
+Readers = Callable[[set[NodeId], set[NodeId]], set[NodeId]]
+"""Who of those that say they have a chunk is to read it, before that is believed; it is told who answers, too."""
 
 
 @dataclass(slots=True)
@@ -60,12 +62,14 @@ class Count:
     answering: set[NodeId]
     stale: list[int]  # groups without a quorum: they may have objects that this node does not know
     readers: Readers
+    guests: set[NodeId]  # that have not failed to give what they were asked for
     objects: int = 0
     chunks: int = 0
     short: int = 0  # chunks with fewer copies than there could be, among those who answer
     lost: int = 0  # objects that need a chunk which none of those has
     named: list[Owner] = field(default_factory=list)  # the first of these
     unlisted: int = 0  # other objects, whose list of chunks could not be read this time
+    rescued: int = 0  # chunks that only a guest had
     last_lost: Owner | None = None
 
     def lose(self, owner: Owner) -> None:
@@ -88,6 +92,12 @@ Counted = Callable[[Count, Mapping[bytes, set[NodeId]]], Awaitable[None]]
 """Told of some more chunks, and who has each."""
 
 
+def _readers_for(member: NodeId, having: set[NodeId], answering: set[NodeId]) -> set[NodeId]:
+    """One that is silent may have whatever lacks a copy."""
+    may_have = member in having if member in answering else len(having) < COPIES
+    return having - {member} if may_have else set()
+
+
 class Census:
     """Takes one when it is asked to, and now and then.
 
@@ -95,8 +105,9 @@ class Census:
         files: What refers to chunks.
         copies, peers: The ways to them.
         places: Who should hold what.
-        members: The trusted ones.
+        members: The trusted ones, and what tells one start of each from another.
         here: Those of them that seem to be alive.
+        guests: All others; what only they have is brought back.
         jobs: Told of what is under way.
         note: Told of losses, as (kind, text).
     """
@@ -108,13 +119,14 @@ class Census:
         peers: Peers,
         *,
         places: Callable[[], Places],
-        members: Callable[[], Collection[NodeId]],
+        members: Callable[[], Mapping[NodeId, object]],
         here: Callable[[], Collection[NodeId]],
+        guests: Callable[[], Collection[NodeId]],
         jobs: Jobs,
         note: Callable[[str, str], None],
     ) -> None:
         self._files, self._copies, self._peers = files, copies, peers
-        self._places, self._members, self._here = places, members, here
+        self._places, self._members, self._here, self._guests = places, members, here, guests
         self._jobs, self._note = jobs, note
         self._sparing = trio.Lock()
         self._spared: dict[NodeId, tuple[Spared, float]] = {}  # and until when that holds
@@ -132,7 +144,7 @@ class Census:
                     await self.take()
                     due = trio.current_time() + EVERY_S
 
-    async def take(self, counted: Counted | None = None, readers: Readers = lambda having: set()) -> Count:
+    async def take(self, counted: Counted | None = None, readers: Readers = lambda *_: set()) -> Count:
         """Count all; of a group that has no quorum, what this node knows.
 
         Raises:
@@ -142,7 +154,10 @@ class Census:
         if lacking := self._files.indexes.unavailable():
             why = f"it has no copy of group {lacking[0]} yet"
             raise UnavailableError("this node does not know all files", why=why, hint="ask another node")
-        count, waiting = Count(set(self._here()), stale, readers), list[tuple[Owner, bytes | None]]()
+        count, waiting = (
+            Count(set(self._here()), stale, readers, set(self._guests())),
+            list[tuple[Owner, bytes | None]](),
+        )
         total = sum(bucket.objects + bucket.old_versions for bucket in self._files.buckets())
         with self._jobs.running("files.census", "counting the copies of all files", total) as job:
             for opened in self._files.indexes.each():
@@ -151,6 +166,12 @@ class Census:
                         await self._add(bucket, version, count, waiting, counted)
                     job.done += len(page)
             await self._count(count, waiting, counted)
+        if count.rescued:
+            self._note("files.rescued", f"{count.rescued} pieces were brought back from nodes that are not trusted")
+            if count.unlisted:  # their lists may be among them
+                return await self.take(counted, readers)
+        if count.short or count.lost:
+            self._spared.clear()
         if count.lost > self.lost:
             self._note("files.lost", f"{count.lost} objects cannot be read; `freecloud storage check` names them")
         self.lost = count.lost
@@ -163,16 +184,13 @@ class Census:
             UnavailableError: As `take`; or the member answers, and may have chunks of objects that are not known here.
         """
         async with self._sparing:
-            among = set(self._members()), set(self._here()), self._places().others
+            among = dict(self._members()), set(self._here()), self._places().others
             if among != self._spared_among:
                 self._spared, self._spared_among = {}, among
             if member in self._spared and trio.current_time() < self._spared[member][1]:
                 return self._spared[member][0]
             spared = Spared(relies_on=set(self._members()) - {member})
-            count = await self.take(
-                partial(self._hand_over, member, spared),
-                lambda having: having - {member} if member in having else set(),
-            )
+            count = await self.take(partial(self._hand_over, member, spared), partial(_readers_for, member))
             if count.stale and member in count.answering:
                 raise UnavailableError("not all files are known", why=f"group {count.stale[0]} has no quorum")
             spared.left += count.unlisted
@@ -189,13 +207,20 @@ class Census:
             elif member not in count.answering:
                 spared.left += not having
 
-    async def _spread(self, name: bytes, having: set[NodeId], others: set[NodeId], answering: set[NodeId]) -> bool:
+    async def _spread(
+        self,
+        name: bytes,
+        having: set[NodeId],
+        others: set[NodeId],
+        answering: set[NodeId],
+        guests: Sequence[NodeId] = (),
+    ) -> bool:
         """Whether enough of those others have this chunk, by now; who is given it is added to `having`."""
         wanted = max(1, min(ENOUGH, len(others))) - len(having & others)
         if wanted <= 0:
             return True
         deadline, lacking = trio.current_time() + GIVE_S, (others & answering) - having
-        sealed = await first_given(self._peers, name, sorted(having), (), deadline=deadline)
+        sealed = await first_given(self._peers, name, sorted(having), guests, deadline=deadline)
         for node_id in dict.fromkeys([*self._places().order(name), *sorted(lacking)]):
             if sealed is not None and wanted and node_id in lacking:
                 with suppress(FreecloudError):  # the next one; what nobody takes is counted
@@ -238,6 +263,9 @@ class Census:
         few = {name: count.answering.difference(places.holders(name)) for name in held if len(held[name]) < COPIES}
         await self._ask(few, held, count.answering)
         await self._read(held, count)
+        for guest in sorted(count.guests):
+            if names := [name for name, having in held.items() if not having]:
+                await self._rescue(guest, names, held, count)
         for owner, name in waiting:
             count.chunks += name is not None
             if name is None:
@@ -290,9 +318,24 @@ class Census:
 
         by_node: dict[NodeId, list[bytes]] = defaultdict(list)
         for name, having in held.items():
-            for node_id in count.readers(having):
+            for node_id in count.readers(having, count.answering):
                 by_node[node_id].append(name)
         async with trio.open_nursery() as nursery:
             for node_id, names in by_node.items():
                 for shared in [iter(names)] * READ_AT_ONCE:
                     nursery.start_soon(read, node_id, shared)
+
+    async def _rescue(self, guest: NodeId, names: list[bytes], held: Mapping[bytes, set[NodeId]], count: Count) -> None:
+        """Give trusted nodes those of these chunks that a guest has."""
+        count.guests.remove(guest)
+        try:
+            told = await self._peers.call(guest, GUEST_ASK, Named(tuple(names)), deadline=trio.current_time() + ASK_S)
+        except FreecloudError:
+            return
+        for name in compress(names, told.held):
+            deadline = trio.current_time() + GIVE_S
+            await self._spread(name, held[name], set(count.answering), count.answering, (guest,))
+            count.rescued += bool(held[name])
+            if trio.current_time() >= deadline:
+                return
+        count.guests.add(guest)

@@ -26,7 +26,7 @@ from mesh.errors import DamagedError, FreecloudError, MissingError
 from mesh.job import Jobs
 from mesh.names import NodeId
 from mesh.peers import Peers
-from storage.chunk_calls import NAMES_MAX, FetchChunk
+from storage.chunk_calls import NAMES_MAX, VOUCH, FetchChunk
 from storage.guest_calls import (
     GUEST_ASK,
     GUEST_DROP,
@@ -316,7 +316,17 @@ class GuestCopies:
         while len(names) >= NAMES_MAX:
             deadline = trio.current_time() + ASK_S
             names = (await self._peers.call(guest, GUEST_LIST, FetchChunk(after), deadline=deadline)).names
-            needless = [name for name in names if name not in needed or ranked(name, places.guests)[0] != guest]
+            moved = [name for name in names if name in needed and ranked(name, places.guests)[0] != guest]
+            needless = [name for name in names if name not in needed]
+            needless += [name for name in moved if await self._is_vouched_for(name, places)]
             if needless:
-                await self._peers.call(guest, GUEST_DROP, Named(tuple(needless)), deadline=deadline)
+                await self._peers.call(guest, GUEST_DROP, Named(tuple(needless)), deadline=trio.current_time() + ASK_S)
             after = max(names, default=after)
+
+    async def _is_vouched_for(self, name: bytes, places: Places) -> bool:
+        """Whether a trusted node has just read it: else the guest's copy may be the last one."""
+        for node_id in filter(self._is_here, places.holders(name)):
+            with suppress(FreecloudError):  # the next one
+                await self._peers.call(node_id, VOUCH, FetchChunk(name), deadline=trio.current_time() + ASK_S)
+                return True
+        return False

@@ -34,7 +34,7 @@ async def _follow(services: Services, emit: Emit[FilesChecked], *, reads: bool) 
             await emit(_document(services, count, done=False))
             tell_at = trio.current_time() + TELL_EVERY_S
 
-    count = await services.census.take(counted, lambda having: having if reads else set())
+    count = await services.census.take(counted, lambda having, _: having if reads else set())
     await emit(_document(services, count, done=True))
 
 

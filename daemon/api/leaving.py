@@ -63,6 +63,8 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
         if left["empty"] and member.trusted and is_draining:
             left["pieces"] = (await services.census.spare(member.node_id)).left
             left["empty"] = not left["pieces"]
+        elif left["empty"] and is_draining:
+            await services.census.take()  # what a guest alone has is brought back
         if left["pieces"]:
             await emit(told := left)
             # Nothing signals that another node has room again.
@@ -94,8 +96,10 @@ def _left_on(services: Services, member: Member) -> NodeLeaving:
     others = {other.node_id for other in others_in(state)} - {member.node_id}
     held = [] if table is None else [table.holders(at) for at in range(len(table.places))]
     # Where there are fewer nodes than copies it stays a holder to the end, and all others have everything as well.
-    enough = min(COPIES, len(others))
-    partitions = sum(member.node_id in holders and len(others.intersection(holders)) < enough for holders in held)
+    # A node that is full is not waited for, as long as a removal would do without it.
+    takers = others - {node_id for node_id, offer in state.layout.offers.items() if not offer.takes}
+    beside = [others.intersection(holders) for holders in held if member.node_id in holders]
+    partitions = sum(len(some) < max(min(ENOUGH, len(others)), min(COPIES, len(takers | some))) for some in beside)
     groups = len(list(_moving_from(services, member)))
     return {
         "name": member.name,
@@ -116,7 +120,7 @@ async def remove_node(call: Call) -> NodeRemoved:
         raise RefusedError(
             f"{member.name} is this node, and cannot remove itself",
             why="it could not tell how that ended",
-            hint="stop it with `freecloud down`, then remove it on another node",
+            hint="remove it on another node while it runs, so that it can hand over; then `freecloud down`",
             code="member.self",
         )
     relies_on: frozenset[NodeId] = frozenset()
@@ -225,7 +229,9 @@ async def _leave_the_pieces(services: Services, member: Member) -> frozenset[Nod
     Raises:
         RefusedError: Some have too few other copies still, or there are too many to see to them at once.
     """
-    if not member.trusted:
+    if not member.trusted:  # what it alone has is brought back, but it has no way to make itself needed
+        with trio.move_on_after(COUNT_S), suppress(UnavailableError):
+            await services.census.take()
         return frozenset()
     why = f"they were not all counted and copied within {COUNT_S:g} s"
     with trio.move_on_after(COUNT_S):

@@ -166,3 +166,19 @@ def test_who_listens_on_the_wire_to_it_hears_nothing(mesh: Cluster, tmp_path: Pa
         pytest.skip("not allowed to listen on the wire")
     assert sum(map(len, sealed)) > 1000
     assert not any(found_in(flow, WORDS) for flow in sealed)
+
+
+@pytest.mark.parametrize("way", [["drain", "guest", "--wait"], ["remove", "guest"]], ids=["drain", "remove"])
+def test_what_it_alone_has_is_brought_back_before_it_goes(mesh: Cluster, tmp_path: Path, way: list[str]) -> None:
+    first, content = start_eager(mesh), os.urandom(3 << 20)
+    guest = add_guest(mesh)
+    (tmp_path / "novel").write_bytes(content)
+    assert first.run("storage", "upload", str(tmp_path / "novel")).status == 0
+    wait_until("it has all", lambda: (told := first.client.get("/v1/files"))["on_guests"] == told["pieces_here"])
+    first.kill_daemon()
+    shutil.rmtree(first.home / "chunks")
+    assert first.up().status == 0
+    wait_until("it is seen again", lambda: seen_by(first, "guest")["state"] == "alive")
+    assert first.run("nodes", *way).status == 0
+    guest.destroy()
+    assert b"".join(first.client.content("GET", "/v1/buckets/files/novel")) == content

@@ -35,7 +35,7 @@ def services_of(
 ) -> Services:
     """As the first of these members sees them."""
     state = SimpleNamespace(
-        layout=SimpleNamespace(table=table),
+        layout=SimpleNamespace(table=table, offers={}),
         active_members=lambda: {each.node_id: each for each in members},
         members={each.node_id: each for each in members},
         assignments={},
@@ -153,3 +153,10 @@ async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_n
     services.census.spare = endless
     with pytest.raises(RefusedError, match="not all counted"):
         await _leave_the_pieces(services, MEMBERS[4])
+
+
+def test_a_node_that_is_full_is_not_waited_for() -> None:
+    services: Any = services_of(settled(MEMBERS[:3]), MEMBERS[:4])
+    assert _left_on(services, MEMBERS[2])["partitions"] == PARTITIONS
+    services.ledger.state.layout.offers[MEMBERS[3].node_id] = SimpleNamespace(takes=False)
+    assert _left_on(services, MEMBERS[2])["empty"]

@@ -35,7 +35,7 @@ class Kept:
     census: Census
     names: list[bytes]
     notes: list[str]
-    members: set[NodeId]
+    members: dict[NodeId, int]
 
     def lose(self, *numbers: int) -> None:
         for number in numbers:
@@ -55,7 +55,7 @@ async def kept_by(folder: Path, count: int) -> AsyncIterator[Kept]:
         with trio.fail_after(60):
             while me.copies.late_bytes or not all(node.holds(name) for node in nodes[:3] for name in names):
                 await trio.testing.wait_all_tasks_blocked(0.01)
-        members = {node.id for node in nodes}
+        members = {node.id: 1 for node in nodes}
         census = Census(
             files,
             me.copies,
@@ -63,6 +63,7 @@ async def kept_by(folder: Path, count: int) -> AsyncIterator[Kept]:
             places=lambda: mesh.places(me.id),
             members=lambda: members,
             here=lambda: [node.id for node in nodes if node.id not in mesh.away],
+            guests=tuple,
             jobs=Jobs(),
             note=lambda kind, text: notes.append(text),
         )
@@ -95,7 +96,7 @@ async def test_of_two_that_were_spared_the_second_is_counted_again_when_the_firs
         assert not (await kept.census.spare(first.id)).left
         assert first.id in (await kept.census.spare(second.id)).relies_on, "or both could go at the same moment"
         kept.lose(0, 1)  # as what was put since, on those two alone
-        kept.members.remove(first.id)
+        del kept.members[first.id]
         assert not (await kept.census.spare(second.id)).left
         assert all(map(staying.holds, kept.names))
 
@@ -123,8 +124,29 @@ async def test_who_has_all_copies_read_is_told_of_those_that_cannot_be(tmp_path:
     async with kept_by(tmp_path, 3) as kept:
         for number, told in enumerate([(1, 0), (1, 0), (0, 1)]):
             spoil(kept, number, how)
-            count = await kept.census.take(readers=set)
+            count = await kept.census.take(readers=lambda having, _: having)
             assert (count.short, count.lost, len(count.answering)) == (*told, 3)
+
+
+async def test_who_was_stopped_is_not_spared_for_rotten_copies(tmp_path: Path) -> None:
+    async with kept_by(tmp_path, 3) as kept:
+        for number in (0, 2):
+            spoil(kept, number, "rotten")
+        kept.mesh.away.add(kept.nodes[1].id)
+        assert (await kept.census.spare(kept.nodes[1].id)).left == 1
+
+
+@pytest.mark.parametrize("news", ["a count", "a start"])
+async def test_who_was_spared_is_counted_again_after_news_of_the_others(tmp_path: Path, news: str) -> None:
+    async with kept_by(tmp_path, 3) as kept:
+        assert not (await kept.census.spare(kept.nodes[1].id)).left
+        kept.lose(0)
+        if news == "a count":
+            await kept.census.take()
+        else:
+            kept.members[kept.nodes[0].id] += 1
+        assert not (await kept.census.spare(kept.nodes[1].id)).left
+        assert all(map(kept.nodes[0].holds, kept.names))
 
 
 async def test_who_stood_in_hands_over_what_no_table_gives_it(tmp_path: Path) -> None:

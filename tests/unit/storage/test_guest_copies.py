@@ -122,6 +122,15 @@ async def test_what_no_file_needs_is_not_given_and_goes_and_so_does_what_another
         assert made.held() == sorted(NAMES[2:])
 
 
+async def test_the_last_copy_stays_with_a_guest_that_is_not_to_have_it(tmp_path: Path) -> None:
+    async with scene(tmp_path, 2) as made:
+        for shelf in made.shelves:
+            shelf.put(NAMES[0], SEALED[0])
+        made.keeper.shelf.delete(NAMES[0])
+        await made.copies.clean()
+        assert made.held() == [NAMES[0]] * 2
+
+
 async def test_a_guest_that_is_full_takes_nothing_and_is_no_liar(tmp_path: Path) -> None:
     async with scene(tmp_path, is_full=True) as made:
         assert not await made.copies.round()

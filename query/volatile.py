@@ -20,9 +20,10 @@ from query.bound import (
     BoundValues,
     Choice,
     Constant,
+    Derived,
     OnlyValue,
 )
-from query.bound_parts import all_parts, rewritten
+from query.bound_parts import all_parts, relations_of, rewritten
 from query.types import BOOL, INT4
 
 VOLATILE = frozenset(
@@ -39,7 +40,7 @@ def is_volatile(value: Bound) -> bool:
     """Whether it calls one of those."""
     return any(
         (isinstance(part, Apply) and part.function in VOLATILE)
-        or (isinstance(part, OnlyValue | ArrayOfRows) and gives_volatile(part.query))
+        or (isinstance(part, OnlyValue | ArrayOfRows) and (gives_volatile(part.query) or draws_rows(part.query)))
         for part in all_parts(value)
     )
 
@@ -47,6 +48,18 @@ def is_volatile(value: Bound) -> bool:
 def gives_volatile(query: BoundQuery) -> bool:
     """Whether one of its columns does."""
     return any(map(is_volatile, _columns(query)))
+
+
+def draws_rows(query: BoundQuery) -> bool:
+    """Whether one of those decides which rows it finds, as in ORDER BY random() LIMIT 1."""
+    if any(is_volatile(key.expression) for key in query.order):
+        return True
+    if not isinstance(body := query.body, BoundSelect):
+        return False
+    within = (each.query for each in relations_of(body.source) if isinstance(each, Derived))
+    return (body.where is not None and is_volatile(body.where)) or any(
+        gives_volatile(each) or draws_rows(each) for each in within
+    )
 
 
 def _columns(query: BoundQuery) -> Iterator[Bound]:

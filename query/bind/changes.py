@@ -39,6 +39,7 @@ from query.parse.written_queries import written as as_text
 from query.resolution.casts import Context as Occasion
 from query.resolution.types import format_type
 from query.types import BOOL, INT8, OID, REGCLASS, TEXT, TID
+from query.volatile import draws_rows
 
 EXCLUDED = "excluded"
 
@@ -306,6 +307,8 @@ class ChangeBinder(ThroughViews):
 
     def _each_column(self, query: BoundQuery) -> list[Bound]:
         """The columns of a query of one row, each as a value of its own."""
+        if len(query.outputs) > 1 and draws_rows(query):
+            raise unsupported("SET of several columns from a query whose rows a volatile function decides")
         found: list[Bound] = []
         for place, output in enumerate(query.outputs):
             source, columns = self.columns_of(query)

@@ -131,6 +131,9 @@ class Binder(Sources, Grouping):
         second = self.query(query.body.right, inner)
         if isinstance(second.body, BoundSelect) and second.body.is_grouped and speaks_of(each.name, query.body.right):
             raise no_aggregates(query.body.right)
+        is_distinct = isinstance(second.body, BoundSelect) and second.body.distinct
+        if is_distinct and query.body.all and speaks_of(each.name, query.body.right):  # SQLite recurses row by row
+            raise unsupported("DISTINCT behind UNION ALL of a recursive query", position=each.at + 1)
         body = self._set(BoundSet("union", query.body.all, first, second), query.body.at)
         for place, (before, behind) in enumerate(zip(first.outputs, body.outputs, strict=True), 1):
             if before.type not in (behind.type, UNKNOWN):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 import msgpack
 
@@ -14,6 +15,7 @@ from query.bound import (
     Bound,
     BoundQuery,
     BoundSelect,
+    Choice,
     ColumnOf,
     ComparedWith,
     ComparedWithItems,
@@ -30,6 +32,7 @@ from query.emit import columns
 from query.emit.elements import make_array
 from query.emit.expressions import NATIVE_EQUALITY, Expressions
 from query.emit.functions import Needed, sql_name
+from query.emit.guards import may_fail
 from query.emit.scaled import COMPUTED, POWER_MAX, SCALED, Whole, combined
 from query.errors import SqlError, unsupported
 from query.functions.aggregates import HIGH, LOW
@@ -90,6 +93,8 @@ class Aggregates(Expressions):
                 return self._window(value)
             case Grouped():
                 return "0"  # without grouping sets all rows are grouped by all of them
+            case HasRows() if value.query.offset is not None:  # SQLite would drop a DISTINCT
+                return f"(EXISTS (SELECT 1 FROM ({self.query(value.query)})))"
             case HasRows():
                 return f"(EXISTS ({self.query(value.query)}))"
             case OnlyValue():
@@ -109,6 +114,9 @@ class Aggregates(Expressions):
         if not isinstance(found, Aggregate):
             raise unsupported(f"aggregate {value.function}")
         filtered = "" if value.filter is None else f" FILTER (WHERE {self.condition(value.filter)})"
+        if over and value.filter is not None and any(map(may_fail, value.arguments)) and not is_volatile(value.filter):
+            guarded = (Choice(each.type, ((value.filter, each),), None, each.typmod) for each in value.arguments)
+            value = replace(value, arguments=tuple(guarded))  # SQLite computes them for all rows
         if value.distinct and not over:
             return self._distinct_aggregate(value, found) + filtered
         in_parts = not is_volatile(value)  # each part would call it anew
@@ -122,7 +130,7 @@ class Aggregates(Expressions):
             assert found.finish is not None, "parts are put together"
             parts = (f"{_with(part, texts, '', order)}{filtered}{over}" for part in found.parts)
             return self.named(f"{value.function} finish", found.finish, *parts)
-        if found.text:
+        if found.text and not (over and "group_concat" in found.text):  # SQLite's is wrong about empty texts then
             return _with(found.text, texts, "", order) + filtered + over
         types = tuple(argument.type for argument in value.arguments) if found.typed else ()
         called = sql_name(value.function + (" over" if over else ""), types)

@@ -12,19 +12,21 @@ from dataclasses import replace
 
 from mesh.dataclass import dataclass
 from query import types
-from query.bound import Bound, BoundSource, ColumnOf, Constant, Joined
+from query.bound import Bound, BoundSource, Choice, ColumnOf, Constant, Joined
 from query.bound_changes import BoundChange, OnConflict
 from query.bound_parts import common_uses
 from query.catalog import Catalog
 from query.definitions import Column, Table
 from query.emit.expressions import stored_name
 from query.emit.functions import Functions
+from query.emit.guards import guarded
 from query.emit.literals import literal
 from query.emit.queries import Emitter
 from query.functions.library import Scalar
 from query.store.columns import compared
 from query.store.numerics import key_of, scale_of, scaled
 from query.types import Value
+from query.volatile import is_volatile
 
 SCALED = Scalar(scaled)
 KEY_OF = Scalar(key_of)
@@ -82,9 +84,10 @@ class ChangeEmitter(Emitter):
         table = self._catalog.table(change.table)
         live = [column for column in (change.into or table).columns if not column.dropped]
         common = self._common(change.common, common_uses(change)) if change.common else ""
-        rows = "" if change.rows is None else f" FROM {self._source(change.rows)}"
+        whole, wanted = guarded(change.rows, change.where)
+        rows = "" if whole is None else f" FROM {self._source(whole)}"
         self._others = _sources_of(change.rows) - {change.source}
-        where = "" if change.where is None else f" WHERE {self.condition(change.where)}"
+        where = "" if wanted is None else f" WHERE {self.condition(wanted)}"
         self._stored[change.source] = table
         if change.kind == "delete":
             listed = [f"r{change.source}._id", f"r{change.source}._stamp", *_own_columns(live, change.source)]
@@ -199,8 +202,9 @@ class ChangeEmitter(Emitter):
                 lookups.append((f"SELECT r{source}._id{scan}{match}", self.inputs))
                 continue
             wanted = "1" if conflict.where is None else self.text(conflict.where)
-            updated = replace(change, kind="update", values=conflict.values)
+            updated = replace(change, kind="update", values=_if_wanted(conflict))
             text = self._new_rows(updated, live, scan, match, [wanted])
+            self._refuse_anew(text, "ON CONFLICT")
             lookups.append((_with(common, text), self.inputs))
         self._excluded = 0
         return WrittenConflict(tuple(lookups), conflict.values is not None)
@@ -223,6 +227,14 @@ class ChangeEmitter(Emitter):
             if index.unique and all(numbers) and (not wanted or index.oid in wanted):
                 found.append((numbers, index.stored_where))
         return [([table.columns[number - 1] for number in numbers], where) for numbers, where in found]
+
+
+def _if_wanted(conflict: OnConflict) -> tuple[tuple[int, Bound], ...]:
+    """The values of DO UPDATE, not computed for a row that its WHERE leaves alone."""
+    values, where = conflict.values or (), conflict.where
+    if where is None or is_volatile(where):
+        return values
+    return tuple((number, Choice(value.type, ((where, value),), None, value.typmod)) for number, value in values)
 
 
 def _with(common: str, text: str) -> str:

@@ -12,6 +12,7 @@ from query.definitions import Column
 from query.functions.library import Scalar
 from query.store.numerics import SCALE_SIGNS, key_of, scale_of, text_of, unscaled
 from query.types import NUMERIC, Value
+from query.values.numerics import EXACT
 
 UNSCALED = Scalar(unscaled)
 TEXT_OF = Scalar(text_of)
@@ -53,7 +54,7 @@ def bound(text: str, digits: int, operator: str) -> Value:
     number = Decimal(text)
     if number.is_infinite():
         return ABOVE if number > 0 else BELOW
-    scaled = number.scaleb(digits)
+    scaled = number.scaleb(digits, EXACT)
     whole = scaled.to_integral_value(ROUND_CEILING if operator in ("<", ">=") else ROUND_FLOOR)
     if operator in ("=", "<>") and whole != scaled:
         return float(whole) + 0.5 if abs(whole) < 2**52 else ABOVE

@@ -8,6 +8,7 @@ from hashlib import sha256
 
 from query import types
 from query.bound import (
+    Aggregated,
     Among,
     Apply,
     ArrayOfItems,
@@ -28,6 +29,7 @@ from query.bound import (
     Reread,
     RowOf,
     Sorting,
+    Windowed,
 )
 from query.bound_parts import all_parts
 from query.catalog import Catalog
@@ -35,6 +37,7 @@ from query.definitions import Column, Table
 from query.emit import columns
 from query.emit.elements import each_element, make_array, reread
 from query.emit.functions import Functions, Needed, sql_name
+from query.emit.guards import may_fail
 from query.emit.literals import literal
 from query.errors import SqlError, unsupported
 from query.functions.all import find
@@ -87,7 +90,7 @@ class Expressions:
             case Relabel() | Failing():
                 return self.text(value.operand)
             case Logic():
-                if value.operator == "not" or not any(map(_may_fail, value.operands[1:])):
+                if value.operator == "not" or not any(map(may_fail, value.operands[1:])):
                     return self.condition(value)
                 return self._in_order(value)
             case IsWhat():
@@ -191,9 +194,9 @@ class Expressions:
         items = [self.text(item) for item in value.items]
         if len(items) == 1:
             return items[0]
-        if value.type != types.NUMERIC and all(map(_is_known, value.items)):
+        if all(map(_is_known, value.items)) and self.key_of("v", value.type) == "v":
             return f"{'max' if value.greatest else 'min'}({', '.join(items)})"
-        if any(isinstance(item, Apply) and item.function == "value_aside" for item in value.items):
+        if any(map(_has_to_stay, all_parts(value))):
             return self._extreme_in_place(value, items)
         rows = " UNION ALL ".join(f"SELECT {item} AS v" for item in items)
         key = self.key_of("v", value.type)
@@ -201,7 +204,7 @@ class Expressions:
         return f"(SELECT v FROM ({rows}) WHERE v IS NOT NULL ORDER BY {key}{direction} LIMIT 1)"
 
     def _extreme_in_place(self, value: Extreme, items: Sequence[str]) -> str:
-        """Without a query, which SQLite computes once for all rows unless it speaks of a column."""
+        """The first that no later one beats."""
         keys, beats = [self.key_of(item, value.type) for item in items], ">" if value.greatest else "<"
         branches = []
         for place, item in enumerate(items):
@@ -317,8 +320,7 @@ class Expressions:
         return f"{text}{direction} NULLS {'FIRST' if key.nulls_first else 'LAST'}"
 
     def _sorted(self, value: Bound) -> str:
-        column = self._definition(value)
-        if column is not None and column.type == types.NUMERIC and isinstance(value, ColumnOf):
+        if columns.scale(self._definition(value)) is not None and isinstance(value, ColumnOf):
             return self.raw(value)
         return self.key(value)
 
@@ -328,14 +330,9 @@ def stored_name(column: int) -> str:
     return f"c{column}" if column else "_id"
 
 
-def _may_fail(value: Bound) -> bool:
-    """Whether it can end in an error: all that SQLite does not do by itself."""
-    for part in all_parts(value):
-        if isinstance(part, Apply):
-            does = find(part.function)
-            if not isinstance(does, Inline) or does.otherwise is not None:
-                return True
-    return False
+def _has_to_stay(part: Bound) -> bool:
+    """Whether a query around it would take it for an aggregate of its own, or compute it once for all rows."""
+    return isinstance(part, Aggregated | Windowed) or (isinstance(part, Apply) and part.function == "value_aside")
 
 
 def _is_known(value: Bound) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from mesh.dataclass import dataclass
 from query.functions.library import Aggregate, Rows, Scalar
 from query.types import Value
+from query.volatile import VOLATILE
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,11 @@ def sql_name(function: str, types: tuple[int, ...] = ()) -> str:
     """What a function of the library is called in SQLite: `sum(int4)` has letters that a name cannot have."""
     plain = "".join(letter if letter.isalnum() else "_" for letter in function)
     return "_".join(("pg", plain, *map(str, types)))
+
+
+def calls_volatile(text: str) -> bool:
+    """Whether this text for SQLite may give other rows each time."""
+    return any(f"{sql_name(function)}(" in text for function in VOLATILE)
 
 
 Plain = Callable[..., Value]

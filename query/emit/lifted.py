@@ -18,14 +18,17 @@ from query.bound import (
     BoundSet,
     BoundSource,
     ColumnOf,
+    ComparedWith,
+    ComparedWithItems,
     Constant,
     Derived,
     Grouped,
     Joined,
     Output,
+    RowOf,
     Windowed,
 )
-from query.bound_parts import relations_of, rewritten
+from query.bound_parts import all_parts, relations_of, rewritten
 from query.types import INT8
 from query.volatile import is_volatile
 
@@ -64,7 +67,7 @@ class _Lifted:
 
     def _is_own(self, value: object) -> bool:
         """Whether it is one of the query's own columns, groupings, aggregates or windows."""
-        if isinstance(value, ColumnOf):
+        if isinstance(value, ColumnOf | RowOf):
             return value.source in self._own
         if isinstance(value, Grouped):
             return all(item in self._group for item in value.items)
@@ -87,15 +90,26 @@ class _Lifted:
         return replace(value, partition=partition, order=order)
 
 
+def compares(query: BoundQuery, body: BoundSelect, kind: type[Aggregated | Windowed]) -> bool:
+    """Whether one of these stands in ANY or ALL: that becomes a query, and SQLite would take it for that one's own."""
+    having = () if body.having is None else (body.having,)
+    values = (*body.targets, *having, *body.distinct_on, *(key.expression for key in query.order))
+    compared = (
+        part for value in values for part in all_parts(value) if isinstance(part, ComparedWith | ComparedWithItems)
+    )
+    return any(isinstance(part, kind) for each in compared for part in all_parts(each))
+
+
 def lifted(query: BoundQuery, body: BoundSelect, source: int) -> BoundQuery:
     """The same query in two steps.
 
     Args:
-        body: The query's, that has grouping sets, or functions that give rows behind groups or windows.
+        body: The query's, that has grouping sets, or functions that give rows behind groups or windows, or `compares`.
         source: A number that no relation has.
     """
-    step = _Lifted(body, source, windows=body.rows is not None)
-    having = None if body.rows is not None else rewritten(body.having, step)
+    windows = body.rows is not None or compares(query, body, Windowed)
+    step = _Lifted(body, source, windows=windows)
+    having = None if windows else rewritten(body.having, step)
     around = BoundSelect(
         rewritten(body.targets, step), None, having, distinct=body.distinct,
         distinct_on=rewritten(body.distinct_on, step),
@@ -104,7 +118,7 @@ def lifted(query: BoundQuery, body: BoundSelect, source: int) -> BoundQuery:
     rows = rewritten(body.rows, step)
     targets = tuple(step.inner) or (Constant(around.targets[0].type if around.targets else 23, None),)
     plain = replace(body, targets=targets, distinct=False, distinct_on=(), rows=None)
-    inner = _query(plain) if body.rows is not None else _sets(replace(plain, having=None))
+    inner = _query(plain) if windows else _sets(replace(plain, having=None))
     found: BoundSource = Derived(source, inner)
     if rows is not None:
         found = Joined("cross", found, rows, None)
@@ -127,10 +141,10 @@ def with_keys_computed(query: BoundQuery, body: BoundSelect, source: int) -> Bou
     own, inner = set(sources_of(body.source)), list(filter(is_volatile, body.group))
 
     def column(part: Any) -> Any:
-        if isinstance(part, ColumnOf) and part.source in own and part not in inner:
+        if isinstance(part, ColumnOf | RowOf) and part.source in own and part not in inner:
             inner.append(part)
         if isinstance(part, Aggregated):  # what that calls is no key, however it looks
-            return rewritten(part, lambda each: column(each) if isinstance(each, ColumnOf) else None)
+            return rewritten(part, lambda each: column(each) if isinstance(each, ColumnOf | RowOf) else None)
         return ColumnOf(part.type, source, inner.index(part) + 1, part.typmod) if part in inner else None
 
     around, order = rewritten((replace(body, source=None, where=None), query.order), column)
@@ -159,12 +173,13 @@ def sorted_first(query: BoundQuery, body: BoundSelect, found: int, ordered: int)
         order=order, limit=query.limit, with_ties=query.with_ties,
         offset=query.offset or Constant(INT8, 0),  # or SQLite would make one query of the two
     )  # fmt: skip
-    return BoundQuery(BoundSelect(targets, Derived(ordered, cut)), query.outputs)
+    return BoundQuery(BoundSelect(targets, Derived(ordered, cut)), query.outputs, offset=Constant(INT8, 0))
 
 
 def _sets(body: BoundSelect) -> BoundQuery:
     """A query for each of the grouping sets."""
-    assert body.groups is not None, "it has them"
+    if body.groups is None:
+        return _query(body)
     found = None
     for places in body.groups:
         kept = [body.group[place] for place in places]

@@ -31,8 +31,9 @@ from query.bound import (
     Zipped,
 )
 from query.bound_parts import all_parts, common_uses
-from query.emit.functions import Functions, sql_name
-from query.emit.lifted import lifted, sorted_first, sources_of, with_keys_computed, without_doubles
+from query.emit.functions import Functions, calls_volatile, sql_name
+from query.emit.guards import guarded
+from query.emit.lifted import compares, lifted, sorted_first, sources_of, with_keys_computed, without_doubles
 from query.emit.literals import literal
 from query.emit.rows_beside import RowsBeside
 from query.errors import SqlError, unsupported
@@ -90,12 +91,12 @@ class Emitter(RowsBeside):
         """The same query, as SQLite can do it."""
         if isinstance(query.body, BoundSelect) and any(map(is_volatile, query.body.group)):
             query = with_keys_computed(query, query.body, self._new_source())
-        if isinstance(query.body, BoundSelect) and _needs_steps(query.body):
+        if isinstance(query.body, BoundSelect) and _needs_steps(query, query.body):
             query = lifted(query, query.body, self._new_source())
         if not isinstance(body := query.body, BoundSelect):
             return query
         if body.distinct:
-            return without_doubles(query, body, self._new_source()) if _has_keys(query) else query
+            return without_doubles(query, body, self._new_source()) if _has_keys(query) or query.with_ties else query
         if (query.order or body.distinct_on) and not (query.locked or body.rows) and gives_volatile(query):
             return sorted_first(query, body, self._new_source(), self._new_source())
         return query
@@ -155,12 +156,13 @@ class Emitter(RowsBeside):
                 if each.materialized is not None
                 else uses[each.number] > 1 + each.recursive or bool(each.query.locked) or None
             )
-            if not each.recursive and gives_volatile(each.query):
-                is_kept = True
-            hint = "" if is_kept is None else "MATERIALIZED " if is_kept else "NOT MATERIALIZED "
             if each.recursive:
                 self._with[each.number] = ""  # nobody else can name it before it is there
-            self._with[each.number] = f"w{each.number}({columns}) AS {hint}({self.query(each.query)})"
+            rows = self.query(each.query)
+            if not each.recursive and calls_volatile(rows):
+                is_kept = True
+            hint = "" if is_kept is None else "MATERIALIZED " if is_kept else "NOT MATERIALIZED "
+            self._with[each.number] = f"w{each.number}({columns}) AS {hint}({rows})"
             written.append(self._with[each.number])
         recursive = "RECURSIVE " if any(each.recursive for each in common) else ""
         return f"WITH {recursive}{', '.join(written)} "
@@ -169,12 +171,12 @@ class Emitter(RowsBeside):
 
     def _select(self, body: BoundSelect, more: Callable[[], Sequence[str]] = tuple) -> str:
         """SELECT without what is behind its groups; `more` gives further columns, once it is known how tables lie."""
-        whole = body.source
+        whole, wanted = guarded(body.source, body.where)
         if body.rows is not None:
             whole = body.rows if whole is None else Joined("cross", whole, body.rows, None)
         source = "" if whole is None else f" FROM {self._source(whole)}"
         targets = [f"{self.text(target)} AS c{place}" for place, target in enumerate(body.targets, 1)]
-        where = "" if body.where is None else f" WHERE {self.condition(body.where)}"
+        where = "" if wanted is None else f" WHERE {self.condition(wanted)}"
         keys = [self.key(value) for value in body.group if not _is_constant(value)]
         group = f" GROUP BY {', '.join(keys) or 'NULL'}" if body.group else ""  # a number would be a column's
         having = "" if body.having is None else f" HAVING {self.condition(body.having)}"
@@ -191,6 +193,8 @@ class Emitter(RowsBeside):
         body = query.body
         if not isinstance(body, BoundSelect):
             raise unsupported("WITH TIES behind UNION")
+        if body.distinct_on and query.with_ties:
+            raise unsupported("WITH TIES behind DISTINCT ON")
         condition = "n = 1"
         if not body.distinct_on:
             assert query.limit is not None, "without a limit there are no ties"
@@ -338,9 +342,11 @@ def _has_keys(query: BoundQuery) -> bool:
     return not all(_sorts_as_it_is(output.type) for output in query.outputs)
 
 
-def _needs_steps(body: BoundSelect) -> bool:
+def _needs_steps(query: BoundQuery, body: BoundSelect) -> bool:
     """Whether SQLite cannot do it in one: `lifted` tells."""
-    if body.groups is not None:
+    if body.groups is not None or (body.is_grouped and compares(query, body, Aggregated)):
+        return True
+    if compares(query, body, Windowed):
         return True
     return body.rows is not None and (body.is_grouped or any(map(_has_window, body.targets)))
 

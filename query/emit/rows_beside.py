@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from query.bound import ColumnOf, Derived, FunctionScan, Zipped
+from query.bound import ColumnOf, Derived, FunctionScan, RowOf, Zipped
 from query.emit.aggregates import PACKED, Aggregates
-from query.emit.functions import InnerQuery, Needed, Together, sql_name
+from query.emit.functions import InnerQuery, Needed, Together, calls_volatile, sql_name
 from query.emit.literals import literal
 from query.errors import unsupported
 from query.functions.library import Inline, Rows, Scalar
@@ -47,7 +47,14 @@ class RowsBeside(Aggregates):
     def _column(self, value: ColumnOf) -> str:
         if self._around is None or not value.source or value.source in self._declared:
             return super()._column(value)
-        text = self._around.text(value)
+        return self._passed_in(self._around.text(value))
+
+    def _row(self, value: RowOf) -> str:
+        if self._around is None or not value.source or value.source in self._declared:
+            return super()._row(value)
+        return self._passed_in(self._around.text(value))  # there it is known whether a join has found one
+
+    def _passed_in(self, text: str) -> str:
         if text not in self._passed:
             self._passed.append(text)
         return f"{MARK}{self._passed.index(text)}{MARK}"
@@ -62,6 +69,7 @@ class RowsBeside(Aggregates):
             known = self._all_with().values()
             if not all(known) or MARK in "".join(known):
                 raise unsupported("LATERAL with a query of WITH that speaks of itself, or of rows around it")
+            self._refuse_anew(text, "LATERAL")
             text = f"WITH {', '.join(known)} SELECT * FROM ({text})"
             inner.inputs = max(inner.inputs, self.inputs)
         if not inner._passed:
@@ -74,6 +82,14 @@ class RowsBeside(Aggregates):
         called = f"pg_rows_of_{width}"
         self.functions.setdefault(called, Needed(called, InnerQuery(width), arity=2))
         return f"{called}({literal(text)}, {packed}) AS r{source.source}"
+
+    def _refuse_anew(self, text: str, place: str) -> None:
+        """A statement of its own computes the queries of WITH anew that it reads, and these have to be the same."""
+        for number, common in reversed(self._all_with().items()):
+            if f"w{number} AS r" in text:
+                if calls_volatile(common):
+                    raise unsupported(f"{place} that reads a query of WITH which calls a volatile function")
+                text += common
 
     def _all_with(self) -> dict[int, str]:
         return {**(self._around._all_with() if self._around is not None else {}), **self._with}

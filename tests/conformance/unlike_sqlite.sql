@@ -1,0 +1,74 @@
+-- Tables
+create sequence s; create table a (id int primary key, g int not null, t text, n numeric, p numeric(10,2), d date, ts timestamp, j jsonb, ar int[], f float8, iv interval)
+insert into a values (1,1,'x',1.00,1.50,'2020-01-01','2020-01-01','{"a":1}','{1,2}',1.5,'1 day'),(2,1,'y',1.0,2.50,'2020-01-02','2020-01-02','{"a":2}','{10}',2,'24 hours'),(3,2,null,10,10,'2020-01-05','2020-01-05','{"a":1.0}','{}',null,'1 hour'),(4,3,'x',null,null,null,null,null,null,3,null)
+create table b (id int primary key, aid int not null, q int not null, p numeric(10,2), t text); insert into b values (1,1,5,1.5,'k'),(2,1,7,3,'l'),(3,2,1,2.5,null),(4,9,2,null,'m')
+create table u (id serial primary key, k uuid default gen_random_uuid(), e text, v int default 0, p numeric(10,2)); create unique index on u (lower(e))
+create table kv(id int primary key,k text,v text); insert into kv values (1,'age','1'),(2,'name','bob'),(3,'age','3')
+
+-- Answered as PostgreSQL does
+select b, nextval('s') from a left join b on b.aid=a.id order by a.id,b.id
+select to_jsonb(b), random()<2 from a left join b on b.aid=a.id order by a.id,b.id
+select json_agg(b order by b.id), random()<2 from a left join b on b.aid=a.id group by 2
+insert into u(id,e,v) select nextval('s'),id::text,nextval('s') from a order by a.id returning id,v
+create view v as select id,random() r from a order by id; select count(*) from v where r=r
+select g, greatest(count(*),1) from a group by g
+select id, greatest(id-lag(id) over (order by id),0) from a
+select id, least(row_number() over (order by id),2) from a
+select g from a group by g having count(*) >= all (select count(*) from a group by g)
+select g from a group by g having 'x' = any(array_agg(t))
+select g, 'x' <> all(array_agg(t)), count(*) > any(array[1,5]) from a group by g
+select greatest(array[2],array[1,5]), greatest('{"a":10}'::jsonb,'{"a":9}')
+select id from a order by n, id
+select id, rank() over (order by n), count(*) over (order by n) from a
+select distinct on (n) id from a order by n,id
+select string_agg(x,',') over (order by i rows 1 preceding) from (values (1,''),(2,''),(3,'a'),(4,''),(5,null)) v(i,x)
+select a.id, z.* from a left join b on false, lateral (select to_json(b)) z
+select id from a where exists (select count(*) from b where false) and exists(select distinct aid from b offset 3)
+select distinct g from a order by g fetch first 2 rows with ties
+insert into b values (1,1,1) on conflict(id) do update set q=b.q/0 where false returning q
+insert into b values (1,1,0) on conflict(id) do update set q=b.q/excluded.q where excluded.q<>0 returning q
+select a.id from a join b on b.id=a.id and a.g<>1 where 10/(a.g-1)>0
+select id, t is null and t::int>0 from a
+insert into u(id,v) select nextval('s'),nextval('s') from a order by a.id returning id,v
+select x,x from (select nextval('s') x from a order by id) z
+select x,x from (select nextval('s') x from a order by id limit 3) z
+select count(*) from (select id,random() r from a order by id) z where r=r
+select x from (select nextval('s') x from a order by id) z where x>1
+with z as (select i from generate_series(1,999) i order by random() limit 1) select count(distinct (select i from z where i>-a.id)) from a
+select case (select i from generate_series(1,2) i where k>0 order by random() limit 1) when 1 then 1 when 2 then 1 end from generate_series(1,50) k group by 1
+select sum(q)/greatest(count(*),1) from b
+select greatest(count(*),1) from b
+select greatest(10-count(*),0) from b
+select greatest(count(1),0), greatest(sum(1),0), greatest(count(*) filter (where q>1),0) from b
+select id,greatest(sum(q) over (order by id),0) from b
+select g from a group by g having count(*) > any(array[1,5])
+select g from a group by g having count(*) <> all(array[1,5])
+select g from a group by g having count(*) in (select 2.0)
+select id,row_number() over (order by id) <> all(array[1,2]) from a
+select id,id = any(array_agg(g) over ()) from a
+select string_agg(t,',') over (order by id) from (values (1,''),(2,'a')) v(id,t)
+select string_agg(t,',') over (partition by id) from (values (1,''),(2,'a')) v(id,t)
+select x<>'' and x::int>0 from (values ('1'),('')) v(x)
+select x ~ '^\d+$' and x::int>0 from (values ('1'),('a')) v(x)
+select * from kv where v::int>0 and k='age'
+select kv.id from a join kv on kv.id=a.id and k='age' where v::int>0
+select kv.id from kv join (select 'age' kk) z on k=kk where v::int>0
+select id from kv where (k='age' and v::int>0) is true
+select sum(v::int) filter (where k='age') over () from kv
+select to_json(b),unnest(array[1]),row_number() over () from a left join b on false
+select exists(select distinct aid from b limit 1 offset 3), exists(select 1 from b limit 0), exists(select g from a union select 1 offset 3)
+insert into b values (1,1,0) on conflict(id) do update set q=nextval('s') where false; select nextval('s')
+select id from a where p = 1.5000000000000000000000000000000001
+
+-- Refused by name
+with recursive r(n) as (select g from a union all select distinct n+1 from r where n<3) select * from r
+select array_agg(distinct (random()*0)::int) from a
+update a set (g,f)=(select x,x from (select nextval('s')+a.id x) z) returning g=f
+update a set (g,f)=(select i,i from generate_series(1,99) i where a.id>0 order by random() limit 1) returning g=f
+with c as (select gen_random_uuid() k, id from a) select count(*) from c, lateral (select 1 from c d where d.k=c.k limit 1) z
+with c as (select nextval('s') x) insert into b select 1,x,x from c on conflict(id) do update set aid=excluded.aid,q=(select x from c) returning aid,q
+select distinct on (g) g from a order by g fetch first 2 rows with ties
+with z as (select i from generate_series(1,999) i order by random() limit 1) select count(distinct i) from a, lateral (select i from z where i>-a.id) y
+select array_agg(distinct floor(random())) from a
+select count(*) from a where id = any(array[1,(random()*0)::int])
+select count(*) from a where clock_timestamp() > all(select ts from a where id=1)

@@ -204,6 +204,8 @@ def in_standard_form(script: str) -> tuple[str, list[tuple[int, str]]]:
     parts, told = [], []
     at, kept = _begin(script, 0), 0
     while at < len(script):
+        if script.startswith(("U&'", "u&'"), at):
+            raise SqlError("0A000", "unsafe use of string constant with Unicode escapes", position=at + 1)
         found = _ESCAPED.match(script, at + 1) if script[at] == "'" else None
         end = _token(script, at).end if found is None else found.end()
         if found is not None and "\\" in found[1]:

@@ -74,7 +74,13 @@ def fetch(folder: Path) -> None:
         alone = ("--no-binary", ":all:", "--no-build-isolation")
         _pip("download", *alone, "--dest", str(folder), f"django=={DJANGO}")
         with tarfile.open(folder / f"django-{DJANGO}.tar.gz") as sources:
-            sources.extractall(folder, filter="data")
+            # Debian's Python 3.11.2 has no filter for this.
+            plain = [
+                each
+                for each in sources
+                if each.isfile() and (folder / each.name).resolve().is_relative_to(folder.resolve())
+            ]
+            sources.extractall(folder, plain)
         (folder / f"django-{DJANGO}").rename(folder / "django")
 
 

@@ -80,7 +80,7 @@ def fetch(folder: Path) -> None:
                 for each in sources
                 if each.isfile() and (folder / each.name).resolve().is_relative_to(folder.resolve())
             ]
-            sources.extractall(folder, plain)
+            sources.extractall(folder, plain)  # noqa: S202 (files within the folder alone)
         (folder / f"django-{DJANGO}").rename(folder / "django")
 
 

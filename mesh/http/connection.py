@@ -224,8 +224,7 @@ class HttpConnection:
             if exchange.client_gone or has_left:
                 raise PeerGone("the client left while it was answered") from None
             self._counts.failed += 1
-            beginning = b"/".join(exchange.request.path.split(b"/")[:3])  # the rest may name a bucket, or a key
-            logger.exception("answering %s %r failed", exchange.request.method, beginning)
+            logger.exception("answering %s %r failed", exchange.request.method, exchange.request.path)
             await exchange.fail()
         finally:
             if exchange.underway is not None:

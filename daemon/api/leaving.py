@@ -120,7 +120,7 @@ async def remove_node(call: Call) -> NodeRemoved:
         raise RefusedError(
             f"{member.name} is this node, and cannot remove itself",
             why="it could not tell how that ended",
-            hint="remove it on another node while it runs, so that it can hand over; then `freecloud down`",
+            hint="remove it on another node while it runs, so that it can hand over",
             code="member.self",
         )
     relies_on: frozenset[NodeId] = frozenset()

@@ -62,10 +62,12 @@ def parts(smoke: bool) -> tuple[Part, ...]:
     size = () if smoke else ("--full",)
     runs = ("--seeds", "4") if smoke else ("--seeds", "20000", "--keep", ".soak/sim.run")
     of_files = ("--first", "1000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.files")))
+    of_tables = ("--first", "2000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.tables")))
     schedules = ("--seeds", "20") if smoke else ("--seeds", "100000", "--keep", ".soak/sim.collecting")
     return (
         sim("run", "Whole nodes under faults, every checker on.", *runs),
         Part("sim.files", ("-m", "tests.sim.run", *of_files), "Five nodes that are asked for files alone, and killed."),
+        Part("sim.tables", ("-m", "tests.sim.run", *of_tables), "SQL alone, and leadership is lost at every step."),
         sim("hunt", "Each planted bug, and the first seed that catches it.", *(("--budget", "2") if smoke else ())),
         sim("effects", "In how many seeds each kind of fault changes an outcome.", "--seeds", "2" if smoke else "300"),
         sim("branches", "Branches of the cores that seeds take by themselves.", "--seeds", "1" if smoke else "200"),

@@ -62,10 +62,9 @@ class Agreeing(Seated):
         recovered = self.store.recovered(LEDGER_GROUP)
         ledger = world.options.constants.ledger
         disk = host.new_disk("parts/")
-        self.parts = {
-            kind.name: kind(disk, world.random(f"{chance}:{self.life}"))
-            for kind, chance in ((StoredIndex, "parts"), (StoredTables, "tables"))
-        }
+        index = StoredIndex(disk, world.random(f"parts:{self.life}"))
+        tables = StoredTables(disk, world.random(f"tables:{self.life}"), lambda step: world.reached(host, step))
+        self.parts = {index.name: index, tables.name: tables}
         assert all(isinstance(part, StoredPart) for part in self.parts.values())
         self._epoch_found = recovered.epoch
         self.group = Group(

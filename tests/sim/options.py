@@ -47,6 +47,7 @@ WORKLOADS = (
     "bursts",
     "deployments",
     "handover",
+    "inserts",
     "invites",
     "liars",
     "membership",
@@ -83,7 +84,7 @@ SHARE_OF_THE_RARE = {"clone": 0.8, "disk_full": 0.8, "flapping": 0.7, "lost_disk
 """Those that find their moment less often, or change less when they do."""
 
 WORKLOAD_SHARE = 0.7
-RARER_WORKLOADS = {"objects": 0.35, "pieces": 0.2, "transfers": 0.25}
+RARER_WORKLOADS = {"inserts": 0.0, "objects": 0.35, "pieces": 0.2, "transfers": 0.25}
 """What they ask of consensus, the registers ask as well."""
 
 PATIENT_EVERY, PATIENT_FIRST = 16, 7
@@ -94,6 +95,11 @@ APPS_MOVE = "deployments"
 
 FILES_FROM = 1_000_000
 """From this seed on five nodes are asked for nothing but files, and what happens to them is mostly to be killed."""
+
+TABLES_FROM = 2_000_000
+"""From this one on nothing is asked for but SQL, and one leader after the other is ambushed."""
+
+BESIDE_AMBUSH_SHARE = 0.1
 
 NO_GROUPS_SHARE, OLD_BUCKETS_SHARE = 0.1, 0.25
 """Of the seeds with objects."""
@@ -157,6 +163,7 @@ class Options:
     constants: Constants
     follow_apps: bool = False  # in the calm, until what runs is what is wanted
     is_of_files: bool = False  # see `FILES_FROM`
+    is_of_tables: bool = False  # see `TABLES_FROM`
     slots: tuple[int, ...] = ()  # of the groups that buckets lie in, by turns; 0: the ledger, where old ones stay
 
     def text(self) -> str:
@@ -173,6 +180,8 @@ class Options:
 def draw(seed: int) -> Options:
     """The options of this seed."""
     drawn = _draw(seed)
+    if seed >= TABLES_FROM:
+        return of_tables(drawn)
     if seed >= FILES_FROM:
         return with_groups(of_files(drawn))
     if seed % PATIENT_EVERY == PATIENT_FIRST:
@@ -210,7 +219,6 @@ def patient(options: Options) -> Options:
 def of_files(options: Options) -> Options:
     """Short and dense: half of the other seeds have no files, and in the rest few writes get through."""
     rng = random.Random(f"options:{options.seed}:files")
-    network = options.network
     shares = {**dict.fromkeys(KILLS, KILL_SHARE), "crash": 1.0}
     return replace(
         options,
@@ -218,19 +226,44 @@ def of_files(options: Options) -> Options:
         safety_s=rng.uniform(4.0, 10.0),
         safety_steps=SAFETY_STEPS // 3,
         faults=_subset(options.seed, FAULTS, BESIDE_KILLS_SHARE, shares),
-        network=replace(
-            network,
-            loss=network.loss / 4,
-            delay_min_s=network.delay_min_s / 4,
-            delay_mean_s=network.delay_mean_s / 4,
-            clog=network.clog / 4,
-        ),
+        network=_milder(options.network),
         fault_gap_s=rng.uniform(2.0, 5.0),
         outage_s=rng.uniform(0.1, 1.5),
         workloads=("objects", "pieces"),
         think_s=rng.uniform(0.1, 0.4),
         request_s=rng.uniform(1.0, 3.0),
         is_of_files=True,
+    )
+
+
+def of_tables(options: Options) -> Options:
+    """Short and dense, as those of files; followers die by the clock."""
+    rng = random.Random(f"options:{options.seed}:tables")
+    voters = rng.choice((3, 3, 3, 3, 5))
+    return replace(
+        options,
+        nodes=voters + rng.choice((0, 0, 0, 1)),
+        voters=voters,
+        safety_s=rng.uniform(4.0, 10.0),
+        safety_steps=SAFETY_STEPS // 4,
+        faults=_subset(options.seed, FAULTS, BESIDE_AMBUSH_SHARE, {"crash": KILL_SHARE}),
+        network=_milder(options.network),
+        outage_s=rng.uniform(0.1, 1.0),
+        workloads=("inserts", "transfers"),
+        clients=rng.choice((1, 2)),
+        think_s=rng.uniform(0.1, 0.4),
+        request_s=rng.uniform(0.5, 2.5),
+        is_of_tables=True,
+    )
+
+
+def _milder(network: NetworkOptions) -> NetworkOptions:
+    return replace(
+        network,
+        loss=network.loss / 4,
+        delay_min_s=network.delay_min_s / 4,
+        delay_mean_s=network.delay_mean_s / 4,
+        clog=network.clog / 4,
     )
 
 

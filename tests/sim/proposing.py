@@ -34,6 +34,7 @@ from tests.sim.host import Host
 from tests.sim.identities import node_id
 from tests.sim.rpc import Rpc
 from tests.sim.seated import Seated
+from tests.sim.steps import Step
 from tests.sim.world import World
 
 Tell = Callable[[client.Answer], None]
@@ -171,7 +172,8 @@ class Proposing:
                 tell(NotTaken(leader, "this node does not lead", for_good=False))
             return
         payloads = [self._payload(proposer, request) for proposer, request, _ in arrived]
-        settles = [partial(self._settle, tell) for tell in told]
+        self._world.reached(self._host, Step.TAKEN, payloads)
+        settles = [partial(self._settle, tell, payload) for tell, payload in zip(told, payloads, strict=True)]
         for tell, refusal in zip(told, self._seat.propose(*zip(payloads, settles, strict=True)), strict=True):
             if refusal is not None:
                 tell(not_taken(refusal))
@@ -181,8 +183,11 @@ class Proposing:
         self._seat.state.note_read({payload: proposal})
         return payload
 
-    def _settle(self, tell: Callable[[Answer], None], index: int, result: bytes | None) -> None:
+    def _settle(self, tell: Callable[[Answer], None], payload: bytes, index: int, result: bytes | None) -> None:
+        applied = [] if result is None else [payload]
+        self._world.reached(self._host, Step.APPLIED, applied)
         tell(settled_answer(index, result))
+        self._world.reached(self._host, Step.ANSWERED, applied)
 
     def _tell(self, answer: Callable[[object], None], one: Answer) -> None:
         answer(Told(ProposeAnswer(one), self._seat.epoch()))

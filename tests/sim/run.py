@@ -19,6 +19,7 @@ from pathlib import Path
 from tests.sim.kept import KeptReports
 from tests.sim.options import FAULTS, draw
 from tests.sim.simulation import Report, simulate
+from tests.sim.steps import Step
 
 PROGRESS_SEEDS = 500
 NICER = 10
@@ -37,6 +38,7 @@ class Summary:
     deaths: Counter[str] = field(default_factory=Counter)
     outcomes: Counter[str] = field(default_factory=Counter)
     groups: Counter[str] = field(default_factory=Counter)
+    ambushed: Counter[str] = field(default_factory=Counter)
     settled_s_max: float = 0.0
     wgl_gave_up: int = 0
     excused: int = 0
@@ -52,6 +54,7 @@ class Summary:
         self.deaths.update(report.deaths)
         self.outcomes.update(report.outcomes)
         self.groups.update(report.groups)
+        self.ambushed.update(report.ambushed)
         self.settled_s_max = max(self.settled_s_max, report.settled_s)
         self.wgl_gave_up += report.wgl_gave_up
         self.excused += bool(report.excused)
@@ -132,6 +135,8 @@ def print_summary(summary: Summary, seconds: float) -> None:
     print("requests: " + ", ".join(f"{count} {what}" for what, count in sorted(summary.outcomes.items())))
     print("deaths: " + ", ".join(f"{count} {what}" for what, count in sorted(summary.deaths.items())))
     print("groups: " + ", ".join(f"{count} {what}" for what, count in sorted(summary.groups.items())))
+    if summary.ambushed:
+        print("leadership lost: " + ", ".join(f"{summary.ambushed[step.value]} {step.value}" for step in Step))
     print(f"{'fault':<16} {'strikes':>8} {'in seeds':>9}")
     for fault in FAULTS:
         print(f"{fault:<16} {summary.struck[fault]:>8} {summary.struck_in[fault]:>9}")

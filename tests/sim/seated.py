@@ -39,6 +39,7 @@ from tests.sim.identities import node_id
 from tests.sim.oracle import Oracle
 from tests.sim.raft_witness import RaftWitness
 from tests.sim.rpc import Rpc
+from tests.sim.steps import Step
 from tests.sim.stored_parts import Copy, Stored
 from tests.sim.world import World
 
@@ -230,7 +231,10 @@ class Seated(ABC):
         for token, (_, settle) in zip(tokens, proposals, strict=True):
             if token not in refused:
                 self._proposals[token] = settle
+        taken = [payload for token, payload in payloads.items() if token not in refused]
+        self._world.reached(self._host, Step.APPENDED, taken)
         self.perform()
+        self._world.reached(self._host, Step.SENT, taken)
         return [refused.get(token) for token in tokens]
 
     def read(self, done: Callable[[bool], None]) -> None:
@@ -372,6 +376,8 @@ class Seated(ABC):
         except DiskError as error:
             self._disk_failed(error)
             return
+        proposals = (entry.payload for entry in write.entries if entry.kind is EntryKind.NORMAL)
+        self._world.reached(self._host, Step.WRITTEN if self.group.is_leader else Step.REPLICATED, proposals)
         self._send(self.group.take_acknowledgements())
         if not self.group.written(self.now()):
             self._check_nothing_left(write)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from importlib import import_module
 
 from consensus.ledger_state import LedgerState
+from tests.sim.ambush import Ambush
 from tests.sim.calm_apps import CalmApps
 from tests.sim.checkers.gossip import disagreements
 from tests.sim.checkers.liveness import check_alive, unfinished
@@ -31,7 +32,7 @@ GOSSIP_S_MAX = 60.0
 SAFETY_STEPS_MIN = 2_000
 """A mesh that is mostly dark does little in its time, so it gets more."""
 
-CALM_S_MAX = 3.0
+CALM_S_MAX, CALM_S_OF_TABLES = 3.0, 0.5
 """How long work goes on in the calm, before the core has to finish it."""
 
 STEPS_MAX = 400_000
@@ -64,6 +65,7 @@ class Report:
     deaths: dict[str, int] = field(default_factory=dict)
     outcomes: dict[str, int] = field(default_factory=dict)
     groups: dict[str, int] = field(default_factory=dict)  # what those beside the ledger went through
+    ambushed: dict[str, int] = field(default_factory=dict)  # leaders that lost their place, by step
     leaders: int = 0
     committed: int = 0
     settled_s: float = 0.0  # how long the core took to finish its work
@@ -105,6 +107,7 @@ class Simulation:
         self.options = options
         self.cluster = Cluster(options)
         self.director = Director(self.cluster.world)
+        self.ambush = Ambush(self.cluster.world)
         self.workloads: list[Workload] = []
         self._compared_with: Story | None = None
         self._compared = 0  # so many requests have ended as in the other story
@@ -115,11 +118,14 @@ class Simulation:
         cluster.bootstrap(BOOTSTRAP_S_MAX)
         world.note("*", "phase", "safety")
         self.director.begin()
+        if self.options.is_of_tables:
+            self.ambush.begin()
         self._begin_workloads()
         world.agenda.run_until(world.agenda.now + self.options.safety_s, self._is_enough)
         while world.agenda.steps < SAFETY_STEPS_MIN:
             self._run_until(world.agenda.now + 1.0)
         self.director.stop()
+        self.ambush.stop()
         self._finish_recovery()
         in_force = sorted(world.configurations() | cluster.groups.configurations(), key=sorted)
         core = choose_core(
@@ -127,7 +133,8 @@ class Simulation:
         )
         world.calm(core)
         began = world.agenda.now
-        self._run_until(began + min(self.options.request_s, CALM_S_MAX))
+        calm_s = CALM_S_OF_TABLES if self.options.is_of_tables else CALM_S_MAX
+        self._run_until(began + min(self.options.request_s, calm_s))
         for workload in self.workloads:
             workload.stop()
         core = self._settle(began, core, report)
@@ -151,6 +158,7 @@ class Simulation:
         report.leaders = self.cluster.oracle.leaders.terms()
         report.committed = self.cluster.oracle.newest.log.last
         report.groups = self.cluster.groups.counts()
+        report.ambushed = dict(self.ambush.lost)
         report.story = self._story()
 
     def departs_from(self, story: Story) -> bool:

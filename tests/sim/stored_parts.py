@@ -23,6 +23,7 @@ from consensus.ledger_facts import Context
 from consensus.parts import ReceivedPart
 from mesh.errors import DamagedError
 from tests.sim.disk import SimDisk
+from tests.sim.steps import Step
 from tests.sim.world import PART_DAMAGED
 from tests.tools.index_model import IndexModel
 from tests.tools.store_model import StoreModel
@@ -207,9 +208,17 @@ class StoredIndex(Stored, IndexModel):
 class StoredTables(Stored, StoreModel):
     """The SQL tables. They have no file as long as nobody uses them, as in the product; and some entries take long."""
 
+    def __init__(self, disk: SimDisk, rng: random.Random, reached: Callable[[Step], None]) -> None:
+        super().__init__(disk, rng)
+        self._reached = reached
+        self._begun = 0
+
     def run(self, payload: bytes, context: Context) -> Result:
-        if context.index > self.applied and self._rng.random() < LONG_SHARE:
-            raise Unfinished
+        if context.index > self.applied:
+            self._reached(Step.APPLYING if context.index == self._begun else Step.COMMITTED)
+            self._begun = context.index
+            if self._rng.random() < LONG_SHARE:
+                raise Unfinished
         return super().run(payload, context)
 
     def settle(self) -> None:

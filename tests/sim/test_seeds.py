@@ -14,9 +14,11 @@ import pytest
 
 from tests.sim.effects import count, workers
 from tests.sim.faults.director import strike_of
-from tests.sim.options import FAULTS, FILES_FROM, WORKLOADS, draw
+from tests.sim.hunt import all_mutants
+from tests.sim.options import FAULTS, FILES_FROM, TABLES_FROM, WORKLOADS, draw
 from tests.sim.run import run_seeds
 from tests.sim.simulation import simulate
+from tests.sim.steps import Step
 
 SEEDS = int(os.environ.get("SIM_SEEDS", "50"))
 ONE = os.environ.get("SIM_SEED")
@@ -59,6 +61,22 @@ def test_every_seed_of_files_is_green_and_kills_somebody() -> None:
     summary = run_seeds(FILES_FROM, SEEDS // 3)
     assert not summary.failed, [f"seed {report.seed}: {report.failure}" for report in summary.failed]
     assert summary.deaths["killed"] >= summary.seeds // 2
+
+
+@pytest.mark.skipif(ONE is not None, reason="SIM_SEED replays one seed")
+@pytest.mark.deadline(3600)
+def test_every_seed_of_tables_is_green_and_leadership_is_lost_at_every_step() -> None:
+    summary = run_seeds(TABLES_FROM, max(12, SEEDS // 4))
+    assert not summary.failed, [f"seed {report.seed}: {report.failure}" for report in summary.failed]
+    assert {*summary.ambushed} == {step.value for step in Step}
+
+
+@pytest.mark.parametrize("name", ["a retry runs again", "vote for any log"])
+def test_seeds_of_tables_catch_a_planted_bug(name: str) -> None:
+    (mutant,) = (one for one in all_mutants() if one.name == name)
+    with mutant.plant():
+        reports = (simulate(draw(seed), tolerant=True) for seed in range(TABLES_FROM, TABLES_FROM + 30))
+        assert any(report.checker in mutant.checkers for report in reports)
 
 
 @pytest.mark.parametrize("seed", FINDINGS, ids=FINDINGS.values())

@@ -11,6 +11,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Iterable
 from math import inf
+from typing import Protocol
 
 from mesh.errors import DamagedError, DiskError, FencedError, FreecloudError, MissingError
 from tests.sim.checkers.violation import Violation
@@ -21,6 +22,7 @@ from tests.sim.host import Host, Process
 from tests.sim.network import Network
 from tests.sim.options import Options
 from tests.sim.platter import Platter
+from tests.sim.steps import Step
 from tests.sim.trace import Trace
 
 Start = Callable[["World", Host], Process]
@@ -34,6 +36,13 @@ PART_DAMAGED = "damaged.state"
 
 RESTART_S = 0.5
 """How long a supervisor waits before it starts a process that ended by itself."""
+
+
+class Reached(Protocol):
+    """Is told of a step within the process that takes it, and may end that by `ProcessDied`."""
+
+    def __call__(self, host: Host, step: Step, proposals: Iterable[bytes] | None = None) -> None:
+        """`proposals`: what has come so far, of any kind; None: a transaction of SQL."""
 
 
 class World:
@@ -52,6 +61,7 @@ class World:
         self.operators = 0  # people at work on something that has to be finished before the calm
         self.doubtful: Callable[[], frozenset[str]] = lambda: frozenset(self.suspects)  # those not made whole again
         self.groups_bear: Callable[[str], bool] = lambda name: True  # `may_lose_memory` of those beside the ledger
+        self.reached: Reached = lambda host, step, proposals=None: None
         self.calm_core: frozenset[str] = frozenset()
         self.deaths: dict[str, int] = {}
         self.tolerant = False  # an assertion in a core ends its process alone: so that a checker sees what follows

@@ -110,6 +110,10 @@ class StoreModel:
             return []
 
     def snapshot(self, at: int) -> bytes:
+        """See `consensus.parts.Part`."""
+        return self.packed()
+
+    def packed(self, without: Sequence[str] = ()) -> bytes:
         """All rows, by table: equal tables have equal bytes."""
         if self._state is None:
             return b""
@@ -117,7 +121,7 @@ class StoreModel:
         rows = [
             (name, list(self._state.rows(f"SELECT * FROM {name} ORDER BY 1, 2")))
             for kind, name, _ in schema
-            if kind == "table"
+            if kind == "table" and name not in without
         ]
         made = [whole(sql) for _, _, sql in schema]  # an index is filled when each node likes
         packed: bytes = msgpack.packb((made, rows))

@@ -22,6 +22,7 @@ from storage.index_entries import FILES, DeleteVersion, Expire
 from storage.index_rules import PART, is_nameless
 from tests.sim.checkers.violation import Violation
 from tests.tools.index_model import IndexModel
+from tests.tools.store_model import StoreModel
 
 TABLES = (
     "members",
@@ -55,7 +56,7 @@ def picture(state: LedgerState) -> Picture:
     """The state as it is now."""
     tables = {name: dict(getattr(state, name)) for name in TABLES if name not in (PART, LAYOUT, SQL)}
     tables[PART] = _files(state.part(PART))
-    tables[SQL] = {"all": state.part(SQL).content()} if SQL in state.stored_parts else {}
+    tables[SQL] = _seen_of_sql(state.part(SQL)) if SQL in state.stored_parts else {}
     tables[LAYOUT] = {"table": state.layout.table, "all": state.layout.snapshot()}
     return Picture(state.mesh, dict(state.sessions), tables)
 
@@ -63,6 +64,12 @@ def picture(state: LedgerState) -> Picture:
 def picture_of_index(index: Part, sessions: Mapping[bytes, Session]) -> Picture:
     """Of a group beside the ledger, which has nothing else."""
     return Picture(None, dict(sessions), {**{name: {} for name in TABLES}, PART: _files(index)})
+
+
+def _seen_of_sql(tables: Part) -> dict[str, Any]:
+    """Without the pieces of transactions: a commit that is refused takes its own away."""
+    assert isinstance(tables, StoreModel)
+    return {"all": tables.packed(without=("staged", "staged_bytes"))}
 
 
 def _files(index: Part) -> dict[str, Any]:

@@ -27,7 +27,8 @@ def test_a_section_of_a_part_that_is_no_more_goes() -> None:
 
 def test_every_claim_and_every_run_of_the_simulator_is_a_part() -> None:
     names = [part.name for part in parts(smoke=False)]
-    simulated = ["sim.run", "sim.files", "sim.hunt", "sim.effects", "sim.branches", "sim.cut_graphs", "sim.collecting"]
+    simulated = ["sim.run", "sim.files", "sim.tables", "sim.hunt", "sim.effects", "sim.branches"]
+    simulated += ["sim.cut_graphs", "sim.collecting"]
     answers = ["sql.sqllogictest", "sql.generated", "sql.regression_statements", "sql.function_calls", "sql.listed"]
     assert names == [*simulated, "sim.upgrading", "fuzz", *answers, *CLAIMS]
     assert [part.name for part in parts(smoke=True)] == names

@@ -27,6 +27,7 @@ from consensus.ledger_state import LedgerState
 from consensus.records import Invite, KeyGeneration, KeyShare, Member, MeshRecord, Release
 from consensus.voters import voter_count
 from mesh.names import NodeId
+from query.store.entries import PART as SQL_PART
 from storage import index_rules
 from storage.index_entries import FILES, DeleteObject, PutObject
 from tests.sim.agreeing import FOUNDER
@@ -199,7 +200,7 @@ class Cluster:
 
     def _newest(self) -> LedgerState | None:
         nodes = [node for name in self.world.hosts if (node := self.node(name)) is not None]
-        newest = max(nodes, key=lambda node: (node.epoch(), node.state.applied), default=None)
+        newest = max(nodes, key=lambda node: (node.epoch(), node.state.applied, node.state.is_whole), default=None)
         return None if newest is None else newest.state
 
     def core_views(self, core: frozenset[str]) -> list[CoreView]:
@@ -225,6 +226,10 @@ class Cluster:
     def gossip_views(self, core: frozenset[str]) -> dict[str, dict[str, str]]:
         """Whom each node of the core sees how; only members that have a machine."""
         return {name: node.gossip.states() for name in sorted(core) if (node := self.node(name)) is not None}
+
+    def tables_of(self, core: frozenset[str]) -> set[bytes]:
+        """All that the SQL tables hold, at each node of the core."""
+        return {node.agreeing.parts[SQL_PART].content() for name in core if (node := self.node(name)) is not None}
 
     def final_state(self) -> LedgerState:
         """What all have agreed on in the end."""

@@ -143,6 +143,8 @@ class Simulation:
             self._agree_on_members(core)
             if self.options.follow_apps:
                 CalmApps(cluster, core, self._run_until).follow()
+            if self.options.is_of_tables:
+                self._agree_on_tables(core)
             if self.options.slots:
                 cluster.groups.settle(core, self._run_until, LIVENESS_S_MAX)
         self._check_histories(report)
@@ -266,6 +268,15 @@ class Simulation:
             self._run_until(world.agenda.now + 0.5)
         for observer, subject, seen in self._gossip_disagrees(core)[:1]:
             raise Violation("gossip", f"{observer} still sees {subject} as {seen}")
+
+    def _agree_on_tables(self, core: frozenset[str]) -> None:
+        """A snapshot has the mark of the tables alone: who was given one is as far as the others before he has them."""
+        agenda = self.cluster.world.agenda
+        end = agenda.now + LIVENESS_S_MAX
+        while len(self.cluster.tables_of(core)) > 1 and agenda.now < end:
+            self._run_until(agenda.now + 0.25)
+        if len(self.cluster.tables_of(core)) > 1:
+            raise Violation("replica-state", "in the end the nodes have different SQL tables")
 
     def _gossip_disagrees(self, core: frozenset[str]) -> list[tuple[str, str, str]]:
         views = self.cluster.gossip_views(core)

@@ -52,6 +52,7 @@ FINDINGS = {
     1_006_542: "one voter has the entries, another knows that they are committed",
     1_011_707: "segments that a snapshot from elsewhere has freed",
     1_012_778: "a snapshot in place of entries that were there",
+    2_002_003: "a check of tables that were still being fetched",
 }
 
 

@@ -72,7 +72,7 @@ def put_secret(facts: Facts, entry: PutSecret, context: Context) -> Result:
 
 def old_seal(facts: Facts, generation: int) -> Refused | None:
     """Why nothing may be added that was sealed under this generation of the data key; None if it may, or is 0."""
-    newest = facts.newest_key("data")
+    newest = facts.newest_key("data") if generation else None
     if not generation or (newest is not None and newest.generation == generation and not newest.retire):
         return None
     return OLD_SEAL

@@ -153,9 +153,10 @@ class PartCopies:
 
     def look(self) -> None:
         """Something may be wanted, or has grown; under load that is said after each change."""
-        parts = self._parts.values()
-        if trio.current_time() >= self._settle_at or any(part.wanted or part.is_overdue for part in parts):
-            self._looked_for.set()
+        is_time = trio.current_time() >= self._settle_at
+        for part in self._parts.values():
+            if is_time or part.wanted or part.is_overdue:
+                self._looked_for.set()
 
     async def settle(self) -> None:
         """Make all parts last. Raises NoSpace; DiskError if the process has to end."""

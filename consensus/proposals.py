@@ -157,7 +157,7 @@ class Proposals:
             self._proposer.submit(trio.current_time(), token, entry, deadline)
             if was_alone and self._is_alone:  # no other is to be expected in this turn, which it could travel with
                 with self._peers.batch:
-                    self._driver.look()
+                    self._driver.hurry()
             else:
                 self._driver.wake()
             return await waiting.wait()
@@ -175,7 +175,7 @@ class Proposals:
         with self._peers.batch:
             self._proposer.submit(self._now(), token, entry, deadline)
             self._finished[token] = finish
-            self._driver.look()
+            self._driver.hurry()
 
     def statistics(self) -> ProposalStatistics:
         return ProposalStatistics(self._proposer.proposals, self._proposer.retries)
@@ -199,6 +199,9 @@ class Proposals:
         for finished in output.finished:
             if finished.token in self._finished:
                 self._finished[finished.token](finished.outcome)
+        if len(output.attempts) == 1 and (only := output.attempts[0]).to == self._me:  # one client at the leader
+            self._take(only.to, (only.request,), partial(self._answered, (only.number,)))
+            return
         by_node: dict[NodeId, list[Attempt]] = {}
         for attempt in output.attempts:
             by_node.setdefault(attempt.to, []).append(attempt)
@@ -211,10 +214,10 @@ class Proposals:
                     self._nursery.start_soon(self._try, to, together)
 
     def _answered(self, numbers: Sequence[int], answers: Sequence[Answer]) -> None:
-        now = trio.current_time()
+        now = self._now()
         for number, answer in zip(numbers, answers, strict=True):
             self._proposer.answered(now, number, answer)
-        self._driver.look()
+        self._driver.hurry()
 
     async def _try(self, to: NodeId, attempts: Sequence[Attempt]) -> None:
         """One call to have these taken elsewhere."""

@@ -210,8 +210,10 @@ class Proposer:
     # --- outputs ----------------------------------------------------------------------------------------------
 
     def next_deadline(self) -> float:
-        sent = (min(job.deadline, job.attempt_until if job.attempt is not None else job.next_at) for job in self._jobs)
-        return min(min(sent, default=ASLEEP), self._waiting.first_deadline())
+        first = self._waiting.first_deadline()
+        for job in self._jobs:
+            first = min(first, job.deadline, job.attempt_until if job.attempt is not None else job.next_at)
+        return first
 
     def take_output(self) -> ProposerOutput:
         output = ProposerOutput(tuple(self._attempts), tuple(self._finished))
@@ -358,4 +360,7 @@ class Proposer:
         self._sessions -= 1
 
     def _job_of(self, number: int) -> Request | None:
-        return next((job for job in self._jobs if job.attempt == number), None)
+        for job in self._jobs:
+            if job.attempt == number:
+                return job
+        return None

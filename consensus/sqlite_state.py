@@ -69,6 +69,7 @@ class SqliteState:
         self._settling = threading.Lock()
         self._is_changing = False
         self._doom: BaseException | None = None  # what was raised within a batch of this batch
+        self._before = 0, 0, b""  # `applied`, `term` and `note` when it began
         self._changes = 0
         self._logged_pages = 0  # that are not settled; all of the log, if some are not
         self._log_pages = 0
@@ -142,30 +143,54 @@ class SqliteState:
                 self._doom = self._doom or error
                 raise
             return
+        self._begin()
+        try:
+            yield
+        except BaseException as error:
+            self._roll_back(error)
+            raise
+        self._commit()
+
+    def _begin(self) -> None:
         connection = self._opened()
         if self.is_overdue:  # nobody has helped
             self.settle()
-        before = self.applied, self.term, self.note
+        self._before = self.applied, self.term, self.note
         self._is_changing, self._doom = True, None
         try:
-            with told(self._path):
-                connection.execute("BEGIN IMMEDIATE")
-                yield
-                if self._doom is not None:  # somebody went on without a part of it
-                    raise self._doom
-                for write in self._last_writes:
-                    write()
-                write_head(connection, self._tables, Head(self._changes + 1, self.applied, self.term, self.note))
-                connection.execute("COMMIT")
-            self._changes += 1
-        except BaseException:
-            self.applied, self.term, self.note = before
-            self.generation += 1
+            connection.execute("BEGIN IMMEDIATE")
+        except BaseException as error:
+            self._roll_back(error)
+            raise
+
+    def _commit(self) -> None:
+        """End what was begun; if that raises, it is undone."""
+        connection = self._opened()
+        try:
+            if self._doom is not None:  # somebody went on without a part of it
+                raise self._doom
+            for write in self._last_writes:
+                write()
+            write_head(connection, self._tables, Head(self._changes + 1, self.applied, self.term, self.note))
+            connection.execute("COMMIT")
+        except BaseException as error:
+            self._roll_back(error)
+            raise
+        self._changes += 1
+        self._is_changing = False
+
+    def _roll_back(self, why: BaseException) -> None:
+        """Undo what was begun. If that is for an error of SQLite, what that means is raised."""
+        connection = self._opened()
+        self.applied, self.term, self.note = self._before
+        self.generation += 1
+        try:
             if connection.in_transaction:  # else SQLite has undone it already
                 connection.execute("ROLLBACK")
-            raise
         finally:
             self._is_changing = False
+        if isinstance(why, apsw.Error):
+            raise failure(why, self._path) from why
 
     @property
     def is_changing(self) -> bool:

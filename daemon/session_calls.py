@@ -9,6 +9,7 @@ import trio
 
 from consensus.ledger import Ledger
 from consensus.outcomes import Committed
+from mesh.clock import reader
 from mesh.errors import DeadlineError, FreecloudError
 from query.channel.line import Line
 from query.channel.messages import Age, Answer, Call, Failure, Propose, failure_of
@@ -34,6 +35,7 @@ class SessionCalls:
         self._ledger = ledger
         self._is_current = is_current
         self._nursery = nursery
+        self._now = reader()
         self.under_way = 0
         """So many calls have no answer yet."""
         self._has_ended = False
@@ -45,7 +47,7 @@ class SessionCalls:
     def begin(self, call: Call) -> None:
         """Carry it out. An entry needs no task as long as this node's copy keeps up: there are thousands a second."""
         self.under_way += 1
-        deadline = trio.current_time() + min(call.seconds, CALL_S_MAX)
+        deadline = self._now() + min(call.seconds, CALL_S_MAX)
         if not isinstance(call, Propose):
             self._nursery.start_soon(self._ask, call, deadline)
             return

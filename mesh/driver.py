@@ -42,6 +42,14 @@ class Driver(Generic[OutputT]):
         else:
             self._sleep.wake()
 
+    def hurry(self) -> None:
+        """`look` for an input that somebody waits for: what is due by the clock is left to the loop."""
+        if self._sleep.is_sound:
+            self._perform(self._machine.take_output())
+            self._sleep.shorten(self._machine.next_deadline())
+        else:
+            self._sleep.wake()
+
     async def run(self) -> None:
         """Drive for ever; ends only by cancellation or by an error from `perform`."""
         while True:

@@ -74,6 +74,12 @@ class Sleep:
             self._due = max(due, now)
             self._set_alarm(now)
 
+    def shorten(self, due: float) -> None:
+        """Have it end no later. For deadlines that are hardly ever reached: to rise in vain now and then costs less
+        than to set the alarm anew with each input."""
+        if due < self._due:
+            self.move(due)
+
     def wake(self) -> None:
         """Have the loop look at what came; cheap, and safe to call any number of times."""
         self.is_sound = False

@@ -16,7 +16,7 @@ from mesh.clock import NodeClock
 from mesh.versioned import Codec
 from query.channel.messages import CHANNEL, Decoder, Heard, Message, encode
 
-RECEIVED_BYTES_MAX = 256 * 1024
+RECEIVED_BYTES_MAX = 64 * 1024
 
 
 class AnyLine(Generic[Heard]):

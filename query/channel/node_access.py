@@ -14,6 +14,7 @@ from math import inf
 import apsw
 import trio
 
+from mesh.clock import reader
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, ExhaustedError, FreecloudError, OutcomeUnknown
 from mesh.sleep import Sleep
@@ -128,6 +129,7 @@ class NodeAccess:
         self._hurries = 0  # so many times nobody will be
         self._hurries_next = 1  # the next time that it was in vain
         self._sleep = Sleep()
+        self._now = reader()
         self._looks_at = inf  # for calls that nobody has answered; inf: there are none
         self._last = 0
 
@@ -135,7 +137,7 @@ class NodeAccess:
         """See to it that nobody waits for too long; for as long as the access is used."""
         while True:
             await self._sleep.until(min(self._looks_at, self._gathered_at if self._ready else inf))
-            now = trio.current_time()
+            now = self._now()
             if self._ready and now >= self._gathered_at:
                 if len(self._ready) < self._hoped_for:
                     self._hurries, self._hurries_next = self._hurries_next, min(2 * self._hurries_next, HURRIES_MAX)
@@ -168,7 +170,7 @@ class NodeAccess:
     async def age(self, *, deadline: float) -> float:
         """See `Access`."""
         waiting = _Waiting(trio.lowlevel.current_task(), deadline)
-        self._call(Age(self._next_number(), deadline - trio.current_time()), [waiting])
+        self._call(Age(self._next_number(), deadline - self._now()), [waiting])
         told = await waiting.wait()
         if told is None:
             raise DeadlineError("this node did not answer in time")
@@ -224,10 +226,10 @@ class NodeAccess:
             return
         self._awaited = min(answered + len(self._ready), TOGETHER_MAX)
         self._hoped_for = self._awaited - answered // 2
-        self._awaited_until = trio.current_time() + GATHERED_S
+        self._awaited_until = self._now() + GATHERED_S
 
     def _wait_for_others(self) -> None:
-        now = trio.current_time()
+        now = self._now()
         if now >= self._awaited_until:
             self._propose_ready()
         else:
@@ -279,7 +281,7 @@ class NodeAccess:
     def _propose_ready(self) -> None:
         """As many as fit, in one entry."""
         self._awaited = self._hoped_for = 0
-        self._gathered_at = trio.current_time() + GATHERED_S
+        self._gathered_at = self._now() + GATHERED_S
         proposed = [self._ready.popleft()]
         size = len(proposed[0].entry)
         while self._ready and len(proposed) < TOGETHER_MAX:
@@ -296,16 +298,16 @@ class NodeAccess:
     def _propose(self, entry: bytes, asking: Sequence[_Asking], level: int = FEATURE_LEVEL) -> int:
         """Returns the call's number."""
         number = self._next_number()
-        deadline = max([waiting.deadline for waiting in asking])
-        self._call(Propose(number, deadline - trio.current_time(), entry, level), asking)
+        deadline = asking[0].deadline if len(asking) == 1 else max([waiting.deadline for waiting in asking])
+        self._call(Propose(number, deadline - self._now(), entry, level), asking)
         return number
 
     def _begin_barrier(self) -> None:
         asking, self._next_barrier = self._next_barrier, []
         number = self._next_number()
         self._barriers.add(number)
-        deadline = max([waiting.deadline for waiting in asking], default=trio.current_time() + SPARE_S)
-        self._call(ReadBarrier(number, deadline - trio.current_time()), asking)
+        deadline = max([waiting.deadline for waiting in asking], default=self._now() + SPARE_S)
+        self._call(ReadBarrier(number, deadline - self._now()), asking)
 
     def _next_number(self) -> int:
         self._last += 1
@@ -315,7 +317,7 @@ class NodeAccess:
         self._waiting[call.number] = asking
         self._line.say(call)
         if self._looks_at == inf:
-            self._looks_at = trio.current_time() + LOOK_EVERY_S
+            self._looks_at = self._now() + LOOK_EVERY_S
             self._sleep.move(self._looks_at)
 
 

@@ -263,6 +263,10 @@ class Overlay:
 
     def changes(self, catalog: Catalog) -> list[ChangedRows]:
         """All that was changed, for the store."""
+        if not self._shown and len(self._unseen) == 1:  # as after most statements that come alone
+            ((oid, only),) = self._unseen.items()
+            one = for_the_store(only.table, catalog.entry_of(oid), only.rows(), self._live, self._touched.get(oid))
+            return [] if one is None else [one]
         for oid in [oid for oid in self._unseen if oid in self._shown and oid not in self._unused]:
             self._lay(oid)
         found = [

@@ -8,6 +8,7 @@ from dataclasses import replace
 import msgpack
 
 from mesh.dataclass import dataclass
+from mesh.versioned import SMALL_BYTES
 from query.store.entries import TableChanges
 from query.types import Value
 
@@ -56,13 +57,14 @@ def in_pieces(changes: Iterable[ChangedRows]) -> Iterator[tuple[TableChanges, ..
 def in_one(changes: Sequence[ChangedRows], bytes_max: int) -> tuple[TableChanges, ...] | None:
     """All of it in one piece; None: it is too large, or there are more rows than are written in a moment."""
     found, left, size = [], FEW_ROWS, 0
+    pack = msgpack.Packer(buf_size=SMALL_BYTES).pack
     for each in changes:
         left -= len(each.inserted) + len(each.updated) + len(each.deleted)
         if left < 0:
             return None
-        inserted = msgpack.packb(each.inserted) if each.inserted else b""
-        updated = msgpack.packb(each.updated) if each.updated else b""
-        deleted = msgpack.packb(each.deleted) if each.deleted else b""
+        inserted = pack(each.inserted) if each.inserted else b""
+        updated = pack(each.updated) if each.updated else b""
+        deleted = pack(each.deleted) if each.deleted else b""
         size += len(inserted) + len(updated) + len(deleted)
         found.append(
             TableChanges(each.table, each.definition, each.columns, inserted, updated, deleted, emptied=each.emptied)

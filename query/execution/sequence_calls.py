@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from query.access import Access
+from query.catalog import Catalog
 from query.errors import unsupported
 from query.execution.locked_rows import RowTaken
 from query.execution.runner import Runner
@@ -39,8 +40,15 @@ class SequenceCalls:
         self._access = access
         self._runner = runner
         self._current: dict[int, int] = {}
+        self._usable: tuple[Catalog | None, str, set[int]] = None, "", set()
         self._set: Iterator[SetSequence] | None = None
         """What the statement under way has set already, from its beginning; None: it is no query."""
+
+    def usable(self, catalog: Catalog, role: str) -> set[int]:
+        """See `Surroundings.usable_sequences`: to look up privileges takes longer than all else of a row."""
+        if self._usable[0] is not catalog or self._usable[1] != role:
+            self._usable = catalog, role, set()
+        return self._usable[2]
 
     def next_value(self, sequence: int, transaction: Transaction) -> int:
         value = self._values.take(sequence)

@@ -85,6 +85,9 @@ class Asked:
 
     # --- sequences --------------------------------------------------------------------------------------------
 
+    def usable_sequences(self, role: str) -> set[int]:
+        return self._state.calls.usable(self._state.catalog, role)
+
     def next_value(self, sequence: int) -> int:
         transaction = self._state.transaction
         assert transaction is not None, "a statement calls"

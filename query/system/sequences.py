@@ -38,12 +38,16 @@ def sequence_of(moment: Moment, number: int, letters: str) -> Sequence:
 
 @LIBRARY.scalar("nextval_oid", momentary=True, constant=False)
 def next_value(moment: Moment, number: int) -> int:
-    catalog = seen_at(moment).catalog
-    found = catalog.find(number)
-    owner = catalog.find(found.table) if isinstance(found, Sequence) else None
-    if isinstance(found, Sequence) and isinstance(owner, Table) and owner.columns[found.column - 1].identity:
-        return session_of(moment).next_value(number)  # whoever may insert into the table may have its next number
-    return session_of(moment).next_value(sequence_of(moment, number, "Uw").oid)
+    session = session_of(moment)
+    usable = session.usable_sequences(moment.user)
+    if number not in usable:
+        found = session.catalog.find(number)
+        owner = session.catalog.find(found.table) if isinstance(found, Sequence) else None
+        # Whoever may insert into a table may have the next number of its identity.
+        if not (isinstance(found, Sequence) and isinstance(owner, Table) and owner.columns[found.column - 1].identity):
+            sequence_of(moment, number, "Uw")
+        usable.add(number)
+    return session.next_value(number)
 
 
 @LIBRARY.scalar("currval_oid", momentary=True, constant=False)

@@ -19,14 +19,15 @@ file and the log with its mark. So a reader holds up nobody, but the log grows.
 
 from __future__ import annotations
 
+import os
 import struct
 import zlib
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import apsw
 
-from consensus.disk import AFTER_A_FAILURE, Disk, NoSpace
+from consensus.disk import AFTER_A_FAILURE, FORGOTTEN, Disk, NoSpace
 from consensus.sealed_sqlite import connect, damaged, sync, told
 from consensus.state_head import Head, read_head
 from mesh.dataclass import dataclass
@@ -46,6 +47,9 @@ _MARK = struct.Struct("<4sHHQQQ8s")
 _CRC = struct.Struct("<I")
 _SLOT_BYTES = 4096
 """What a disk writes at a time: one slot is not in danger while the other is written."""
+
+_LOG_EDGE_BYTES = 4 * 1024 * 1024
+"""At one end of the log or the other the writer goes on, and must not have to read first."""
 
 _SALT = slice(16, 24)
 """Of the write-ahead log's header. Source: sqlite.org/walformat.html, section 2.1; it is another after each reset."""
@@ -114,7 +118,17 @@ def settle(disk: Disk, path: Path, key: bytes) -> Settled | None:
             _write_mark(disk, path, Mark(True, mark.number + 1, head.changes))
         except NoSpace as error:  # a slot has its space; without the mark the log must not be begun anew
             raise DiskError(f"cannot mark {path}", why=str(error), hint=AFTER_A_FAILURE) from error
+        _forget_log(path)
         return Settled(head, is_copied=True)
+
+
+def _forget_log(path: Path) -> None:
+    """Have the system free the pages of a long log here: else the writer waits for that when he begins it anew."""
+    if FORGOTTEN is not None:
+        with suppress(OSError), path.with_name(path.name + LOG).open("rb") as log:  # it is a hint
+            size = os.fstat(log.fileno()).st_size - 2 * _LOG_EDGE_BYTES
+            if size > 0:
+                os.posix_fadvise(log.fileno(), _LOG_EDGE_BYTES, size, FORGOTTEN)
 
 
 def shorten_log(path: str, key: bytes) -> None:

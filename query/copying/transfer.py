@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
+import trio
+
 from query.backend import CopyIn, CopyOut, Execution, ResultColumn, Row
 from query.copying.binary import END, HEADER, BinaryReader, binary_writer
 from query.copying.options import CopyOptions
@@ -24,6 +26,9 @@ ROWS_OUT = 500
 ROWS_IN = 512
 BYTES_IN = 1024 * 1024
 """That are inserted together, at the most: some clients send each row in a message of its own."""
+
+SLICE_BYTES = 1024
+"""Of what a client sends so much is read at a time, some hundred values; then it is the others' turn."""
 
 Insert = Callable[[Sequence[Row]], Awaitable[int]]
 """Puts rows into the table; returns how many it has taken."""
@@ -54,6 +59,12 @@ class FromClient:
         self._count = 0
 
     async def write(self, payload: bytes) -> None:
+        for at in range(0, len(payload), SLICE_BYTES):
+            if at:
+                await trio.lowlevel.checkpoint()
+            await self._read(payload[at : at + SLICE_BYTES])
+
+    async def _read(self, payload: bytes) -> None:
         self._waiting_bytes += len(payload)
         if self.binary:
             await self._take([self._from_binary(*row) for row in self._rows.feed(payload)])
@@ -78,6 +89,9 @@ class FromClient:
         is_much = len(self._waiting) >= ROWS_IN or self._waiting_bytes >= BYTES_IN
         if self._waiting and (is_much or is_last):
             waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
+            whole = len(waiting) // ROWS_IN * ROWS_IN
+            if whole and not is_last:  # a rest of a few would go in by as many statements as all the others
+                waiting, self._waiting = waiting[:whole], waiting[whole:]
             try:
                 self._count += await self._insert(waiting)
             except SqlError as error:

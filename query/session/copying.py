@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+import trio
+
 from query.backend import Execution, Prepared, Row
 from query.bind.context import Context
 from query.copying.options import read_options
@@ -107,6 +109,7 @@ class _Inserting:
                 values = [value for row in rows[at : at + size] for value in row]
                 await self._session.execute(await self._statement(size), values)
                 at += size
+                await trio.lowlevel.checkpoint()  # a statement that ends within its turn waits for nothing
         return at
 
     async def _statement(self, size: int) -> Prepared:

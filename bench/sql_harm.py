@@ -3,35 +3,45 @@
 One daemon holds a table of 500,000 rows. A client reads one row after the other, alone and while others do harm
 (`bench.sql_hostile`): they change all rows, compute for ever, want all memory, say a megabyte of SQL, read nothing of
 what they asked for, guess passwords, or come by the thousand. Each has to be told what PostgreSQL would say.
+
+The claim about others does not hold for COPY, nor for a large change amid others of its transaction ("later").
 """
 
 from __future__ import annotations
 
 import http.client
+import re
 import socket
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import psycopg
 
 from bench.harness import Claim, Figure, Peer, Run, main
 from bench.meshes import mesh, scratch
-from bench.processes import processes, pss_mib, tree
+from bench.processes import processes, tree
 from bench.samples import NotMeasuredError, percentile
-from bench.sql_hostile import ANSWERS, CROWD, ROWS, TABLE, harmed
+from bench.sql_hostile import ANSWERS, CROWD, NOTES, ROWS, SECONDS, TABLE, harmed
 from daemon.home import Home
 from tests.e2e.cluster import Daemon
 
-SECONDS = 2.0
 TIMES_MAX = 2.0
 BLOCKED_MS_MAX = 50.0
 ASK_EVERY_S = 0.005
 MEMORY_MIB_MAX = 1024
 """The limit that a node has by default (`sql_memory_mib`)."""
+
+BESIDE_THE_SESSIONS = ("later", "copy")
+"""What the worker cannot take (decisions/worker.md). Others wait longer than twice as long; it is told how long."""
+
+RESET_PEAK = "5"
+"""See proc(5), `clear_refs`."""
 
 READ = f"SELECT v FROM {TABLE} WHERE id = %s"
 
@@ -55,7 +65,7 @@ def measure(run: Run) -> None:
             by_tcp = f"postgresql://freecloud@{node.addresses['sql']}/freecloud"
             with psycopg.connect(url, autocommit=True) as honest:
                 _fill(honest)
-                _look(honest, node, SECONDS / 4)
+                _look(honest, node, _after(SECONDS / 4), Seen())
                 for kind in run.parts:
                     run.note(kind)
                     _measure_kind(run, kind, honest, node, url, by_tcp)
@@ -63,6 +73,7 @@ def measure(run: Run) -> None:
 
 def _fill(honest: psycopg.Connection[tuple[object, ...]]) -> None:
     honest.execute(f"CREATE TABLE {TABLE} (id int PRIMARY KEY, v int, name text)")
+    honest.execute(f"CREATE TABLE {NOTES} (id bigserial PRIMARY KEY, v int)")
     for first in range(1, ROWS, ROWS // 10):
         numbers = f"generate_series({first}, {first + ROWS // 10 - 1})"
         honest.execute(f"INSERT INTO {TABLE} SELECT n, n, md5(n::text) FROM {numbers} n".encode())
@@ -71,33 +82,37 @@ def _fill(honest: psycopg.Connection[tuple[object, ...]]) -> None:
 def _measure_kind(
     run: Run, kind: str, honest: psycopg.Connection[tuple[object, ...]], node: Daemon, url: str, by_tcp: str
 ) -> None:
-    spared, attacked, told, memory_mib = Seen(), Seen(), set[str](), 0
+    spared, attacked, told = Seen(), Seen(), Counter[str]()
+    _take_peak_mib(node)
     for _ in range(run.count):
-        _look(honest, node, SECONDS, spared)
-        with harmed(kind, url, by_tcp) as answers:
-            _look(honest, node, SECONDS, attacked)
-            memory_mib = max(memory_mib, _memory_mib(node))
-        told |= answers.keys()
+        _look(honest, node, _after(SECONDS / 2), spared)
+        with harmed(kind, url, by_tcp, told) as is_over:
+            # Who guesses is made to wait for his last answer, and those quiet seconds would flatter the figure.
+            _look(honest, node, _after(SECONDS) if kind == "guesses" else is_over, attacked)
+    memory_mib = _take_peak_mib(node)
     basis = f"{len(attacked.reads)} reads"
     quiet_ms, harmed_ms = (1000 * percentile(seen.reads, 0.99) for seen in (spared, attacked))
-    peer = Peer("without", quiet_ms)
-    run.figure(Figure(f"{kind}: p99 of others", harmed_ms, "ms", basis, TIMES_MAX * quiet_ms, peer))
+    peer, target = Peer("without", quiet_ms), None if kind in BESIDE_THE_SESSIONS else TIMES_MAX * quiet_ms
+    run.figure(Figure(f"{kind}: p99 of others", harmed_ms, "ms", basis, target, peer))
     longest_ms = 1000 * max(attacked.daemon)
     run.figure(Figure(f"{kind}: the daemon's longest answer", longest_ms, "ms", basis, BLOCKED_MS_MAX))
-    run.figure(Figure(f"{kind}: memory of the sessions", memory_mib, "MiB", "the most", MEMORY_MIB_MAX))
-    wrong = sorted(told - ANSWERS[kind])
+    run.figure(Figure(f"{kind}: memory of a process", memory_mib, "MiB", "the highest peak", MEMORY_MIB_MAX))
+    wrong = sorted(told.keys() - ANSWERS[kind])
     run.figure(Figure(f"{kind}: wrong answers", len(wrong), "", " ".join(sorted(told)), 1, counted=True))
 
 
-def _look(
-    honest: psycopg.Connection[tuple[object, ...]], node: Daemon, seconds: float, seen: Seen | None = None
-) -> None:
-    """Read for so long, and ask the daemon something every few milliseconds."""
-    seen = seen or Seen()
+def _after(seconds: float) -> Callable[[], bool]:
     until = time.monotonic() + seconds
+    return lambda: time.monotonic() >= until
+
+
+def _look(
+    honest: psycopg.Connection[tuple[object, ...]], node: Daemon, is_over: Callable[[], bool], seen: Seen
+) -> None:
+    """Read until then, and ask the daemon something every few milliseconds."""
     with _asking(node, seen.daemon):
         number = 0
-        while time.monotonic() < until:
+        while not is_over():
             number = (number + 7919) % ROWS
             seen.reads.append(_took(lambda: honest.execute(READ, [number + 1], prepare=True).fetchone()))  # noqa: B023  # at once
 
@@ -134,13 +149,14 @@ def _took(act: Callable[[], object]) -> float:
     return time.monotonic() - began
 
 
-def _memory_mib(node: Daemon) -> int:
-    """Of the process with the sessions, and of its worker."""
-    found = processes()
-    sessions = [each.pid for each in found.values() if each.parent == node.pid and "query.process" in each.words]
-    if not sessions:
-        raise NotMeasuredError("the database's process is gone")
-    return round(sum(map(pss_mib, tree(found, sessions[0], node.home))))
+def _take_peak_mib(node: Daemon) -> int:
+    """The most that the daemon, the process with the sessions or its worker has had since the last call."""
+    peaks = []
+    for pid in tree(processes(), node.pid, node.home):
+        with suppress(FileNotFoundError, ProcessLookupError):  # a worker ends when there is nothing to do
+            peaks += re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
+            Path(f"/proc/{pid}/clear_refs").write_text(RESET_PEAK)
+    return max(map(int, peaks)) // 1024
 
 
 CLAIM = Claim("sql_harm", __doc__ or "", measure, smoke=1, full=5, parts=tuple(ANSWERS))

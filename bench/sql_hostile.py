@@ -1,15 +1,17 @@
 """Clients that harm others with SQL, in a process of their own: `python -m bench.sql_hostile KIND CONNINFO [CONNINFO]`.
 
-The second address is for those who come by TCP. It says "ready" once they are at work, and at the end of its input what
-they were told: how often each SQLSTATE.
+The second address is for those who come by TCP. It says "ready" once they are at work, and in the end what they
+were told: how often each SQLSTATE.
 """
 
 from __future__ import annotations
 
 import json
+import select
 import subprocess
 import sys
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -18,9 +20,12 @@ import psycopg
 
 from bench.machine import ROOT
 
-TABLE = "large"
+TABLE, NOTES = "large", "notes"
 ROWS = 500_000
 CLIENTS = 2
+SECONDS = 2.0
+"""So long they begin anew; what is under way then goes on to its end."""
+
 CROWD = 1_000
 """Connections that ask for nothing."""
 
@@ -31,6 +36,13 @@ TIMEOUT = "SET statement_timeout = '2s'"
 STATEMENTS: Mapping[str, tuple[str, frozenset[str]]] = {
     "update": (f"UPDATE {TABLE} SET v = v + 1", frozenset(("00000", "40001"))),
     "block": (f"BEGIN; UPDATE {TABLE} SET v = v + 1; COMMIT", frozenset(("00000",))),
+    "later": (
+        f"BEGIN; INSERT INTO {NOTES} (v) VALUES (1); UPDATE {TABLE} SET v = v + 1; "
+        f"SELECT v FROM {TABLE} WHERE id = 1; COMMIT",
+        frozenset(("00000",)),
+    ),
+    "insert": (f"INSERT INTO {NOTES} (v) SELECT v FROM {TABLE} WHERE id <= 100000", frozenset(("00000",))),
+    "values": (f"INSERT INTO {NOTES} (v) VALUES " + ", ".join([f"('{1:>90}')"] * 10_000), frozenset(("00000",))),
     "pattern": (
         f"SELECT count(*) FROM {TABLE} WHERE repeat(name, 40) ~ '^(([0-9a-z])+.)+[A-Z]([0-9a-z])+$'",
         frozenset(("57014",)),
@@ -47,6 +59,7 @@ STATEMENTS: Mapping[str, tuple[str, frozenset[str]]] = {
 """What is said again and again, and what may be answered."""
 
 ANSWERS: Mapping[str, frozenset[str]] = {kind: answers for kind, (_, answers) in STATEMENTS.items()} | {
+    "copy": frozenset(("00000",)),
     "deaf": frozenset(("00000",)),
     "crowd": frozenset(("00000", "53300")),
     "guesses": frozenset(("28P01",)),
@@ -68,6 +81,17 @@ class Harm:
                 connection.execute(TIMEOUT)
             while not self.over.is_set():
                 self.told[_answer(lambda: connection.execute(text.encode()))] += 1
+
+    def copy(self, conninfo: str) -> None:
+        """One who loads a file again and again."""
+
+        def load() -> None:
+            with connection.cursor().copy(f"COPY {NOTES} (v) FROM STDIN") as copy:
+                copy.write(b"1234567\n" * 100_000)
+
+        with psycopg.connect(conninfo, autocommit=True) as connection:
+            while not self.over.is_set():
+                self.told[_answer(load)] += 1
 
     def listen_not(self, conninfo: str) -> None:
         """One who asks for everything, and reads nothing of it."""
@@ -110,15 +134,16 @@ def main() -> None:
         threads = [threading.Thread(target=harm.crowd, args=(conninfo,))]
     elif kind == "guesses":
         threads = [threading.Thread(target=harm.guess, args=(by_tcp,)) for _ in range(GUESSERS)]
-    elif kind == "deaf":
-        threads = [threading.Thread(target=harm.listen_not, args=(conninfo,)) for _ in range(CLIENTS)]
+    elif kind in ("deaf", "copy"):
+        act = harm.copy if kind == "copy" else harm.listen_not
+        threads = [threading.Thread(target=act, args=(conninfo,)) for _ in range(CLIENTS)]
     else:
         threads = [threading.Thread(target=harm.ask, args=(kind, conninfo)) for _ in range(CLIENTS)]
     for thread in threads:
         thread.start()
     if kind != "crowd":
         print("ready", flush=True)
-    sys.stdin.read()
+    time.sleep(SECONDS)
     harm.over.set()
     for thread in threads:
         thread.join()
@@ -126,18 +151,18 @@ def main() -> None:
 
 
 @contextmanager
-def harmed(kind: str, conninfo: str, by_tcp: str) -> Iterator[Counter[str]]:
-    """Such clients are at work; the counter has what they were told in the end."""
+def harmed(kind: str, conninfo: str, by_tcp: str, told: Counter[str]) -> Iterator[Callable[[], bool]]:
+    """Such clients are at work, until what is given says that they are done; `told` has their answers then."""
     command = [sys.executable, "-m", "bench.sql_hostile", kind, conninfo, by_tcp]
-    told: Counter[str] = Counter()
-    with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout is not None
-        process.stdout.readline()
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
+        said = process.stdout
+        assert said is not None
+        said.readline()
         try:
-            yield told
+            yield lambda: bool(select.select([said], [], [], 0)[0])
+            told.update(json.loads(said.read()))
         finally:
-            said, _ = process.communicate()
-            told.update(json.loads(said or "{}"))
+            process.kill()
 
 
 if __name__ == "__main__":

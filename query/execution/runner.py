@@ -17,6 +17,7 @@ import trio
 from outcome import acapture
 
 from query.errors import SqlError
+from query.execution.sequences import NoValueLeft
 from query.execution.sqlite_errors import translated
 from query.execution.turns import Aside, Turns
 
@@ -181,6 +182,9 @@ class Runner:
                 self._until, self._ends, began = time.monotonic() + ON_THE_LOOP_S, ends, time.thread_time()
                 try:
                     return self._turns.take(partial(translated, job), 2 * ON_THE_LOOP_S)
+                except NoValueLeft:
+                    self.may_leave = may_leave  # it begins anew, and may turn out to be long then
+                    raise
                 except apsw.InterruptError:
                     stood_still = time.monotonic() > self._until and time.thread_time() - began < ON_THE_LOOP_S / 2
                 finally:

@@ -39,7 +39,8 @@ class SequenceCalls:
         self._values = values
         self._access = access
         self._runner = runner
-        self._current: dict[int, int] = {}
+        self.current: dict[int, int] = {}
+        """What it has taken last, by the sequence; 0: of whichever."""
         self._usable: tuple[Catalog | None, str, set[int]] = None, "", set()
         self._set: Iterator[SetSequence] | None = None
         """What the statement under way has set already, from its beginning; None: it is no query."""
@@ -53,15 +54,15 @@ class SequenceCalls:
     def next_value(self, sequence: int, transaction: Transaction) -> int:
         value = self._values.take(sequence)
         transaction.taken.append((sequence, value))
-        self._current[sequence] = self._current[0] = value
+        self.current[sequence] = self.current[0] = value
         return value
 
     def forget(self) -> None:
         """What was taken before is not known any more: DISCARD SEQUENCES."""
-        self._current.clear()
+        self.current.clear()
 
     def current_value(self, sequence: int) -> int | None:
-        return self._current.get(sequence)
+        return self.current.get(sequence)
 
     def set_value(self, wanted: SetSequence) -> int:
         if self._set is None:
@@ -69,7 +70,7 @@ class SequenceCalls:
         if next(self._set, None) != wanted:
             raise NotSet(wanted)
         if wanted.is_called:
-            self._current[wanted.sequence] = wanted.value
+            self.current[wanted.sequence] = wanted.value
         return wanted.value
 
     async def rows(self, begin: Callable[[], Iterator[Row]], transaction: Transaction) -> list[Row]:

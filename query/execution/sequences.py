@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from math import inf
 
 import trio
 
+from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from query.access import Access, harmless
 from query.catalog import Catalog
@@ -45,22 +47,46 @@ class NoValueLeft(Exception):
         self.sequence = sequence
 
 
+@dataclass(frozen=True, slots=True)
+class Loan:
+    """Values that another process takes from, in this order."""
+
+    sequence: int
+    values: list[int]
+
+
 class SequenceValues:
     """Those that a process has fetched, and nobody has taken."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
         self._values: dict[int, deque[int]] = {}
+        self._lent: dict[int, Loan] = {}  # behind which no others were fetched, and nothing was set
         self._fetching = trio.Lock()
         self._coming: dict[int, bytes] = {}  # what `look_ahead` has proposed, by the sequence
         self._fetched: dict[int, tuple[int, float]] = {}  # how many the last time, and when that was
 
     def take(self, sequence: int) -> int:
         """The next one. Raises NoValueLeft."""
-        values = self._values.get(sequence)
-        if not values:
-            raise NoValueLeft(sequence)
-        return values.popleft()
+        try:
+            return self._values[sequence].popleft()
+        except LookupError:  # to look first would not do: statements in threads take them, too
+            raise NoValueLeft(sequence) from None
+
+    async def lend(self, sequence: int, catalog: Catalog, taken: int) -> Loan:
+        """All that there are after `fetch`."""
+        await self.fetch(sequence, catalog, taken)
+        loan = self._lent[sequence] = Loan(sequence, [])
+        with suppress(LookupError):
+            values = self._values[sequence]
+            while True:
+                loan.values.append(values.popleft())
+        return loan
+
+    def take_back(self, loan: Loan, count: int) -> None:
+        """So many of them were not needed. They stay unused if later ones may have been taken by now."""
+        if self._lent.get(loan.sequence) is loan:
+            self.add(loan.sequence, loan.values[-count:] if count else ())
 
     def give_back(self, taken: list[tuple[int, int]]) -> None:
         """A statement begins anew: it had taken these values of these sequences, in this order."""
@@ -70,6 +96,7 @@ class SequenceValues:
     def forget(self, sequence: int) -> None:
         """`setval` was called, or it is gone."""
         self._values.pop(sequence, None)
+        self._lent.pop(sequence, None)
         self._coming.pop(sequence, None)  # maybe of before
 
     async def set(self, wanted: SetSequence) -> None:
@@ -81,6 +108,7 @@ class SequenceValues:
 
     def add(self, sequence: int, values: Iterable[int]) -> None:
         """These can be taken, too."""
+        self._lent.pop(sequence, None)
         self._values.setdefault(sequence, deque()).extend(values)
 
     def _wanted_at_once(self, sequence: int) -> int:

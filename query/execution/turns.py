@@ -114,7 +114,7 @@ class Aside:
             InterruptError: It was ended.
         """
         thread, began = threading.get_ident(), time.thread_time()
-        _give_way()
+        lower_priority()
         with self._lock:
             if self._is_ended:
                 raise apsw.InterruptError("it was ended before it began")
@@ -145,9 +145,12 @@ class Aside:
                 self._thread = 0
 
 
-def _give_way() -> None:
-    os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))  # this thread's own, whatever the process has
-    os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), NICENESS)
+def lower_priority() -> None:
+    """Of the calling thread, and of those that it starts."""
+    if os.sched_getscheduler(0) != os.SCHED_IDLE:
+        os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+    thread = threading.get_native_id()
+    os.setpriority(os.PRIO_PROCESS, thread, max(NICENESS, os.getpriority(os.PRIO_PROCESS, thread)))  # never up
 
 
 def _raise(thread: int) -> None:

@@ -15,6 +15,7 @@ from query.execution.transaction import READ_COMMITTED
 from query.types import Value
 from query.worker.holding import HeldChange
 from query.worker.leaving import may_be_held, may_leave
+from query.worker.lending import Lender
 from query.worker.messages import Asker, Execute, Found, Stays, Understand, Understood, packed
 from query.worker.reading import WorkerReading
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from query.worker.asking import Statement
 
 QUERIES = ("select", "with", "values", "table", "(", "update", "delete")
-"""How texts begin that the worker is asked about. An INSERT mostly takes values of a sequence, and stays."""
+"""How texts begin that the worker is asked about. For an INSERT see `_is_for_the_worker`."""
 
 
 def _has_nothing(state: SessionState) -> bool:
@@ -69,7 +70,8 @@ async def execute_text(
     state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value], *, is_alone: bool
 ) -> Execution | None:
     """Execute what the worker has understood. None: it was understood here by now, and is to be executed here."""
-    if _has_nothing(state) and (is_alone or (prepared.reads_away and _reads_as_others(state))):
+    reads = prepared.reads_away and (is_alone or _reads_as_others(state))
+    if _has_nothing(state) and (reads or (is_alone and not state.tools.locks.have_keys)):  # it would wait for no key
         given = await executed(state, prepared, inputs, has_looked=False)
         if given is not None:
             return given
@@ -89,12 +91,17 @@ def _as_asker(state: SessionState, *, has_looked: bool) -> Asker:
     return Asker(state.process_number, state.database, state.user, at_start, session, local, began_us, has_looked)
 
 
+def _is_for_the_worker(state: SessionState, text: str) -> bool:
+    """Whether it will probably execute this, too; else the text would be understood twice."""
+    beginning = text[:100].lstrip().lower()
+    if beginning.startswith("insert"):
+        return state.transaction is None and not state.tools.locks.have_keys and "on conflict" not in text.lower()
+    return beginning.startswith(QUERIES) and (state.transaction is None or _reads_as_others(state))
+
+
 async def understood(state: SessionState, text: str, types: Sequence[int]) -> PreparedStatement | None:
     """A long text, understood by the worker. None: it has to be understood here."""
-    is_query = text[:100].lstrip().lower().startswith(QUERIES)
-    if len(text) <= PLAN_TEXT_MAX or not is_query or not _has_nothing(state):
-        return None
-    if state.transaction is not None and not _reads_as_others(state):
+    if len(text) <= PLAN_TEXT_MAX or not _has_nothing(state) or not _is_for_the_worker(state, text):
         return None
     if (statement := _begin_away(state)) is None:
         return None
@@ -125,6 +132,7 @@ async def executed(
     assert block is None or isinstance(block, PromptTransaction), "sessions have no others"
     if (statement := _begin_away(state, block)) is None:
         return None
+    statement.lender = Lender(state)
     sent = packed([tuple(inputs)])
     asker, text = _as_asker(state, has_looked=has_looked), prepared.text.encode()
     question = Execute(statement.number, asker, text, prepared.types, sent, FIRST_ROWS, is_held=block is not None)

@@ -22,6 +22,7 @@ from query.execution.portals import Reading
 from query.execution.prompt import PromptTransaction
 from query.execution.runner import Runner
 from query.execution.sequence_calls import SequenceCalls
+from query.execution.sequences import SequenceValues
 from query.execution.tools import Tools
 from query.execution.transaction import Transaction
 from query.functions.chance import Chance
@@ -93,12 +94,14 @@ class SessionState:
         runner = Runner(connection.sqlite, shared.threads, shared.turns)
         overlay = Overlay(connection.sqlite)
         connection.show, connection.has_to_stop = overlay.see, runner.has_to_stop
-        self.tools = Tools(
-            shared.access, connection, overlay, runner, shared.locks, shared.sequences, shared.short_reads
-        )
-        self.calls = SequenceCalls(shared.sequences, shared.access, runner)
+        values = self._sequence_values()
+        self.tools = Tools(shared.access, connection, overlay, runner, shared.locks, values, shared.short_reads)
+        self.calls = SequenceCalls(values, shared.access, runner)
         self._begin_work()
         self._begin_parameters(parameters_at_start(self.catalog, user, options))
+
+    def _sequence_values(self) -> SequenceValues:
+        return self.shared.sequences
 
     def _begin_work(self) -> None:
         self.transaction: Transaction | None = None

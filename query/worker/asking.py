@@ -17,6 +17,7 @@ import trio
 
 from mesh.errors import OutcomeUnknown
 from mesh.sleep import Sleep
+from query.catalog import Catalog
 from query.channel.line import Line
 from query.channel.messages import Age, Begin, Call, Propose, ReadBarrier
 from query.channel.node_access import NodeAccess
@@ -27,9 +28,11 @@ from query.execution.row_numbers import RowNumbers
 from query.execution.runner import Runner
 from query.execution.table_locks import WRITING
 from query.worker.forking import ForkServer
+from query.worker.lending import Lender
 from query.worker.messages import (
     Answer,
     Awake,
+    Borrow,
     Cancel,
     Claim,
     Claimed,
@@ -39,6 +42,7 @@ from query.worker.messages import (
     Ping,
     Question,
     Refusal,
+    Repay,
     WorkLine,
     is_last,
 )
@@ -71,6 +75,8 @@ class Statement:
         """Of what waits for others' rows in its name."""
         self.may_commit = False
         """It has all that it wants to change."""
+        self.lender: Lender | None = None
+        """Of the values of sequences that it takes."""
         self._life = life
         self._told: Answer | None = None
         self._heard = trio.Event()
@@ -185,17 +191,27 @@ class Life:
             if isinstance(message, Awake):
                 self._unanswered = 0
                 continue
-            assert isinstance(message, Answer | Claim), "the worker says nothing else"
+            assert isinstance(message, Answer | Claim | Borrow | Repay), "the worker says nothing else"
             statement = self._statements.get(message.number)
             if statement is None:
                 continue  # nobody waits for it any more
             if isinstance(message, Claim):
                 nursery.start_soon(self._claim, statement, message)
                 continue
+            if isinstance(message, Borrow | Repay):
+                assert statement.lender is not None, "what is executed has one"
+                if isinstance(message, Borrow):
+                    nursery.start_soon(self._lend, statement.lender, message, statement.lender.catalog)
+                else:
+                    statement.lender.take_back(message)
+                continue
             if is_last(message):
                 statement.holder.has_committed = statement.is_alone and isinstance(message, Found)
                 self.forget(statement)
             statement.tell(message)
+
+    async def _lend(self, lender: Lender, asked: Borrow, catalog: Catalog) -> None:
+        self.line.say(await lender.lend(asked, catalog))
 
     async def _claim(self, statement: Statement, claim: Claim) -> None:
         """Have the sessions here wait for these rows, as soon as nobody has one of them.

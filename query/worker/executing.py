@@ -7,6 +7,7 @@ import socket
 from collections.abc import Sequence
 from functools import partial
 
+import msgpack
 import trio
 
 from consensus.sealed_sqlite import connect_to_read
@@ -23,6 +24,7 @@ from query.errors import SqlError, told_of
 from query.execution.connection import Connection
 from query.execution.plans import LONG_PLANS, PreparedStatement
 from query.execution.row_numbers import RowNumbers
+from query.execution.turns import lower_priority
 from query.sessions import Sessions
 from query.worker import messages
 from query.worker.leaving import may_be_held, may_leave
@@ -51,6 +53,7 @@ class Job:
         self._line = line
         self._answered = trio.Event()
         self._has_waited = False
+        self._lent: messages.Lent | None = None
 
     async def claim(self, table: int, strength: int, rows: RowNumbers) -> bool:
         """See `query.worker.session.ClaimRows`."""
@@ -59,9 +62,29 @@ class Job:
         await self._answered.wait()
         return not self._has_waited
 
-    def hear(self, claimed: messages.Claimed) -> None:
-        """What has become of its claim."""
-        self._has_waited = claimed.has_waited
+    async def borrow(self, sequence: int, taken: int) -> list[int]:
+        """See `query.worker.lending.BorrowValues`."""
+        self._answered = trio.Event()
+        self._line.say(messages.Borrow(self.number, sequence, taken))
+        await self.session.state.tools.runner.wait(self._answered.wait)
+        assert self._lent is not None, "that is the answer"
+        if self._lent.refusal is not None:
+            raise self._lent.refusal.error()
+        values: list[int] = msgpack.unpackb(self._lent.values)
+        return values
+
+    def repay(self) -> None:
+        """It takes no more values."""
+        state = self.session.state
+        if left := state.borrowed.give_up():
+            self._line.say(messages.Repay(self.number, left, tuple(state.calls.current.items())))
+
+    def hear(self, told: messages.Claimed | messages.Lent) -> None:
+        """What has become of what it wanted."""
+        if isinstance(told, messages.Lent):
+            self._lent = told
+        else:
+            self._has_waited = told.has_waited
         self._answered.set()
 
 
@@ -91,17 +114,17 @@ class Executing:
                     now = trio.current_time()
                     tidier.look(now - looked_at)
                     looked_at = now
-                elif isinstance(message, messages.Claimed | messages.Cancel | messages.End):
+                elif isinstance(message, messages.Remark):
                     await self._note(message)
                 else:
                     raise ProtocolError(f"the sessions' process said {type(message).__name__}")
             nursery.cancel_scope.cancel()
 
-    async def _note(self, message: messages.Claimed | messages.Cancel | messages.End) -> None:
+    async def _note(self, message: messages.Remark) -> None:
         job = self._jobs.get(message.number)
         if job is None:
             return  # it has ended by itself meanwhile
-        if isinstance(message, messages.Claimed):
+        if isinstance(message, messages.Claimed | messages.Lent):
             job.hear(message)
             return
         job.is_ended = isinstance(message, messages.End)
@@ -136,7 +159,7 @@ class Executing:
             session = WorkerSession(self._sessions, Connection(self._sessions.access.connect()), question.asker)
         job = self._jobs[question.number] = Job(question.number, session, self._line)
         session.holds = isinstance(question, Execute) and question.is_held
-        session.state.act_for(question.asker, job.claim)
+        session.state.act_for(question.asker, job.claim, job.borrow)
         return job
 
     async def _done(self, question: messages.Question, job: Job) -> messages.Answer:
@@ -183,6 +206,7 @@ class Executing:
     async def _end(self, job: Job) -> None:
         """Have its session free for the next one."""
         del self._jobs[job.number]
+        job.repay()
         if job.execution is not None:
             job.execution.close()
         job.session.fail()  # if it was not finished
@@ -201,6 +225,7 @@ def work(lease: Lease, descriptors: Sequence[int]) -> None:
     """
     node, statements, lifeline = descriptors
     die_with(lifeline)
+    lower_priority()
     run(_work, Line(socket.socket(fileno=node)), WorkLine(socket.socket(fileno=statements)), lease)
 
 

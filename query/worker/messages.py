@@ -2,7 +2,8 @@
 
 The worker is asked something about a statement of some number (`Understand`, `Execute`, `More`; of a change that it
 holds `Finish` or `HandOver`), and answers before it is asked the next thing about that one. Meanwhile it may want rows
-for it (`Claim`), and hear that its client does not wait any longer (`Cancel`). With `End` the number is forgotten.
+for it (`Claim`) or values of a sequence (`Borrow`), and hear that its client does not wait any longer (`Cancel`).
+With `End` the number is forgotten.
 """
 
 from __future__ import annotations
@@ -208,6 +209,36 @@ class Claimed:
     has_waited: bool  # for another one: it has to be computed anew
 
 
+@WORK.message("borrow")
+@dataclass(frozen=True, slots=True)
+class Borrow:
+    """The statement has run out of values of a sequence; the answer is `Lent`."""
+
+    number: int
+    sequence: int
+    taken: int  # so many until then
+
+
+@WORK.message("lent")
+@dataclass(frozen=True, slots=True)
+class Lent:
+    """More of them, or why not."""
+
+    number: int
+    values: bytes  # a list, by msgpack
+    refusal: Refusal | None
+
+
+@WORK.message("repay")
+@dataclass(frozen=True, slots=True)
+class Repay:
+    """Before the last answer about a statement that has borrowed; both are by the sequence."""
+
+    number: int
+    left: tuple[tuple[int, int], ...]  # so many of the last ones were not taken
+    current: tuple[tuple[int, int], ...]  # for `currval`
+
+
 @WORK.message("ping")
 @dataclass(frozen=True, slots=True)
 class Ping:
@@ -222,7 +253,8 @@ class Awake:
 
 Question = Understand | Execute | More | Finish | HandOver
 Answer = Understood | Found | Handed | Refusal | Stays
-Message = Question | Cancel | End | Claimed | Ping | Answer | Claim | Awake
+Remark = Cancel | End | Claimed | Lent
+Message = Question | Remark | Ping | Answer | Claim | Borrow | Repay | Awake
 
 
 def is_last(answer: Answer) -> bool:

@@ -19,6 +19,7 @@ from query.parameters import NOTHING_SET
 from query.session.session import SqlSession
 from query.session.state import SessionState
 from query.worker.leaving import may_be_held, may_leave
+from query.worker.lending import BorrowedValues, BorrowValues
 from query.worker.messages import Asker, Handed, HandOver, packed_changes
 
 if TYPE_CHECKING:
@@ -84,14 +85,20 @@ class ActingState(SessionState):
         if role is None:
             raise SqlError("28000", f'role "{asker.user}" does not exist')
         self._asker = asker
+        self.borrowed = BorrowedValues(sessions.access)
         super().__init__(sessions, connection, asker.database, role, asker.process_number, {})
 
-    def act_for(self, asker: Asker, claim: ClaimRows) -> None:
+    def _sequence_values(self) -> BorrowedValues:
+        return self.borrowed
+
+    def act_for(self, asker: Asker, claim: ClaimRows, borrow: BorrowValues) -> None:
         """Be like that of the session that asks.
 
         Args:
-            claim: For the transaction that follows.
+            claim, borrow: For the transaction that follows.
         """
+        self.borrowed.borrow = borrow
+        self.calls.forget()
         self._asker, self._claim_rows, self.user = asker, claim, asker.user
         self.database, self.process_number = asker.database, asker.process_number
         self.parameters = NOTHING_SET.like(dict(asker.at_start), dict(asker.session), dict(asker.local))

@@ -48,6 +48,23 @@ async def test_what_is_looked_at_wakes_nobody_and_moves_the_deadline() -> None:
 
 
 @pytest.mark.autojump
+@pytest.mark.parametrize("due", [0.9, 2.0])
+async def test_after_a_hurry_a_deadline_is_kept_whether_it_is_sooner_or_later(due: float) -> None:
+    told: dict[tuple[str, ...], float] = {}
+    began = trio.current_time()
+    machine = Countdown(began + 1)
+    driver = Driver(machine, lambda output: told.update({output: round(trio.current_time() - began, 3)}))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(driver.run)
+        await trio.sleep(0.8)
+        machine.fed, machine.due = ["heard"], began + due
+        driver.hurry()
+        await trio.sleep(2)
+        nursery.cancel_scope.cancel()
+    assert (told["heard",], told["fired",]) == (0.8, due)
+
+
+@pytest.mark.autojump
 async def test_a_loop_that_was_woken_looks_itself_at_all_that_came() -> None:
     told: list[tuple[str, ...]] = []
     machine = Countdown(inf)

@@ -167,6 +167,47 @@ async def test_what_is_prepared_takes_a_shorter_way_and_comes_to_the_same(tmp_pa
         await trio.to_thread.run_sync(ask)
 
 
+@pytest.mark.parametrize(
+    "rows", [f"SELECT generate_series(1, {ROWS})", "VALUES " + ", ".join(["(1)"] * ROWS)], ids=["computed", "listed"]
+)
+async def test_a_long_insert_goes_on_with_the_numbers_of_its_session(tmp_path: Path, rows: str) -> None:
+    one = b"INSERT INTO t (n) VALUES (0) RETURNING id"
+    async with served(tmp_path, program=AS_IT_IS) as node:
+
+        def ask() -> None:
+            with node.connect() as connection:
+                connection.execute(b"CREATE TABLE t (id serial PRIMARY KEY, n int)")
+                for first in (1, ROWS + 2):
+                    assert connection.execute(one).fetchone() == (first,)
+                    connection.execute(f"INSERT INTO t (n) {rows}".encode())
+                    last = connection.execute(b"SELECT currval('t_id_seq'), lastval(), max(id), count(*) FROM t")
+                    assert last.fetchone() == (first + ROWS,) * 4
+                assert worker_of(node) is not None
+                connection.execute(f"SELECT setval('t_id_seq', {2**31 - ROWS})".encode())
+                with pytest.raises(psycopg.errors.SequenceGeneratorLimitExceeded):
+                    connection.execute(f"INSERT INTO t (n) {rows}".encode())
+
+        await trio.to_thread.run_sync(ask)
+
+
+async def test_long_and_short_inserts_at_once_get_different_and_rising_numbers(tmp_path: Path) -> None:
+    async with served(tmp_path, program=AS_IT_IS) as node:
+
+        def insert(rows: int, times: int) -> list[int]:
+            with node.connect() as connection:
+                text = f"INSERT INTO t (n) SELECT generate_series(1, {rows}) RETURNING id".encode()
+                return [number for _ in range(times) for (number,) in connection.execute(text)]
+
+        def ask() -> None:
+            with node.connect() as connection, ThreadPoolExecutor(3) as beside:
+                connection.execute(b"CREATE TABLE t (id serial, n int)")
+                taken = list(beside.map(insert, (ROWS, ROWS, 1), (2, 2, 100)))
+            assert len(set().union(*taken)) == 4 * ROWS + 100
+            assert all(numbers == sorted(numbers) for numbers in taken)
+
+        await trio.to_thread.run_sync(ask)
+
+
 async def test_the_worker_ends_when_nobody_needs_it(tmp_path: Path) -> None:
     async with served(tmp_path, program=ALWAYS_AWAY) as node:
 

@@ -1,0 +1,66 @@
+"""Values of sequences for a statement that the worker executes: the sessions' process lends it those that it has.
+
+Values of the worker's own would leave a gap behind each long INSERT, and the session's next row would get a lower
+number than its last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TYPE_CHECKING
+
+import msgpack
+
+from mesh.errors import FreecloudError
+from query.catalog import Catalog
+from query.execution.sequences import Loan, SequenceValues
+from query.worker.messages import Borrow, Lent, Repay, refusal_of
+
+if TYPE_CHECKING:
+    from query.session.state import SessionState
+
+BorrowValues = Callable[[int, int], Awaitable[Iterable[int]]]
+"""More values of a sequence, for a statement that has taken so many."""
+
+
+class Lender:
+    """The session's side, for one statement."""
+
+    def __init__(self, state: SessionState) -> None:
+        self._state = state
+        self._loans: dict[int, Loan] = {}  # the last one of each sequence
+
+    @property
+    def catalog(self) -> Catalog:
+        """At least as new as the one that the worker goes by."""
+        return self._state.stored_catalog()
+
+    async def lend(self, asked: Borrow, catalog: Catalog) -> Lent:
+        """What the worker is answered; the session may have ended by then."""
+        try:
+            loan = await self._state.tools.sequences.lend(asked.sequence, catalog, asked.taken)
+        except FreecloudError as error:
+            return Lent(asked.number, b"", refusal_of(asked.number, error))
+        self._loans[asked.sequence] = loan
+        return Lent(asked.number, msgpack.packb(loan.values), None)
+
+    def take_back(self, repaid: Repay) -> None:
+        """The statement has ended, well or not."""
+        for sequence, count in repaid.left:
+            self._state.tools.sequences.take_back(self._loans.pop(sequence), count)
+        self._state.calls.current.update(repaid.current)
+
+
+class BorrowedValues(SequenceValues):
+    """The worker's side, for one session there."""
+
+    borrow: BorrowValues
+
+    async def fetch(self, sequence: int, catalog: Catalog, taken: int) -> None:
+        self.add(sequence, await self.borrow(sequence, taken))
+
+    def give_up(self) -> tuple[tuple[int, int], ...]:
+        """Have none any more; returns how many were left, by their sequence."""
+        left = tuple((sequence, len(values)) for sequence, values in self._values.items())
+        self._values.clear()
+        return left

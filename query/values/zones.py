@@ -18,7 +18,7 @@ from io import BytesIO
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 from mesh.dataclass import dataclass
-from query.errors import SqlError
+from query.errors import SqlError, unsupported
 from query.settings import Settings
 from query.values.calendar import DAY_US, SECOND_US
 
@@ -135,8 +135,17 @@ def _names() -> dict[str, str]:
 _RULE = re.compile(
     r"(?P<name><[^>]+>|[^-+,0-9<]*)(?P<offset>[-+]?\d{1,3}(:\d{1,2}(:\d{1,2})?)?)(?P<summer>(<[^>]+>|[^-+,0-9]+).*)?"
 )
+_WITH_SUMMER = re.compile(r"[^-+,0-9]*[-+]?(\d{1,30})[^-+,0-9:][^-+,0-9]*(?:[-+]?(\d{1,30}))?")
 _SUMMER = ",M3.2.0,M11.1.0"
 """When it begins and ends, if a rule doesn't say so: as in the United States."""
+
+
+_NAME = re.compile(r"<[^>]+>|(?!(?<=\d):\d)[^-+0-9]+|^")
+
+
+def _readable(name: re.Match[str]) -> str:
+    """PostgreSQL takes any signs for the name of a time, or none; Python wants letters."""
+    return name[0] if re.fullmatch(r"<.*>|[A-Z]+", name[0]) else "ZZZ"
 
 
 def _by_rule(text: str) -> Zone | None:
@@ -151,7 +160,8 @@ def _by_rule(text: str) -> Zone | None:
         return _fixed(text, -west, match["name"].strip("<>"))
     if abs(west) >= 86_400:
         return None  # PostgreSQL has these; Python has not
-    rule = text if "," in text else text + _SUMMER
+    zones, comma, days = text.partition(",")
+    rule = _NAME.sub(_readable, zones) + (comma + days or _SUMMER)
     # The reader of zone files knows these rules: it gets a file that has nothing else.
     header = struct.pack(">4sc15x6l", b"TZif", b"2", 0, 0, 0, 0, 1, 1) + struct.pack(">lbb", -west, 0, 0) + b"\0"
     try:
@@ -252,6 +262,9 @@ def zone_asked_for(name: str) -> Zone | Abbreviation:
     """What AT TIME ZONE is given: an abbreviation first, for some of them are names of zones with other rules."""
     found = abbreviation(name.lower()[:10]) or zone_named(name)
     if found is None:
+        rule = _WITH_SUMMER.fullmatch(name)
+        if rule is not None and max(int(hours or 0) for hours in rule.groups()) <= 167:
+            raise unsupported("such a rule for a time zone with summer time")
         raise SqlError("22023", f'time zone "{name}" not recognized')
     return found
 

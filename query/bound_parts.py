@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import fields, is_dataclass, replace
-from typing import Any
+from typing import Any, TypeVar
 
 from query.bound import (
     Aggregated,
@@ -34,6 +34,8 @@ from query.bound import (
     Sorting,
     Windowed,
 )
+
+T = TypeVar("T")
 
 
 def parts_of(value: Bound) -> Iterator[Bound]:
@@ -109,6 +111,13 @@ def rewritten(value: Any, change: Callable[[Any], Any]) -> Any:
     return replace(value, **new) if any(new[name] != part for name, part in known.items()) else value
 
 
+def within(value: object, kind: type[T]) -> list[T]:
+    """All parts of this class, also those of queries in it."""
+    found: list[T] = []
+    rewritten(value, lambda part: found.append(part) if isinstance(part, kind) else None)
+    return found
+
+
 def relations_of(source: BoundSource | None) -> list[BoundSource]:
     """What a FROM joins, from left to right."""
     if source is None:
@@ -120,11 +129,4 @@ def relations_of(source: BoundSource | None) -> list[BoundSource]:
 
 def common_uses(statement: object) -> Counter[int]:
     """How often each query of WITH is read."""
-    found: Counter[int] = Counter()
-
-    def count(part: Any) -> None:
-        if isinstance(part, CommonScan):
-            found[part.common] += 1
-
-    rewritten(statement, count)
-    return found
+    return Counter(scan.common for scan in within(statement, CommonScan))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from query.bound import Input
+from query.bound import Constant, Input
 from query.catalog import PG_CATALOG, Catalog
 from query.definitions import Relation, Role, Schema
 from query.errors import SqlError
@@ -47,6 +47,9 @@ class Context:
 
     has_failing: bool = False
     """Whether a constant could not be computed."""
+
+    stable: dict[int, Constant] = field(default_factory=dict)
+    """By identity: constants that PostgreSQL computes no sooner than a row wants them (`folding.STABLE`)."""
 
     may_fail: bool = False
     failure: SqlError | None = None

@@ -17,6 +17,15 @@ from query.values.codecs import codec_of
 SIZE_MAX = 10_000
 """Of a text or bytes: `repeat('x', 1000000)` is made when it is wanted."""
 
+STABLE = frozenset(
+    (
+        *(f"{name}_to_char" for name in ("int4", "int8", "float4", "float8", "numeric", "timestamp", "interval")),
+        *("to_date", "numeric_to_number", "make_timestamptz_at_timezone", "timestamptz_trunc_zone"),
+        *("pg_convert_to", "pg_convert_from", "textsend", "varcharsend", "namesend"),
+    )
+)
+"""PostgreSQL's planner does not call these: their errors, and those of what is made of them, wait for a row."""
+
 
 def folded(value: Bound, context: Context) -> Bound:
     """The constant that this is, or the value itself."""
@@ -37,11 +46,12 @@ def folded(value: Bound, context: Context) -> Bound:
                 first, *others = value.arguments
                 arguments = (folded(padded(first), context), *others)
                 value = Apply(value.type, value.function, arguments, value.typmod)
-            return _applied(value, context)
+            return applied(value, context)
     return value
 
 
-def _applied(value: Apply, context: Context) -> Bound:
+def applied(value: Apply, context: Context) -> Bound:
+    """The constant that a call gives, or the call itself."""
     constants = [argument for argument in value.arguments if isinstance(argument, Constant)]
     if not constants and value.arguments:
         return value
@@ -49,6 +59,8 @@ def _applied(value: Apply, context: Context) -> Bound:
     if not isinstance(found, Inline | Scalar):
         return value
     if any(constant.value is None for constant in constants) and _is_strict(found):
+        if context.has_failing and failure_of(value.arguments):
+            return value
         return Constant(value.type, None, value.typmod)  # it is never called, whatever the others are
     if len(constants) < len(value.arguments):
         return value
@@ -63,11 +75,25 @@ def _applied(value: Apply, context: Context) -> Bound:
     try:
         result: Value = scalar.call(*given)
     except SqlError as error:
+        if _is_stable(value, context):
+            return value
         context.has_failing = True
         return Failing(value.type, value, error)
     if isinstance(result, str | bytes) and len(result) > SIZE_MAX:
         return value
-    return Constant(value.type, result, value.typmod)
+    return result_of(value, result, context)
+
+
+def result_of(call: Apply, result: Value, context: Context) -> Constant:
+    """What stands for a call that was computed."""
+    found = Constant(call.type, result, call.typmod)
+    if _is_stable(call, context):
+        context.stable[id(found)] = found
+    return found
+
+
+def _is_stable(call: Apply, context: Context) -> bool:
+    return call.function in STABLE or any(id(argument) in context.stable for argument in call.arguments)
 
 
 def _is_strict(found: Inline | Scalar) -> bool:
@@ -77,6 +103,15 @@ def _is_strict(found: Inline | Scalar) -> bool:
     if found.in_python is not None:
         return found.in_python.strict
     return " IS " not in found.text and "coalesce" not in found.text
+
+
+def failure_of(part: object) -> SqlError | None:
+    """What `refuse_failing` raises."""
+    try:
+        refuse_failing(part)
+    except SqlError as error:
+        return error
+    return None
 
 
 def refuse_failing(part: Any) -> None:

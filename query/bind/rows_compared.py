@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from query.bound import Bound, Logic
+from query.bound import Bound, ColumnOf, Constant, Input, IsWhat, Logic
 from query.errors import SqlError
 from query.volatile import once
 
@@ -23,8 +23,12 @@ def rows_compared(operate: Operate, name: str, left: Sequence[Bound], right: Seq
     if name not in ("<", "<=", ">", ">="):
         raise SqlError("0A000", f"could not determine interpretation of row comparison operator {name}")
 
+    is_plain = all(isinstance(each, ColumnOf | Constant | Input) for each in (*left[1:], *right[1:]))
+
     def before(rest: Bound, one: Bound, other: Bound) -> Bound:
-        equal = Logic("and", (operate("=", one, other, at), rest))
+        same = operate("=", one, other, at)
+        known = () if is_plain else (IsWhat(same, "true", negated=False),)  # behind a NULL nothing is computed
+        equal = Logic("and", (same, *known, rest))
         return Logic("or", (operate(name[0], one, other, at), equal))
 
     found = operate(name, left[-1], right[-1], at)

@@ -17,6 +17,7 @@ from mesh.dataclass import dataclass
 from query.backend import Notice, ResultColumn
 from query.bind.columns_used import by_columns
 from query.bind.context import Context
+from query.bind.simplifying import simplified
 from query.bind.together import StatementBinder
 from query.bound import BoundQuery, Output
 from query.bound_changes import BoundChange
@@ -209,6 +210,8 @@ def make_plan(
     known = tuple(context.parameters)
     privileges = by_columns(context.privileges, [bound, *(step.statement for step in binder.steps)], catalog)
     steps = tuple(Part(step.number, _written(step.statement, catalog, len(known))) for step in binder.steps)
+    if isinstance(bound, BoundQuery) and not steps:
+        bound, context.failure = simplified(bound, context)
     written = _written(bound, catalog, len(known))
     if isinstance(written, Written):
         outputs = result_columns(bound.outputs)

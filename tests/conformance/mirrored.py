@@ -22,6 +22,7 @@ from psycopg.pq import ExecStatus
 
 from query.bind.context import Context
 from query.bind.queries import Binder
+from query.bind.simplifying import simplified
 from query.catalog_reader import CatalogReader
 from query.definitions import CATALOG, FIRST_OID, Column, Key, Table, View, ViewColumn
 from query.emit.queries import Emitter, write_query
@@ -254,9 +255,11 @@ class Mirror:
         catalog = self._reader.read(self._connection.sqlite)
         role = catalog.role(DATABASE)
         assert role is not None, "a store is born with it"
-        context = Context(catalog, catalog.databases[DATABASE], role, settings=self._settings)
-        bound = Binder(context).query(written, None)
+        context = Context(catalog, catalog.databases[DATABASE], role, settings=self._settings, may_fail=True)
+        bound, failure = simplified(Binder(context).query(written, None), context)
         statement = write_query(Emitter(catalog), bound)
+        if failure is not None:
+            raise failure
         now_us = time.time_ns() // 1000 - EPOCH_S * 1_000_000
         settings = replace(self._settings, now_us=now_us)
         moment = Moment(settings, now_us, now_us, "postgres", "postgres", random=Random(6))

@@ -1,0 +1,184 @@
+"""What one expression comes to when some of its parts are constants: `false AND …`, `coalesce(1, …)`.
+
+What is left out is never computed, and cannot fail. Source: PostgreSQL 15, `eval_const_expressions` in `clauses.c`.
+"""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import msgpack
+
+from query.bind.context import Context
+from query.bind.folding import applied, failure_of, result_of
+from query.bound import (
+    Among,
+    Apply,
+    ArrayOfItems,
+    Bound,
+    Choice,
+    ColumnOf,
+    ComparedWithItems,
+    Constant,
+    Extreme,
+    FirstKnown,
+    IsSame,
+    IsWhat,
+    Logic,
+    Relabel,
+    Reread,
+)
+from query.functions.all import find
+from query.functions.library import COMPARISONS, Inline
+from query.store.numerics import SCALE_SIGNS, key_of
+from query.types import BOOL, DATE, INT2, INT4, INT8, NUMERIC, TEXT
+
+_SIGNS = {"=": "eq", "<>": "ne", "<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
+
+NATIVE: dict[str, Callable[..., Any]] = {
+    **{f"({{0}} {sign} {{1}})": COMPARISONS[name] for sign, name in _SIGNS.items()},
+    **{
+        f"(substr({{0}}, 1, 16) {sign} substr({{1}}, 1, 16))": partial(
+            lambda holds, left, right: holds(left[:16], right[:16]), COMPARISONS[name]
+        )
+        for sign, name in _SIGNS.items()
+    },
+    "(({0} > {1}) - ({0} < {1}))": lambda left, right: (left > right) - (left < right),
+    "({0} - {1})": operator.sub,
+    "({0} & {1})": operator.and_,
+    "({0} | {1})": operator.or_,
+    "(~{0})": operator.invert,
+    "({0} || {1})": operator.concat,
+    "CAST({0} || {1} AS BLOB)": operator.concat,
+    "length({0})": len,
+    "octet_length({0})": lambda text: len(text.encode() if isinstance(text, str) else text),
+    "(8 * octet_length({0}))": lambda text: 8 * len(text.encode() if isinstance(text, str) else text),
+    "instr({0}, {1})": lambda text, part: text.find(part) + 1,
+    "min({0}, {1})": lambda left, right: min(right, left),
+    "max({0}, {1})": max,
+    "max({1}, {0})": lambda left, right: max(right, left),
+    "trim({0})": lambda text: text.strip(" "),
+    "ltrim({0})": lambda text: text.lstrip(" "),
+    "trim({0}, {1})": str.strip,
+    "ltrim({0}, {1})": str.lstrip,
+    "rtrim({0}, {1})": str.rstrip,
+}
+"""What the library leaves to SQLite, in Python: for arguments that are all of one class."""
+
+ROUNDINGS = frozenset(("timestamp_scale", "timestamptz_scale", "time_scale", "timetz_scale"))
+"""PostgreSQL leaves them out for a constant precision that is negative, or the highest."""
+
+PRECISION_MAX = 6
+
+
+def reduced(value: Bound, context: Context) -> Bound:
+    """The same, or what is simpler; its parts are reduced already."""
+    match value:
+        case Apply():
+            return _call(value, context)
+        case Relabel(operand=Constant(value=known)) | Reread(operand=Constant(value=None as known)):
+            return Constant(value.type, known, value.typmod)
+        case Logic():
+            return _logic(value, context)
+        case Choice():
+            return _choice(value)
+        case FirstKnown():
+            return _first_known(value)
+        case Extreme() | ArrayOfItems() if (items := _values(value.items)) is not None:
+            return _of_items(value, items)
+    return _test(value, context)
+
+
+def _values(parts: Sequence[Bound]) -> list[Any] | None:
+    """None: not all are constants."""
+    found = [part.value for part in parts if isinstance(part, Constant)]
+    return found if len(found) == len(parts) else None
+
+
+def _instead(value: Bound, part: Bound) -> Bound:
+    """A part, with the type of the whole."""
+    if (part.type, part.typmod) == (value.type, value.typmod):
+        return part
+    if isinstance(part, Constant):
+        return Constant(value.type, part.value, value.typmod)
+    return Relabel(value.type, part, value.typmod)
+
+
+def _call(value: Apply, context: Context) -> Bound:
+    if value.function == "substring(text,text,text)":  # as PostgreSQL has it: a wrong pattern fails beside NULL, too
+        pattern = applied(Apply(TEXT, "similar_to_escape_2", value.arguments[1:]), context)
+        return applied(Apply(TEXT, "textregexsubstr", (value.arguments[0], pattern)), context)
+    if known := _values(value.arguments):
+        does = find(value.function)
+        native = NATIVE.get(does.text) if isinstance(does, Inline) and does.in_python is None else None
+        if native is not None and None not in known and type(known[0]) is type(known[-1]):
+            result = native(*known)
+            return result_of(value, int(result) if isinstance(result, bool) else result, context)
+    match value.arguments:
+        case moment, Constant(value=int(digits)) if value.function in ROUNDINGS and not known:
+            if digits < 0 or digits == PRECISION_MAX:
+                return _instead(value, moment)
+    return applied(value, context)
+
+
+def _logic(value: Logic, context: Context) -> Bound:
+    known = _values(value.operands)
+    if value.operator == "not":
+        return value if known is None else Constant(BOOL, None if known[0] is None else int(not known[0]))
+    deciding = Constant(BOOL, int(value.operator == "or"))
+    if deciding in value.operands:
+        return value if context.has_failing and failure_of(value) else deciding
+    return value if known is None else Constant(BOOL, None if None in known else int(value.operator == "and"))
+
+
+def _choice(value: Choice) -> Bound:
+    branches, default = [], value.default
+    for condition, then in value.branches:
+        if not isinstance(condition, Constant):
+            branches.append((condition, then))
+        elif condition.value:
+            default = then
+            break
+    if not branches:
+        return _instead(value, default or Constant(value.type, None))
+    return value if len(branches) == len(value.branches) else replace(value, branches=tuple(branches), default=default)
+
+
+def _first_known(value: FirstKnown) -> Bound:
+    first = next((item for item in value.items if _values([item]) != [None]), value.items[0])
+    return _instead(value, first) if isinstance(first, Constant) else value
+
+
+def _of_items(value: Extreme | ArrayOfItems, items: list[Any]) -> Bound:
+    if isinstance(value, ArrayOfItems):
+        if value.nested or not items:
+            return value
+        return Constant(value.type, msgpack.packb([[[1, len(items)]], items]), value.typmod)
+    if value.type not in (INT2, INT4, INT8, TEXT, DATE, NUMERIC):
+        return value
+    known = [item for item in items if item is not None]
+    known.sort(key=lambda it: key_of(it).rstrip(SCALE_SIGNS) if value.type == NUMERIC else it, reverse=value.greatest)
+    return Constant(value.type, known[0] if known else None, value.typmod)
+
+
+def _test(value: Bound, context: Context) -> Bound:
+    found = value
+    match value:
+        case IsWhat(operand=Constant(value=known)):
+            return Constant(BOOL, int((known == {"null": None, "true": 1, "false": 0}[value.what]) != value.negated))
+        case IsSame(left=Constant(value=left), right=Constant(value=right)):
+            if left is None or right is None:
+                return Constant(BOOL, int(left is right))
+            found = _call(Apply(BOOL, value.equal, (value.left, value.right)), context)
+        case Among(operand=Constant()):
+            tests = (_call(Apply(BOOL, value.equal, (value.operand, item)), context) for item in value.items)
+            found = _logic(Logic("or", tuple(tests)), context)
+        case ComparedWithItems(Apply(arguments=(Constant() as wanted, ColumnOf() as one)) as test, Constant() as array):
+            items = [None] if array.value is None else msgpack.unpackb(array.value)[1]
+            tests = (_call(replace(test, arguments=(wanted, Constant(one.type, item))), context) for item in items)
+            found = _logic(Logic("and" if value.all else "or", tuple(tests)), context)
+    return found if isinstance(found, Constant) else value

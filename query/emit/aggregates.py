@@ -32,7 +32,7 @@ from query.emit import columns
 from query.emit.elements import make_array
 from query.emit.expressions import NATIVE_EQUALITY, Expressions
 from query.emit.functions import Needed, sql_name
-from query.emit.guards import may_fail
+from query.emit.guards import fetched_first, may_fail
 from query.emit.scaled import COMPUTED, POWER_MAX, SCALED, Whole, combined
 from query.errors import SqlError, unsupported
 from query.functions.aggregates import HIGH, LOW
@@ -66,6 +66,10 @@ def _too_many() -> Value:
     raise SqlError("21000", "more than one row returned by a subquery used as an expression")
 
 
+def _late_ntile() -> Value:
+    raise unsupported("ntile of a number that is NULL for the first row, and not for all")
+
+
 def _packed(*values: Value) -> bytes:
     found: bytes = msgpack.packb(values)
     return found
@@ -74,6 +78,7 @@ def _packed(*values: Value) -> bytes:
 PACKED = Scalar(_packed, strict=False)
 """Several values as one."""
 
+LATE_NTILE = Scalar(_late_ntile, constant=False)
 TOO_MANY = Scalar(_too_many, constant=False)
 
 
@@ -199,12 +204,14 @@ class Aggregates(Expressions):
         return f"{called}({', '.join(texts)}, {key} ORDER BY {order})"
 
     def _window(self, value: Windowed) -> str:
+        if (lazy := fetched_first(value)) is not None:
+            return self.text(lazy)
         parts = []
         if value.partition:
             parts.append("PARTITION BY " + ", ".join(map(self.key, value.partition)))
         if value.order:
             parts.append("ORDER BY " + self.sorting(value.order))
-        if value.unit and value.start is not None and value.end is not None:
+        if value.unit and value.start is not None and value.end is not None and value.call.function != "window_ntile":
             ends = []
             for end in (value.start, value.end):
                 offset = "" if end.offset is None else f"{self.text(end.offset)} "
@@ -230,6 +237,9 @@ class Aggregates(Expressions):
                 return f"{function}({', '.join(texts)}){over}"
         number, sign = texts[place], "-" if function == "lag" else ""
         texts[place] = f"{sign}coalesce({number}, 1)"
+        if function == "ntile":  # the first row's number counts
+            late = f"WHEN {number} IS NOT NULL THEN {self.named('late ntile', LATE_NTILE)}"
+            return f"(CASE WHEN first_value({number}){over} IS NOT NULL THEN ntile({texts[0]}){over} {late} END)"
         return f"(CASE WHEN {number} IS NOT NULL THEN {'lead' if sign else function}({', '.join(texts)}){over} END)"
 
     # --- queries in expressions -------------------------------------------------------------------------------

@@ -12,14 +12,14 @@ from dataclasses import replace
 
 from mesh.dataclass import dataclass
 from query import types
-from query.bound import Bound, BoundSource, Choice, ColumnOf, Constant, Joined
+from query.bound import Bound, BoundQuery, BoundSource, Choice, ColumnOf, CommonScan, Constant, Joined, TableScan
 from query.bound_changes import BoundChange, OnConflict
-from query.bound_parts import common_uses
+from query.bound_parts import common_uses, within
 from query.catalog import Catalog
 from query.definitions import Column, Table
 from query.emit.expressions import stored_name
 from query.emit.functions import Functions
-from query.emit.guards import guarded
+from query.emit.guards import guarded, may_fail
 from query.emit.literals import literal
 from query.emit.queries import Emitter
 from query.functions.library import Scalar
@@ -43,6 +43,8 @@ class WrittenConflict:
 
     lookups: tuple[tuple[str, int], ...]  # with the highest number of a parameter
     updates: bool  # what is found is as a change's row, with one value more: whether it is wanted; else only its number
+    reads_table: bool = False  # a query in DO UPDATE does, which must not see the statement's own rows
+    returning: tuple[str, int] | None = None  # RETURNING of a row, if it is not computed before that is known to stay
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +86,10 @@ class ChangeEmitter(Emitter):
         table = self._catalog.table(change.table)
         live = [column for column in (change.into or table).columns if not column.dropped]
         common = self._common(change.common, common_uses(change)) if change.common else ""
+        late = change.returning if _returns_late(change) else ()
+        if late:
+            change = replace(change, returning=tuple(Constant(value.type, None) for value in late))
+        self._note_whole_rows(change, change.rows)
         whole, wanted = guarded(change.rows, change.where)
         rows = "" if whole is None else f" FROM {self._source(whole)}"
         self._others = _sources_of(change.rows) - {change.source}
@@ -97,6 +103,8 @@ class ChangeEmitter(Emitter):
             text = self._new_rows(change, live, rows, where)
         inputs = self.inputs
         conflict = None if change.conflict is None else self._conflict(change, change.conflict, table, live, common)
+        if late and conflict is not None:
+            conflict = replace(conflict, returning=self._returning(late, change.source))
         return WrittenChange(
             change.kind,
             change.table,
@@ -207,7 +215,17 @@ class ChangeEmitter(Emitter):
             self._refuse_anew(text, "ON CONFLICT")
             lookups.append((_with(common, text), self.inputs))
         self._excluded = 0
-        return WrittenConflict(tuple(lookups), conflict.values is not None)
+        asked = (conflict, change.returning)
+        scans = within((asked, change.common) if change.common and within(asked, CommonScan) else asked, TableScan)
+        updates = conflict.values is not None
+        return WrittenConflict(tuple(lookups), updates, updates and any(scan.table == table.oid for scan in scans))
+
+    def _returning(self, values: Sequence[Bound], source: int) -> tuple[str, int]:
+        """Of a row whose columns are parameters."""
+        self._excluded, self.inputs = source, 0
+        text = f"SELECT {', '.join(map(self.text, values))}"
+        self._excluded = 0
+        return text, self.inputs
 
     def _same(self, column: Column, source: int) -> str:
         there, new = f"r{source}.c{column.number}", self._new_value(column.number)
@@ -227,6 +245,13 @@ class ChangeEmitter(Emitter):
             if index.unique and all(numbers) and (not wanted or index.oid in wanted):
                 found.append((numbers, index.stored_where))
         return [([table.columns[number - 1] for number in numbers], where) for numbers, where in found]
+
+
+def _returns_late(change: BoundChange) -> bool:
+    """Whether RETURNING has to wait until conflicts are settled, and can: a query would see the new rows by then."""
+    if change.conflict is None or not any(map(may_fail, change.returning)) or within(change.returning, BoundQuery):
+        return False
+    return all(column.column for column in within(change.returning, ColumnOf))
 
 
 def _if_wanted(conflict: OnConflict) -> tuple[tuple[int, Bound], ...]:

@@ -45,7 +45,7 @@ from query.functions.library import Aggregate, Inline, Rows, Scalar
 from query.resolution.types import type_of
 from query.store.numerics import SCALE_SIGNS
 from query.values.keys import key_of
-from query.volatile import is_volatile, once
+from query.volatile import VOLATILE, is_volatile, once
 
 NATIVE_EQUALITY = "({0} = {1})"
 
@@ -64,6 +64,8 @@ class Expressions:
         """The highest number of a parameter."""
         self._nullable: set[int] = set()
         """The relations whose rows an outer join may not have found."""
+        self._whole_rows: dict[int, int] = {}  # by source: the width of those whose rows are wanted as one value
+        self._marked: set[int] = set()  # those of them that have one more column: `lifted.with_mark`
         self._stored: dict[int, Table] = {}  # by source: those whose columns lie in their own forms
 
     def composed(self, value: Bound) -> str:
@@ -90,8 +92,10 @@ class Expressions:
             case Relabel() | Failing():
                 return self.text(value.operand)
             case Logic():
-                if value.operator == "not" or not any(map(may_fail, value.operands[1:])):
-                    return self.condition(value)
+                if value.operator == "not":
+                    return f"(NOT {self.text(value.operands[0])})"
+                if not any(map(may_fail, value.operands[1:])):
+                    return "(" + f" {value.operator.upper()} ".join(map(self.text, value.operands)) + ")"
                 return self._in_order(value)
             case IsWhat():
                 wanted = {"null": "NULL", "true": "1", "false": "0"}[value.what]
@@ -101,7 +105,8 @@ class Expressions:
     def condition(self, value: Bound) -> str:
         """The same where it only decides, as in WHERE: SQLite then asks no further than it has to."""
         if not isinstance(value, Logic):
-            return self.text(value)
+            is_drawn = any(isinstance(part, Apply) and part.function in VOLATILE for part in all_parts(value))
+            return f"(+{self.text(value)})" if is_drawn else self.text(value)  # for an index it would be called once
         if value.operator == "not":
             return f"(NOT {self.condition(value.operands[0])})"
         return "(" + f" {value.operator.upper()} ".join(map(self.condition, value.operands)) + ")"
@@ -112,11 +117,12 @@ class Expressions:
         if any(map(is_volatile, value.operands[:-1])):
             second = rest[0] if len(rest) == 1 else replace(value, operands=tuple(rest))
             return self.text(once(lambda known: replace(value, operands=(known, second)), first))
-        *before, found = map(self.condition, value.operands)
+        found = self.text(value.operands[-1])
         test, result = ("NOT {}", 0) if value.operator == "and" else ("{}", 1)
-        for operand in reversed(before):
-            both = f"{operand} {value.operator.upper()} {found}"
-            found = f"(CASE WHEN {test.format(operand)} THEN {result} ELSE ({both}) END)"
+        for operand in reversed(value.operands[:-1]):
+            decides = self.condition(operand)
+            both = f"{self.text(operand) if isinstance(operand, Logic) else decides} {value.operator.upper()} {found}"
+            found = f"(CASE WHEN {test.format(decides)} THEN {result} ELSE ({both}) END)"
         return found
 
     def _other(self, value: Bound) -> str:
@@ -162,6 +168,8 @@ class Expressions:
             return made
         if value.source in self._stored:
             is_missing = f"r{value.source}._id IS NULL"
+        elif value.source in self._marked:
+            is_missing = f"{self.raw(ColumnOf(types.INT8, value.source, self._whole_rows[value.source] + 1))} IS NULL"
         else:
             is_missing = " AND ".join(f"{self.text(item)} IS NULL" for item in value.items) or "0"
         return f"(CASE WHEN {is_missing} THEN NULL ELSE {made} END)"

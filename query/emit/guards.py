@@ -5,21 +5,34 @@ from __future__ import annotations
 from dataclasses import replace
 
 from query.bound import (
+    Aggregated,
     Apply,
     ArrayOfRows,
     Bound,
+    BoundQuery,
     BoundSource,
+    Choice,
+    ColumnOf,
     ComparedWith,
+    ComparedWithItems,
+    Constant,
     EachElement,
     HasRows,
     Joined,
     Logic,
     OnlyValue,
     Reread,
+    RowOf,
+    Windowed,
 )
-from query.bound_parts import all_parts
+from query.bound_parts import all_parts, rewritten, within
 from query.functions.all import find
 from query.functions.library import Inline
+from query.types import BOOL
+from query.volatile import is_volatile
+
+OF_ANOTHER_ROW = ("window_lag", "window_lead", "window_first_value", "window_last_value", "window_nth_value")
+"""How the names of those functions begin whose first argument is computed for one row of the window."""
 
 
 def may_fail(value: Bound) -> bool:
@@ -32,6 +45,32 @@ def may_fail(value: Bound) -> bool:
         elif isinstance(part, Reread | EachElement):
             return True
     return False
+
+
+def query_may_fail(query: BoundQuery) -> bool:
+    """The same of all that a query computes."""
+    return bool(within(query, Reread)) or any(map(may_fail, within(query, Apply)))
+
+
+def fetched_first(value: Windowed) -> Bound | None:
+    """`lag(a / b)` as `lag(a) / lag(b)`: SQLite would divide for rows that nobody asks for. None: it stays."""
+    call = value.call
+    if not isinstance(call, Apply) or not call.function.startswith(OF_ANOTHER_ROW):
+        return None
+    wanted, distance, default = call.arguments[0], call.arguments[1:2], call.arguments[2:]
+    if isinstance(wanted, Aggregated) or not may_fail(wanted) or is_volatile(value) or within(wanted, BoundQuery):
+        return None
+    if any(isinstance(part, RowOf | ComparedWithItems) for part in all_parts(wanted)):
+        return None
+    if not all(isinstance(each, Constant) and each.value is not None for each in distance):
+        return None
+
+    def fetched(part: Bound) -> Bound:
+        own = Apply(part.type, call.function, (part, *distance), part.typmod)
+        return replace(value, type=part.type, typmod=part.typmod, call=own)
+
+    there = rewritten(wanted, lambda part: fetched(part) if isinstance(part, ColumnOf | Aggregated) else None)
+    return Choice(value.type, ((fetched(Constant(BOOL, 1)), there),), default[0] if default else None, value.typmod)
 
 
 def guarded(source: BoundSource | None, where: Bound | None) -> tuple[BoundSource | None, Bound | None]:

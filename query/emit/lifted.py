@@ -13,11 +13,13 @@ from typing import Any
 from query.bound import (
     Aggregated,
     Bound,
+    BoundCommon,
     BoundQuery,
     BoundSelect,
     BoundSet,
     BoundSource,
     ColumnOf,
+    CommonScan,
     ComparedWith,
     ComparedWithItems,
     Constant,
@@ -30,7 +32,7 @@ from query.bound import (
 )
 from query.bound_parts import all_parts, relations_of, rewritten
 from query.types import INT8
-from query.volatile import is_volatile
+from query.volatile import gives_volatile, is_volatile
 
 
 class _Lifted:
@@ -174,6 +176,23 @@ def sorted_first(query: BoundQuery, body: BoundSelect, found: int, ordered: int)
         offset=query.offset or Constant(INT8, 0),  # or SQLite would make one query of the two
     )  # fmt: skip
     return BoundQuery(BoundSelect(targets, Derived(ordered, cut)), query.outputs, offset=Constant(INT8, 0))
+
+
+def with_mark(source: Derived | CommonScan, width: int, inner: int) -> Derived:
+    """The same rows with one more column, which is NULL only where an outer join has found none.
+
+    Args:
+        width: How many they have now; they are passed on as they are, whatever their types.
+        inner: A number that no relation has.
+    """
+    columns: tuple[Bound, ...] = (*(ColumnOf(INT8, inner, place) for place in range(1, width + 1)), Constant(INT8, 1))
+    if isinstance(source, CommonScan):
+        return Derived(source.source, _query(BoundSelect(columns, CommonScan(inner, source.common))))
+    if not gives_volatile(source.query):
+        return Derived(source.source, _query(BoundSelect(columns, Derived(inner, source.query))), source.lateral)
+    rows = _query(BoundSelect(columns, CommonScan(inner, inner)))
+    common = BoundCommon(inner, source.query, materialized=True)
+    return Derived(source.source, replace(rows, common=(common,)), source.lateral)
 
 
 def _sets(body: BoundSelect) -> BoundQuery:

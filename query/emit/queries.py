@@ -25,15 +25,16 @@ from query.bound import (
     IsWhat,
     Joined,
     Relabel,
+    RowOf,
     SystemScan,
     TableScan,
     Windowed,
     Zipped,
 )
-from query.bound_parts import all_parts, common_uses
+from query.bound_parts import all_parts, common_uses, relations_of, within
 from query.emit.functions import Functions, calls_volatile, sql_name
-from query.emit.guards import guarded
-from query.emit.lifted import compares, lifted, sorted_first, sources_of, with_keys_computed, without_doubles
+from query.emit.guards import guarded, query_may_fail
+from query.emit.lifted import compares, lifted, sorted_first, sources_of, with_keys_computed, with_mark, without_doubles
 from query.emit.literals import literal
 from query.emit.rows_beside import RowsBeside
 from query.errors import SqlError, unsupported
@@ -71,6 +72,8 @@ class Emitter(RowsBeside):
     def query(self, query: BoundQuery) -> str:
         """A query with all its clauses; it can stand in brackets."""
         common = self._common(query.common, common_uses(query)) if query.common else ""
+        if isinstance(query.body, BoundSelect):
+            self._note_whole_rows(query, query.body.source)
         query = self._in_steps(query)
         if query.with_ties or (isinstance(query.body, BoundSelect) and query.body.distinct_on):
             return common + self._numbered(query)
@@ -86,6 +89,10 @@ class Emitter(RowsBeside):
         if query.order:
             body = self._ordered(query, body)
         return common + body + self._limits(query)
+
+    def _note_whole_rows(self, statement: object, source: BoundSource | None) -> None:
+        if isinstance(source, Joined) and any(isinstance(each, Derived | CommonScan) for each in relations_of(source)):
+            self._whole_rows.update((row.source, len(row.items)) for row in within(statement, RowOf))
 
     def _in_steps(self, query: BoundQuery) -> BoundQuery:
         """The same query, as SQLite can do it."""
@@ -255,13 +262,14 @@ class Emitter(RowsBeside):
 
     def _set(self, body: BoundSet) -> str:
         is_plain = body.all and body.operator == "union"
+        # SQLite's own EXCEPT and INTERSECT do not look at the right side if the left one is empty.
+        reads_all = body.operator != "union" and bool(body.left.outputs) and query_may_fail(body.right)
+        by_keys = reads_all or (_has_keys(body.left) and not is_plain)
         left, right = (
-            f"SELECT * FROM ({self._within(side)})"
-            if not is_plain and _has_keys(side) and gives_volatile(side)
-            else self._side(side)
+            f"SELECT * FROM ({self._within(side)})" if by_keys and gives_volatile(side) else self._side(side)
             for side in (body.left, body.right)
         )
-        if _has_keys(body.left) and not is_plain:
+        if by_keys:
             return self._set_by_keys(body, left, right)
         if not body.all or body.operator == "union":
             return f"{left} {body.operator.upper()}{' ALL' if body.all else ''} {right}"
@@ -298,6 +306,9 @@ class Emitter(RowsBeside):
     def _source(self, source: BoundSource, *, is_joined: bool = False) -> str:
         if not isinstance(source, Joined):
             self._declared.add(source.source)
+        if isinstance(source, Derived | CommonScan) and source.source in self._whole_rows.keys() & self._nullable:
+            source = with_mark(source, self._whole_rows[source.source], self._new_source())
+            self._marked.add(source.source)
         match source:
             case Derived(lateral=True):
                 return self._lateral(source)

@@ -85,7 +85,10 @@ class Changing:
             values = tuple(rest[:width])
             if written.kind != "delete":
                 self._check(written, table, values, rest[width + written.returning :])
-            if written.returning:
+            if written.conflict is not None and written.conflict.returning is not None:
+                text, count = written.conflict.returning
+                returned += self._connection.execute(text, _with_columns(written, inputs, row)[:count])
+            elif written.returning:
                 returned.append(tuple(rest[width : width + written.returning]))
             changed = ChangedRow(
                 number if isinstance(number, int) else self._overlay.new_row(),
@@ -125,8 +128,9 @@ class Changing:
         """
         conflict = written.conflict
         assert conflict is not None, "there is one to settle"
-        for row in found:
-            there = self._in_the_way(written, inputs, row)
+        before = [self._in_the_way(written, inputs, row) if conflict.reads_table else None for row in found]
+        for row, old in zip(found, before, strict=True):
+            there = self._in_the_way(written, inputs, row) if old is None or old[0] in touched else old
             if there is None:
                 yield row
             elif conflict.updates:
@@ -138,15 +142,20 @@ class Changing:
     def _in_the_way(self, written: WrittenChange, inputs: Sequence[Value], row: Row) -> Row | None:
         conflict = written.conflict
         assert conflict is not None, "there is one to settle"
-        columns: list[Value] = [None] * max(written.columns, default=0)
-        for number, value in zip(written.columns, row[2:], strict=False):
-            columns[number - 1] = value
-        given = (*inputs, *columns)
+        given = _with_columns(written, inputs, row)
         for text, count in conflict.lookups:
             found: Row | None = self._connection.execute(text, given[:count]).fetchone()
             if found is not None:
                 return found
         return None
+
+
+def _with_columns(written: WrittenChange, inputs: Sequence[Value], row: Row) -> Row:
+    """The statement's parameters, and behind them the columns of a row, by their numbers."""
+    columns: list[Value] = [None] * max(written.columns, default=0)
+    for number, value in zip(written.columns, row[2:], strict=False):
+        columns[number - 1] = value
+    return (*inputs, *columns)
 
 
 def _once(found: Iterator[Row]) -> Iterator[Row]:

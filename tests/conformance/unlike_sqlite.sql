@@ -59,6 +59,44 @@ select to_json(b),unnest(array[1]),row_number() over () from a left join b on fa
 select exists(select distinct aid from b limit 1 offset 3), exists(select 1 from b limit 0), exists(select g from a union select 1 offset 3)
 insert into b values (1,1,0) on conflict(id) do update set q=nextval('s') where false; select nextval('s')
 select id from a where p = 1.5000000000000000000000000000000001
+select id, lag(10/(id-4)) over (order by id), lead(10/(id-1),1,-1) over (order by id), first_value(p/(id-2)) over (order by id) from a
+select g, lag(10/(sum(id)-4)+g) over (order by g), lag(greatest(g+1,3)) over (order by g) from a group by g
+select id from a where g>9 except select 1/(id-1) from b
+select id from a where g>9 intersect all select 1/(id-1) from b
+select g from a except all select id/1 from b
+select (t,1/(id-3)) < ('x',1) from a
+select x from (select id x, 1/0 y from a) z
+with z as (select id x, 1/0 y from a) select x, exists(select 1/0 from b) from z
+select 1/x from (select 0 x from a where g>9) z
+select x+1/(g-1) from (select null::int x, g from a) z
+select case when 1 in (2,3) or 'a'>'b' or 1=any(array[2]) or 1 is null then 1/0 else id end from a
+select id from a where t::int>0 and not true
+select 1/0+id+null from a
+select 1/coalesce(0,id) from a where g>9
+select timestamptz(ts::timestamptz,-7) is null from a
+select x, (select sum(x)) from (select 2 x from a) z group by x
+select x, count(*) from (select 2 x from a) z group by rollup(x)
+select id, x+1 from a left join (select 2 x) z on id=1
+select x, x||'|', y, count(*) from (select 'a'::char(3) x, 7 y from a) z group by x,y order by y
+select a.id, z from a left join (select t from b where id=3) z on a.id=1
+with z as (select id-id+null k, t from b where id=3) select a.id, to_json(z) from z right join a on a.id=1
+select a.id, z from a left join lateral (select t from b where b.id=a.id+1) z on true
+select a.id, z from a left join (select nextval('s') x, p from b where id=1) z on a.id<3
+select id, ntile(nullif(2,id)) over (order by id rows current row), ntile(null) over () from a
+insert into b values (1,1,0),(8,1,5) on conflict(id) do update set q=2 returning 10/q, p, b
+insert into b values (1,1,0,1),(8,1,5,2.5) on conflict do nothing returning 10/q, p*2, nextval('s')
+insert into b values (7,1,1),(8,1,1),(1,1,1) on conflict(id) do update set q=(select count(*) from b) returning q
+insert into b values (1,1,1),(1,1,1) on conflict(id) do update set q=(select count(*) from b)
+select not (t is null and t::int>0), g>5 or (t is null and t::int>0) from a
+select sum(1/(g-1)) from a having 1>2
+select id from a where t::int>0 and null
+select case when id>9 then to_date('x','YYYY') end, case when id>9 then chr(length(to_char(1,'9'))-2) end from a
+select x+y from (select id+1/0 x, null::int y from a) z
+select substring(t,'x','abc') from a where id=3
+select id from a where t::int not in (null,g)
+select coalesce(1,id), case when 1>2 then 1/0 else g end, g, count(*) from a group by cube(1,2,3)
+select timezone('"12"', ts), timezone('a b3:30c d', ts) from a
+select count(*) from a where id = nextval('s')
 
 -- Refused by name
 with recursive r(n) as (select g from a union all select distinct n+1 from r where n<3) select * from r
@@ -72,3 +110,5 @@ with z as (select i from generate_series(1,999) i order by random() limit 1) sel
 select array_agg(distinct floor(random())) from a
 select count(*) from a where id = any(array[1,(random()*0)::int])
 select count(*) from a where clock_timestamp() > all(select ts from a where id=1)
+select ntile(nullif(id,1)) over (order by id) from a
+select timezone('-20.25', ts) from a

@@ -9,6 +9,7 @@ import re
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import starmap
 from random import Random
 
@@ -16,6 +17,7 @@ from query import types
 from tests.conformance import shares
 from tests.conformance.generated_expressions import LITERALS, NAMES, Expressions, Forms
 from tests.conformance.mirrored import Answer, Asked, Mirror
+from tests.conformance.open_errors import BY_A_PART, BY_A_PLAN, Proofs
 from tests.conformance.shares import Share
 
 TABLES = ("g1", "g2")
@@ -28,6 +30,9 @@ COLUMNS = {
 """Of each table, besides `id` (int4, its key), `m` (numeric(9,2)) and `v` (varchar(6))."""
 
 ROWS = 14
+
+STORED = LITERALS | {types.NUMERIC: (*LITERALS[types.NUMERIC], "1.50", "1.500", "2.5", "100", "7.0")}
+"""In the tables: there are equal numbers of different scales."""
 
 SETTINGS = {
     "timezone": ("UTC", "UTC", "America/New_York", "Asia/Kolkata"),
@@ -65,6 +70,27 @@ WINDOWS = (
     "avg({i}) over ({} rows between unbounded preceding and 1 following exclude current row)",
 )  # fmt: skip
 
+OF_GROUPS = {
+    types.INT8: ("count(*)", "count({t})", "sum({i})", "sum({s})", "max({l})"),
+    types.INT4: ("min({i})", "max({i})", "bit_or({i})"),
+    types.INT2: ("max({s})",),
+    types.NUMERIC: ("sum({n})", "avg({i})", "sum({l})", "max(a.m)", "avg(a.m)"),
+    types.TEXT: ("min({t})", "max({t})"),
+    types.BOOL: ("bool_and({b})", "bool_or({b})"),
+    types.DATE: ("max({d})",),
+    types.TIMESTAMP: ("min({ts})",),
+    types.FLOAT8: ("max(a.f)",),
+}
+"""Aggregates within expressions, by type. Which of 1.5 and 1.50 is the maximum is open, so none is asked for."""
+
+OF_WINDOWS = {
+    types.INT8: ("row_number()", "rank()"),
+    types.INT4: ("lag({i})", "ntile(3)", "lead({i}, 2, a.id)"),
+    types.NUMERIC: ("lag({n})", "last_value({n})"),
+    types.TEXT: ("first_value({t})", "nth_value({t}, 2)", "string_agg({t}, ',')"),
+    types.FLOAT8: ("percent_rank()",),
+}
+"""What stands before OVER there, besides those."""
 
 FORMS = (
     "select distinct on ({i1}) {i1}, {t}, a.id from g1 a order by {i1}, a.id",
@@ -113,7 +139,7 @@ def prepare(mirror: Mirror, random: Random) -> None:
     for table in TABLES:
         mirror.run(f"create table {table} (id int4 primary key, m numeric(9,2), v varchar(6), {columns})")
         for number in range(ROWS):
-            values = [random.choice(LITERALS[type_]) if random.random() < 0.85 else "null" for type_ in COLUMNS]
+            values = [random.choice(STORED[type_]) if random.random() < 0.85 else "null" for type_ in COLUMNS]
             more = random.choice(("null", "1.5", "-20.25", "7")), random.choice(("null", "'a'", "'xyz'", "'B'"))
             refused = mirror.run(f"insert into {table} values ({', '.join((str(number), *more, *values))})")
             assert not refused, refused
@@ -162,13 +188,35 @@ class Queries:
     def query(self) -> str:
         """Any of them."""
         forms = (self._plain, self._plain, self._plain, self._grouped, self._grouped, self._windowed, self._combined)
-        return self.random.choice((*forms, self._nested, self._special))()
+        return self.random.choice((*forms, self._nested, self._special, self._around))()
 
     def _special(self) -> str:
         write = Expressions(self.random, self._forms, self._named("a"))
+        return self._filled(self.random.choice(FORMS), write)
+
+    def _filled(self, text: str, write: Expressions) -> str:
         types_ = {name: type_ for type_, name in COLUMNS.items()}
-        text, once = self.random.choice(FORMS), write.expression(types.INT4, 1)
+        once = write.expression(types.INT4, 1)
         return re.sub(r"\{([a-z]+)(1?)\}", lambda at: once if at[2] else write.expression(types_[at[1]], 1), text)
+
+    def _around(self) -> str:
+        """Expressions of aggregates, or of window functions."""
+        choice, inner = self.random.choice, Expressions(self.random, self._forms, self._named("a"))
+        key, over = choice(("a.i", "a.t", "a.b", "a.n")), ""
+        if self.random.random() < 0.5:
+            partition, frame = choice(("", f"partition by {key} ")), choice(("", "", " rows 1 preceding"))
+            over = f" over ({partition}order by {choice(('a.id', 'a.id desc', 'a.n, a.id'))}{frame})"
+        leaves = {}
+        for type_, calls in OF_GROUPS.items():
+            more = OF_WINDOWS.get(type_, ()) if over else ()
+            leaves[type_] = [self._filled(choice((*calls, *more)), inner) + over for _ in range(2)]
+        write = Expressions(self.random, self._forms, leaves)
+        listed = ", ".join(write.expression(choice(list(leaves)), depth) for depth in (1, 2))
+        rows = f"from {choice(TABLES)} a{self._where(inner, 0.3)}"
+        if over:
+            return f"select a.id, {listed} {rows}"
+        having = f" having {write.condition(1)}" if self.random.random() < 0.4 else ""
+        return choice((f"select {key}, {listed} {rows} group by 1{having}", f"select {listed} {rows}{having}"))
 
     def _where(self, write: Expressions, chance: float = 0.6) -> str:
         if self.random.random() > chance:
@@ -255,23 +303,41 @@ class Queries:
 def compare(mirror: Mirror, random: Random, count: int) -> Iterator[Asked]:
     """So many queries; those that PostgreSQL itself finds no meaning in do not count."""
     prepare(mirror, random)
-    queries = Queries(random, Forms())
+    queries, proofs = Queries(random, Forms()), Proofs(mirror, TABLES, ROWS)
     while count:
         texts = [queries.query() for _ in range(min(count, QUERIES_AT_ONCE))]
-        unsure: list[tuple[str, Answer, Answer, Sequence[int] | None]] = []
+        unsure = []
         for text, right in zip(texts, mirror.judge_all(texts), strict=True):
             if right.sqlstate.startswith("42"):
                 continue
             count -= 1
-            ordered: Sequence[int] | None = range(len(right.types)) if " order by 1" in text else None
-            ours, right = mirror.ask(text).in_one_form(), right.in_one_form()
-            cause = ours.difference(right, sorted_by=ordered)
-            if cause == "another order" or (cause == "other rows" and ONE_FOR_ALL.search(text)):
-                unsure.append((text, ours, right, ordered))
+            ours = mirror.ask(text)
+            if ours.difference(right, sorted_by=_ordered(text, right)):
+                unsure.append((text, ours, right))  # the server is busy with the others
             else:
-                yield Asked(text, cause)
-        for text, ours, right, ordered in unsure:
-            yield Asked(text, _by_equality(mirror, ours).difference(_by_equality(mirror, right), sorted_by=ordered))
+                yield Asked(text, "")
+        for text, ours, right in unsure:
+            yield Asked(text, verdict(mirror, proofs, text, ours, right))
+
+
+def verdict(mirror: Mirror, proofs: Proofs, text: str, ours: Answer, right: Answer) -> str:
+    """How two answers differ; if by an error, and PostgreSQL shows that this is open, then how it does."""
+    difference = partial(_difference, mirror, text, ours)
+    if ours.sqlstate == right.sqlstate or ours.sqlstate.startswith(("0A000", "XX")):
+        return difference(right)
+    return proofs.find(text, ours, right, difference) or difference(right)
+
+
+def _ordered(text: str, answer: Answer) -> Sequence[int] | None:
+    return range(len(answer.types)) if " order by 1" in text else None
+
+
+def _difference(mirror: Mirror, text: str, ours: Answer, right: Answer) -> str:
+    ours, right, ordered = ours.in_one_form(), right.in_one_form(), _ordered(text, right)
+    cause = ours.difference(right, sorted_by=ordered)
+    if cause == "another order" or (cause == "other rows" and ONE_FOR_ALL.search(text)):
+        return _by_equality(mirror, ours).difference(_by_equality(mirror, right), sorted_by=ordered)
+    return cause
 
 
 def _by_equality(mirror: Mirror, answer: Answer) -> Answer:
@@ -287,11 +353,15 @@ def _by_equality(mirror: Mirror, answer: Answer) -> Answer:
 
 
 def is_wrong(cause: str) -> bool:
-    """Whether this is another answer.
+    """All is that is neither equal, nor refused by name, nor shown by PostgreSQL to be open."""
+    is_excused = cause.startswith(("0A000", BY_A_PLAN, BY_A_PART)) and not cause.startswith("0A000 this statement")
+    return bool(cause) and not is_excused
 
-    Which of several errors comes first, or whether one does that no row needs, SQL leaves open; so it does not count.
-    """
-    return cause.startswith(("other", "another", "XX", "0A000 this statement"))
+
+def _with_seed(seed: int, count: int, mirror: Mirror) -> Iterator[Asked]:
+    """A wrong one is a cause of its own, so that each is shown, and whole."""
+    for each in compare(mirror, Random(seed), count):
+        yield Asked("", f"WRONG, seed {seed}: {each.cause}: {each.query}") if is_wrong(each.cause) else each
 
 
 def main() -> int:
@@ -303,15 +373,17 @@ def main() -> int:
     counts = [QUERIES_A_SEED] * full + [rest] * bool(rest)
 
     def share(seed: int, count: int) -> Share:
-        return Share(f"seed {seed}, {count}", "generated", lambda mirror: compare(mirror, Random(seed), count))
+        return Share(f"seed {seed}, {count}", "generated", partial(_with_seed, seed, count))
 
     found = shares.run(starmap(share, enumerate(counts, told.seed)), told, ("tests/conformance/generated.py",))
     shares.show(found)
     causes = found["generated"].causes
-    refused = sum(count for cause, count in causes.items() if cause.startswith("0A000"))
+    refused = sum(count for cause, count in causes.items() if cause.startswith("0A000") and not is_wrong(cause))
     wrong = sum(count for cause, count in causes.items() if is_wrong(cause))
-    error = sum(causes.values()) - refused - wrong
-    print(f"{wrong} other answers, {refused} refused by name, {error} with another error, or one where none was needed")
+    print(f"{found['generated'].right} equal, {refused} refused by name, {wrong} WRONG")
+    for proof in (BY_A_PLAN, BY_A_PART):
+        kinds = {cause.removeprefix(proof): count for cause, count in causes.items() if cause.startswith(proof)}
+        print(f"{sum(kinds.values())} {proof}{', '.join(f'{kind} {count}' for kind, count in sorted(kinds.items()))}")
     return int(wrong > 0 or refused > REFUSED_SHARE_MAX * told.count)
 
 

@@ -52,6 +52,9 @@ REFUSED_SHARE_MAX = 0.05
 ONE_FOR_ALL = re.compile(r"\b(distinct|group by|union|intersect|except)\b")
 """In queries where one of several equal values stands for the others."""
 
+ONE_IS_CHOSEN = re.compile(r"\b(min|max|mode)\(")
+"""Likewise. In all other queries the scales of numerics have to be equal, too."""
+
 AGGREGATES = {
     "count(*)": 0, "count({})": types.TEXT, "sum({})": types.INT4, "avg({})": types.INT4, "min({})": types.TEXT,
     "max({})": types.NUMERIC, "sum(distinct {})": types.INT8, "count(distinct {})": types.NUMERIC,
@@ -333,7 +336,9 @@ def _ordered(text: str, answer: Answer) -> Sequence[int] | None:
 
 
 def _difference(mirror: Mirror, text: str, ours: Answer, right: Answer) -> str:
-    ours, right, ordered = ours.in_one_form(), right.in_one_form(), _ordered(text, right)
+    ordered = _ordered(text, right)
+    if ONE_FOR_ALL.search(text) or ONE_IS_CHOSEN.search(text) or ours.difference(right) == "":
+        ours, right = ours.in_one_form(), right.in_one_form()
     cause = ours.difference(right, sorted_by=ordered)
     if cause == "another order" or (cause == "other rows" and ONE_FOR_ALL.search(text)):
         return _by_equality(mirror, ours).difference(_by_equality(mirror, right), sorted_by=ordered)

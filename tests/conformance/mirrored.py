@@ -8,7 +8,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from decimal import Decimal
 from functools import partial
 from itertools import count, islice
 from pathlib import Path
@@ -92,7 +91,7 @@ class Answer:
 
         def form(row: tuple[str | None, ...]) -> tuple[str | None, ...]:
             return tuple(
-                format(Decimal(value).normalize(), "f") if value and place in numeric else value
+                value.rstrip("0").rstrip(".") if value and place in numeric and "." in value else value
                 for place, value in enumerate(row)
             )
 

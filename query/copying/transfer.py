@@ -30,8 +30,8 @@ BYTES_IN = 1024 * 1024
 SLICE_BYTES = 1024
 """Of what a client sends so much is read at a time, some hundred values; then it is the others' turn."""
 
-Insert = Callable[[Sequence[Row]], Awaitable[int]]
-"""Puts rows into the table; returns how many it has taken."""
+Insert = Callable[[Sequence[Row], bool], Awaitable[int]]
+"""Puts rows into the table, and is told whether they are the last; returns how many it has taken."""
 
 
 class FromClient:
@@ -87,13 +87,13 @@ class FromClient:
     async def _take(self, rows: Sequence[Row], *, is_last: bool = False) -> None:
         self._waiting += rows
         is_much = len(self._waiting) >= ROWS_IN or self._waiting_bytes >= BYTES_IN
-        if self._waiting and (is_much or is_last):
+        if is_last or (self._waiting and is_much):
             waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
             whole = len(waiting) // ROWS_IN * ROWS_IN
             if whole and not is_last:  # a rest of a few would go in by as many statements as all the others
                 waiting, self._waiting = waiting[:whole], waiting[whole:]
             try:
-                self._count += await self._insert(waiting)
+                self._count += await self._insert(waiting, is_last)
             except SqlError as error:
                 error.fields.setdefault("W", f"COPY {self._table}")
                 raise

@@ -218,11 +218,20 @@ class Rules:
                 values = tuple(row.values[live[number]] for number in key.columns)
                 if None not in values:
                     self._note(KEY_SHARE, _referred_key(target, key), values)
-                if None not in values and not self._is_there(target, key.target_columns, values):
-                    what = f'insert or update on table "{table.name}" violates foreign key constraint "{key.name}"'
-                    columns = [table.columns[number - 1] for number in key.columns]
-                    detail = f'Key {shown_key(columns, values)} is not present in table "{target.name}".'
-                    raise SqlError("23503", what, detail=detail, fields={"n": key.name, "t": table.name})
+                    self.check_reference(table, key, values)
+
+    def check_reference(self, table: Table, key: ForeignKey, values: Row) -> None:
+        """Raise 23503 unless the row is there that one of this table refers to by these values, or may still come."""
+        target = self._catalog.table(key.target)
+        if self._is_there(target, key.target_columns, values):
+            return
+        if self._timing.ahead is not None and key.target == table.oid:
+            self._timing.ahead.append((key, values))
+            return
+        what = f'insert or update on table "{table.name}" violates foreign key constraint "{key.name}"'
+        columns = [table.columns[number - 1] for number in key.columns]
+        detail = f'Key {shown_key(columns, values)} is not present in table "{target.name}".'
+        raise SqlError("23503", what, detail=detail, fields={"n": key.name, "t": table.name})
 
     def _is_there(self, table: Table, numbers: Sequence[int], values: Row) -> bool:
         columns = [table.columns[number - 1] for number in numbers]

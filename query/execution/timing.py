@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from query.definitions import ForeignKey, Key
+from query.types import Value
+
+Reference = tuple[ForeignKey, tuple[Value, ...]]
 
 
 class Timing:
@@ -13,6 +16,8 @@ class Timing:
     def __init__(self) -> None:
         self._all: bool | None = None
         self._each: dict[int, bool] = {}
+        self.ahead: list[Reference] | None = None
+        """During a COPY, which is many statements here: what its rows refer to in their table, and may still come."""
 
     def is_deferred(self, constraint: Key | ForeignKey) -> bool:
         """Whether the rows may break it until the transaction is committed."""

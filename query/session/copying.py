@@ -14,6 +14,8 @@ from query.copying.transfer import CopyingIn, CopyingOut, FromClient, ToClient
 from query.definitions import Column, Table, View
 from query.definitions import Sequence as SequenceObject
 from query.errors import SqlError, unsupported
+from query.execution.rules import Rules
+from query.execution.timing import Reference
 from query.parse import command_tree as commands
 from query.parse.written import qualified, quoted
 from query.privileges import require
@@ -48,7 +50,7 @@ async def copy(session: SqlSession, statement: commands.Copy) -> Execution:
                 raise unsupported("COPY FROM with WHERE", position=statement.at + 1)
             require(state.catalog, state.place(state.catalog).role, table, "a")  # before somebody sends rows
             require_changeable(state, "COPY FROM", table.oid)
-            into = f"INSERT INTO {qualified(statement.table)} ({listed}) VALUES "
+            into = f"INSERT INTO {qualified(statement.table)} ({listed}) OVERRIDING SYSTEM VALUE VALUES "
             inserting = _Inserting(session, into, targets)
             return CopyingIn(FromClient(options, table.name, targets, state.settings, inserting))
         source = f"SELECT {listed} FROM ONLY {qualified(statement.table)}"
@@ -100,8 +102,28 @@ class _Inserting:
         self._into = into
         self._types = [column.type for column in targets]
         self._known: dict[int, Prepared] = {}
+        self._ahead: list[Reference] = []
 
-    async def __call__(self, rows: Sequence[Row]) -> int:
+    async def __call__(self, rows: Sequence[Row], is_last: bool) -> int:
+        transaction = self._session.state.own_transaction()
+        transaction.timing.ahead = self._ahead
+        try:
+            count = await self._insert(rows)
+        finally:
+            transaction.timing.ahead = None
+        if is_last and self._ahead:
+            catalog, tools = transaction.catalog, transaction.tools
+            check = Rules(tools.connection, catalog, lambda *_: None, transaction.timing, None).check_reference
+
+            def check_all() -> None:
+                for key, values in self._ahead:
+                    check(catalog.table(key.target), key, values)
+
+            tools.runner.may_leave = None
+            await tools.runner.run(check_all)
+        return count
+
+    async def _insert(self, rows: Sequence[Row]) -> int:
         at = 0
         width = len(self._types)
         for size in INSERTED_TOGETHER:

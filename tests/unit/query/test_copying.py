@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 
 import pytest
 
@@ -16,6 +17,7 @@ from query.definitions import Column
 from query.errors import SqlError
 from query.execution.portals import Given
 from query.settings import DEFAULT_SETTINGS
+from tests.unit.query.clients import say, sessions_at
 
 TARGETS = (Column(1, "id", types.INT4), Column(2, "name", types.TEXT))
 COLUMNS = (ResultColumn("id", types.INT4), ResultColumn("name", types.TEXT))
@@ -26,7 +28,7 @@ async def taken(said: bytes, options: CopyOptions, size: int = 1000) -> list[Row
     """The rows of what a client sends in pieces of this size."""
     rows: list[Row] = []
 
-    async def insert(more: Sequence[Row]) -> int:
+    async def insert(more: Sequence[Row], is_last: bool) -> int:
         rows.extend(more)
         return len(more)
 
@@ -52,7 +54,7 @@ async def test_rows_come_back_from_what_was_written_in_every_format(size: int) -
 async def test_rows_that_come_one_by_one_are_inserted_together() -> None:
     sizes: list[int] = []
 
-    async def insert(rows: Sequence[Row]) -> int:
+    async def insert(rows: Sequence[Row], is_last: bool) -> int:
         sizes.append(len(rows))
         return len(rows)
 
@@ -130,3 +132,19 @@ def test_binary_rows_are_the_same_however_they_are_cut() -> None:
 @pytest.mark.parametrize("size", range(1, 12))
 async def test_a_piece_may_end_anywhere_within_quotes(size: int) -> None:
     assert await taken(b'1,"a\nb\nc"\n2,"""d\n"\n', CSV, size) == [(1, "a\nb\nc"), (2, '"d\n')]
+
+
+@pytest.mark.parametrize("rows", [3, 512, 700])
+async def test_rows_bring_their_identities_and_may_refer_to_later_ones(tmp_path: Path, rows: int) -> None:
+    (session,) = await sessions_at(tmp_path, 1)
+    await say(session, "CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, parent int REFERENCES t)")
+    await say(session, "BEGIN")
+
+    async def load(first: int, parent: int) -> str:
+        copy = (await session.execute(await session.prepare("COPY t FROM STDIN", ()), ())).copy
+        await copy.write(b"".join(b"%d\t%d\n" % (number, parent) for number in range(first, first + rows)))
+        return await copy.finish()
+
+    assert await load(1, parent=rows) == f"COPY {rows}"
+    with pytest.raises(SqlError, match="violates foreign key constraint"):
+        await load(1000, parent=-1)

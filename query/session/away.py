@@ -7,8 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from query.backend import Execution, Standing
-from query.errors import SqlError
-from query.execution.plans import PLAN_TEXT_MAX, Plan, PreparedStatement, are_alike
+from query.execution.plans import PLAN_TEXT_MAX, Plan, PreparedStatement
 from query.execution.portals import FIRST_ROWS, carried_out
 from query.execution.prompt import PromptTransaction
 from query.execution.transaction import READ_COMMITTED
@@ -135,14 +134,12 @@ async def executed(
     statement.lender = Lender(state)
     sent = packed([tuple(inputs)])
     asker, text = _as_asker(state, has_looked=has_looked), prepared.text.encode()
-    question = Execute(statement.number, asker, text, prepared.types, sent, FIRST_ROWS, is_held=block is not None)
+    types, columns = prepared.types, prepared.columns
+    question = Execute(statement.number, asker, text, types, columns, sent, FIRST_ROWS, is_held=block is not None)
     found = await statement.ask(question)
     if isinstance(found, Stays):
         return None
     assert isinstance(found, Found), "that is the answer"
-    if found.columns != prepared.columns and not are_alike(found.columns, prepared.columns):
-        statement.close()
-        raise SqlError("0A000", "cached plan must not change result type")
     state.notices += found.notices
     if found.is_held:
         assert block is not None, "it was asked to"

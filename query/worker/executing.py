@@ -22,7 +22,7 @@ from query.channel.messages import Answer, Begin, Failure
 from query.channel.node_access import NodeAccess
 from query.errors import SqlError, told_of
 from query.execution.connection import Connection
-from query.execution.plans import LONG_PLANS, PreparedStatement
+from query.execution.plans import LONG_PLANS, PreparedStatement, are_alike
 from query.execution.row_numbers import RowNumbers
 from query.execution.turns import lower_priority
 from query.sessions import Sessions
@@ -179,6 +179,8 @@ class Executing:
         if isinstance(question, Understand):
             types, columns, only_reads = prepared.parameter_types, prepared.columns, prepared.plan.only_reads
             return Understood(question.number, types, columns, only_reads, notices)
+        if not are_alike(prepared.columns, question.columns):
+            raise SqlError("0A000", "cached plan must not change result type")
         self._sessions.turns.was_long(hash(text))  # or it would not be here
         (inputs,) = unpacked(question.inputs)
         if job.is_cancelled:  # before the session could know what is meant

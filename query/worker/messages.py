@@ -64,6 +64,7 @@ class Execute:
     asker: Asker
     text: bytes
     types: tuple[int, ...]
+    columns: tuple[ResultColumn, ...] | None  # that its client was told of
     inputs: bytes  # packed
     rows_max: int
     is_held: bool  # a change within a transaction block: it is not committed yet

@@ -208,6 +208,20 @@ async def test_long_and_short_inserts_at_once_get_different_and_rising_numbers(t
         await trio.to_thread.run_sync(ask)
 
 
+async def test_a_change_whose_result_would_be_another_is_refused_before_it_happens(tmp_path: Path) -> None:
+    async with served(tmp_path, program=AS_IT_IS) as node:
+
+        def ask() -> None:
+            with node.connect() as connection:
+                connection.execute(b"CREATE TABLE t (word text)")
+                connection.pgconn.prepare(b"long", b"INSERT INTO t VALUES ('%b') RETURNING *" % (b"x" * 30_000))
+                connection.pgconn.exec_(b"ALTER TABLE t ADD n int")
+                assert b"must not change result type" in connection.pgconn.exec_prepared(b"long", []).error_message
+                assert connection.execute(b"SELECT count(*) FROM t").fetchone() == (0,)
+
+        await trio.to_thread.run_sync(ask)
+
+
 async def test_the_worker_ends_when_nobody_needs_it(tmp_path: Path) -> None:
     async with served(tmp_path, program=ALWAYS_AWAY) as node:
 

@@ -156,6 +156,13 @@ class Catalog:
         found = self.objects.get(oid)
         return found[0] if found else 0
 
+    def plans_as(self, other: Catalog) -> bool:
+        """Whether nothing has happened between the two but that sequences were moved."""
+        if self.objects.keys() != other.objects.keys():
+            return False
+        changed = (found for oid, (entry, found) in self.objects.items() if entry != other.objects[oid][0])
+        return all(isinstance(found, Sequence) and found == other.find(found.oid) for found in changed)
+
     def table(self, oid: int) -> Table:
         """A table that something in this catalog speaks of."""
         found = self.find(oid)

@@ -29,7 +29,7 @@ from query.types import BOOL, INT4
 VOLATILE = frozenset(
     (
         *("drandom", "setseed", "gen_random_uuid", "clock_timestamp", "timeofday"),
-        *("nextval_oid", "setval_oid", "setval3_oid", "set_config_by_name"),
+        *("nextval_oid", "nextval_identity", "setval_oid", "setval3_oid", "set_config_by_name"),
         *("pg_sleep", "pg_sleep_for(interval)", "pg_cancel_backend", "pg_terminate_backend"),
     )
 )

@@ -190,7 +190,7 @@ class ChangeBinder(ThroughViews):
     def _next_value(self, table: Table, column: Column) -> Bound:
         for relation in self.context.catalog.relations(table.schema):
             if isinstance(relation, SequenceOf) and (relation.table, relation.column) == (table.oid, column.number):
-                following = Apply(INT8, "nextval_oid", (Constant(REGCLASS, relation.oid),))
+                following = Apply(INT8, "nextval_identity", (Constant(REGCLASS, relation.oid),))
                 return self.assigned(following, column, 0)
         raise AssertionError(f"column {column.name} of {table.name} has lost its sequence")
 

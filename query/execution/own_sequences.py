@@ -1,15 +1,16 @@
-"""Sequences that a transaction has made: nobody else can take of them, and the ledger doesn't know them yet.
+"""Sequences that a transaction has made, or restarted: nobody else can take of them as they are now.
 
 Their values are given out here, and the entry of the transaction says where they stand.
 """
 
 from __future__ import annotations
 
+from collections import deque
+
 from query.definitions import Sequence
 from query.errors import SqlError
+from query.execution.sequences import Taken
 from query.store.entries import SequenceAt, SetSequence
-
-AT_ONCE = 32
 
 
 class OwnSequences:
@@ -17,13 +18,17 @@ class OwnSequences:
 
     def __init__(self) -> None:
         self._last: dict[int, tuple[int, bool]] = {}  # the last value, and whether it was given out
+        self._given_back: dict[int, deque[int]] = {}
 
-    def next_values(self, sequence: Sequence) -> range:
-        """Some that nobody has.
+    def take(self, sequence: Sequence) -> Taken:
+        """The next one.
 
         Raises:
             SqlError: 2200H, there are no more.
         """
+        back = self._given_back.setdefault(sequence.oid, deque())
+        if back:
+            return sequence.oid, back.popleft(), back
         value, is_called = self._last.get(sequence.oid, (sequence.start, False))
         step = sequence.increment
         first = value + step if is_called else value
@@ -34,13 +39,12 @@ class OwnSequences:
                 which = "maximum" if is_rising else "minimum"
                 raise SqlError("2200H", f'nextval: reached {which} value of sequence "{sequence.name}" ({end})')
             first = sequence.minimum if is_rising else sequence.maximum
-        count = min(AT_ONCE, (end - first) // step + 1)
-        last = first + (count - 1) * step
-        self._last[sequence.oid] = last, True
-        return range(first, last + (1 if is_rising else -1), step)
+        self._last[sequence.oid] = first, True
+        return sequence.oid, first, back
 
     def set(self, wanted: SetSequence) -> None:
         """`setval`, and RESTART."""
+        self._given_back.pop(wanted.sequence, None)
         self._last[wanted.sequence] = wanted.value, wanted.is_called
 
     def stand(self) -> tuple[SequenceAt, ...]:

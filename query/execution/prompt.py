@@ -102,7 +102,7 @@ class PromptTransaction(Transaction):
                     self._again(tools.overlay.version)
                     return RowsTaken(table.oid, numbers, change.strength)
             tools.overlay.write(table, table, rows, change.touched)
-        for sequence, _ in self.taken:
+        for sequence, _, _ in self.taken:
             tools.sequences.look_ahead(sequence, self.stored)
         return len(rows)
 
@@ -125,7 +125,7 @@ class PromptTransaction(Transaction):
             False: Nothing has changed, so nobody has to agree. None: it takes longer.
         """
         overlay = self.tools.overlay
-        if self._objects or self.restarts or self.has_snapshot or not overlay.has_few_rows:
+        if self._objects or self.has_snapshot or not overlay.has_few_rows:
             return None
         changes = overlay.changes(self.catalog)
         if changes and self.locked:

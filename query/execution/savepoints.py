@@ -8,6 +8,7 @@ from mesh.dataclass import dataclass
 from query.catalog import Catalog
 from query.definitions import Object
 from query.errors import SqlError
+from query.execution.own_sequences import OwnSequences
 from query.parameters import Parameters
 
 
@@ -20,7 +21,7 @@ class Savepoint:
     locks: int  # see `Holder.save`
     catalog: Catalog
     objects: dict[int, Object | None]
-    restarts: dict[int, int]
+    restarts: dict[int, OwnSequences]
     parameters: Parameters
 
 

@@ -6,14 +6,16 @@ there; what it had taken it takes again.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator
 
 from query.access import Access
 from query.catalog import Catalog
-from query.errors import unsupported
+from query.definitions import Sequence
+from query.errors import SqlError, unsupported
 from query.execution.locked_rows import RowTaken
 from query.execution.runner import Runner
-from query.execution.sequences import NoValueLeft, SequenceValues
+from query.execution.sequences import NoValueLeft, SequenceValues, Taken
 from query.execution.transaction import Transaction
 from query.store.entries import SetSequence
 from query.types import Value
@@ -42,6 +44,8 @@ class SequenceCalls:
         self.current: dict[int, int] = {}
         """What it has taken last, by the sequence; 0: of whichever."""
         self._usable: tuple[Catalog | None, str, set[int]] = None, "", set()
+        self._taken_before: deque[Taken] = deque()
+        """What the statement under way had taken before it set something: it gets the same when it begins anew."""
         self._set: Iterator[SetSequence] | None = None
         """What the statement under way has set already, from its beginning; None: it is no query."""
 
@@ -52,10 +56,18 @@ class SequenceCalls:
         return self._usable[2]
 
     def next_value(self, sequence: int, transaction: Transaction) -> int:
-        value = self._values.take(sequence)
-        transaction.taken.append((sequence, value))
-        self.current[sequence] = self.current[0] = value
-        return value
+        if self._taken_before and self._taken_before[0][0] == sequence:
+            taken = self._taken_before.popleft()
+        else:
+            if (own := transaction.own_sequences(sequence)) is None:
+                taken = self._values.take(sequence, transaction.stored.entry_of(sequence))
+            else:
+                found = transaction.catalog.find(sequence)
+                assert isinstance(found, Sequence), "the caller has looked"
+                taken = own.take(found)
+            transaction.taken.append(taken)
+        self.current[sequence] = self.current[0] = taken[1]
+        return taken[1]
 
     def forget(self) -> None:
         """What was taken before is not known any more: DISCARD SEQUENCES."""
@@ -67,22 +79,23 @@ class SequenceCalls:
     def set_value(self, wanted: SetSequence) -> int:
         if self._set is None:
             raise unsupported("setval within a statement that changes rows")
-        if next(self._set, None) != wanted:
+        done = next(self._set, None)
+        if done is None:
             raise NotSet(wanted)
-        if wanted.is_called:
-            self.current[wanted.sequence] = wanted.value
-        return wanted.value
+        if done.sequence != wanted.sequence:
+            raise SqlError("40001", "could not serialize access due to concurrent update")
+        if done.is_called:  # it may want another value by now, as of `max(id)`: the first one counts
+            self.current[done.sequence] = done.value
+        return done.value
 
     async def rows(self, begin: Callable[[], Iterator[Row]], transaction: Transaction) -> list[Row]:
         """All rows of a query that calls such functions, however often it has to begin."""
         done: list[SetSequence] = []
-
-        def give_back() -> None:
-            self._values.give_back(transaction.taken)
-            transaction.taken.clear()
+        kept: list[Taken] = []
+        give_back = transaction.give_back
 
         def all_rows() -> list[Row]:
-            self._set = iter(done)
+            self._set, self._taken_before = iter(done), deque(kept)
             return list(begin())
 
         try:
@@ -101,8 +114,19 @@ class SequenceCalls:
                     give_back()
                     await transaction.fetch_values(error.sequence, taken)
                 except NotSet as error:
-                    give_back()
-                    await transaction.set_sequence(error.wanted)
+                    with transaction.planned():  # before anything happens that cannot be taken back
+                        kept += transaction.taken
+                    transaction.taken.clear()
+                    await self._move(error.wanted, transaction)
                     done.append(error.wanted)
         finally:
             self._set = None
+            self._taken_before.clear()
+
+    async def _move(self, wanted: SetSequence, transaction: Transaction) -> None:
+        if (own := transaction.own_sequences(wanted.sequence)) is not None:
+            own.set(wanted)
+        elif not transaction.catalog.entry_of(wanted.sequence):
+            await self._values.set(wanted)
+        else:
+            await self._values.set_everywhere(wanted, transaction.tools.short_reads.newest_catalog)

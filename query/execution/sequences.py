@@ -2,12 +2,15 @@
 
 `nextval` is called in the middle of a statement, where nobody can wait. If there is no value left, the statement ends
 with `NoValueLeft`, more are fetched, and it begins anew; what it had taken it takes again.
+
+Whatever moves a sequence, as `setval` does, writes its definition anew. By that every node sees that the values which
+it has fetched are void: all statements mind the catalog anyway.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -18,8 +21,9 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from query.access import Access, harmless
 from query.catalog import Catalog
-from query.definitions import Sequence
-from query.store.entries import SQL, Reserve, SetSequence
+from query.definitions import CATALOG, Sequence
+from query.errors import SqlError
+from query.store.entries import SQL, Commit, ObjectChange, Reserve, SequenceAt, SetSequence
 
 AT_ONCE = 32
 """As PostgreSQL logs them: so many may be missing after a crash."""
@@ -37,6 +41,9 @@ AHEAD = 4
 """With so small a part of them left, more are fetched."""
 
 FETCH_S = 10.0
+
+Taken = tuple[int, int, deque[int]]
+"""A sequence, a value of it, and where that goes if it is given back: to others that are void, if it is."""
 
 
 class NoValueLeft(Exception):
@@ -62,16 +69,30 @@ class SequenceValues:
         self._access = access
         self._values: dict[int, deque[int]] = {}
         self._lent: dict[int, Loan] = {}  # behind which no others were fetched, and nothing was set
+        self._entries: dict[int, int] = {}  # of the newest definitions that anybody here has gone by
         self._fetching = trio.Lock()
         self._coming: dict[int, bytes] = {}  # what `look_ahead` has proposed, by the sequence
         self._fetched: dict[int, tuple[int, float]] = {}  # how many the last time, and when that was
 
-    def take(self, sequence: int) -> int:
-        """The next one. Raises NoValueLeft."""
+    def take(self, sequence: int, entry: int = 0) -> Taken:
+        """The next one, for somebody whose definition of it is from this entry. Raises NoValueLeft."""
+        self._follow(sequence, entry)
         try:
-            return self._values[sequence].popleft()
+            values = self._values[sequence]
+            return sequence, values.popleft(), values
         except LookupError:  # to look first would not do: statements in threads take them, too
             raise NoValueLeft(sequence) from None
+
+    def is_void(self, taken: Taken, newest: Catalog) -> bool:
+        """Whether its sequence was moved since it was fetched."""
+        sequence, _, values = taken
+        self._follow(sequence, newest.entry_of(sequence))
+        return self._values.get(sequence) is not values
+
+    def _follow(self, sequence: int, entry: int) -> None:
+        if entry > self._entries.get(sequence, 0):
+            self.forget(sequence)
+            self._entries[sequence] = entry
 
     async def lend(self, sequence: int, catalog: Catalog, taken: int) -> Loan:
         """All that there are after `fetch`."""
@@ -88,23 +109,40 @@ class SequenceValues:
         if self._lent.get(loan.sequence) is loan:
             self.add(loan.sequence, loan.values[-count:] if count else ())
 
-    def give_back(self, taken: list[tuple[int, int]]) -> None:
-        """A statement begins anew: it had taken these values of these sequences, in this order."""
-        for sequence, value in reversed(taken):
-            self._values.setdefault(sequence, deque()).appendleft(value)
-
     def forget(self, sequence: int) -> None:
         """`setval` was called, or it is gone."""
         self._values.pop(sequence, None)
+        self._fetched.pop(sequence, None)
         self._lent.pop(sequence, None)
         self._coming.pop(sequence, None)  # maybe of before
 
     async def set(self, wanted: SetSequence) -> None:
-        """`setval`: for everybody, and at once."""
+        """`setval` of a sequence that the caller's transaction defines anew: by its commit other nodes hear of it."""
         try:
             await self._access.propose(SQL.encode(wanted), deadline=trio.current_time() + FETCH_S)
         finally:
             self.forget(wanted.sequence)  # it may be set, whatever we were told
+
+    async def set_everywhere(self, wanted: SetSequence, newest: Callable[[], Catalog]) -> None:
+        """`setval`: for everybody, and at once.
+
+        Raises:
+            SqlError: 40001, it is gone, or others have kept changing it.
+        """
+        oid, deadline = wanted.sequence, trio.current_time() + FETCH_S
+        stands = SequenceAt(oid, wanted.value, wanted.is_called)
+        while (known := newest().objects.get(oid)) is not None and trio.current_time() < deadline:
+            entry = Commit((ObjectChange(oid, known[0], CATALOG.encode(known[1])),), (), sequences=(stands,))
+            try:
+                await self._access.propose(SQL.encode(entry), deadline=deadline, takes_long=True)
+            except SqlError as error:
+                if error.sqlstate != "40001":
+                    raise
+                await self._access.read_barrier(deadline=deadline)
+            else:
+                self._follow(oid, newest().entry_of(oid))
+                return
+        raise SqlError("40001", "could not serialize access due to concurrent update")
 
     def add(self, sequence: int, values: Iterable[int]) -> None:
         """These can be taken, too."""
@@ -124,7 +162,8 @@ class SequenceValues:
     def look_ahead(self, sequence: int, catalog: Catalog) -> None:
         """A value was taken: have more of them before there is none left. Nobody waits for them."""
         count, _ = self._fetched.get(sequence, (0, 0.0))
-        if len(self._values.get(sequence, ())) < count // AHEAD and sequence not in self._coming:
+        is_short = len(self._values.get(sequence, ())) < count // AHEAD and sequence not in self._coming
+        if is_short and self._entries.get(sequence, 0) == catalog.entry_of(sequence):
             entry = SQL.encode(Reserve(sequence, self._wanted_at_once(sequence)))
             tell = partial(self._have, sequence, catalog, entry)
             if self._access.propose_soon(entry, deadline=trio.current_time() + FETCH_S, tell=tell):
@@ -138,15 +177,20 @@ class SequenceValues:
             self._add_reserved(sequence, catalog, told)
 
     async def fetch(self, sequence: int, catalog: Catalog, taken: int) -> None:
-        """Have more than the statement had taken before it ran out."""
+        """Have more than the statement had taken before it ran out; the catalog is the newest."""
         async with self._fetching:
-            if len(self._values.get(sequence, ())) > taken:  # who was first has fetched for all
+            self._follow(sequence, catalog.entry_of(sequence))
+            if self._entries.get(sequence, 0) > catalog.entry_of(sequence) > 0:
+                return  # it is not any more: the caller comes again
+            values = self._values.setdefault(sequence, deque())
+            if len(values) > taken:  # who was first has fetched for all
                 return
             count = max(self._wanted_at_once(sequence), min(2 * taken, AT_ONCE_MAX))
             entry = SQL.encode(Reserve(sequence, count))
             with harmless("no more values of a sequence could be had"):
                 answer = await self._access.propose(entry, deadline=trio.current_time() + FETCH_S)
-            self._add_reserved(sequence, catalog, answer)
+            if self._values.get(sequence) is values:  # else it was moved meanwhile
+                self._add_reserved(sequence, catalog, answer)
 
     def _add_reserved(self, sequence: int, catalog: Catalog, answer: str) -> None:
         first, last = map(int, answer.split())

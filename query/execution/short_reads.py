@@ -64,7 +64,8 @@ LIGHT = frozenset(("pg_unscaled", "pg_text_of"))
 QUICK = LIGHT | frozenset(
     (
         *(f"pg_int{kinds}{does}" for kinds in ("2", "4", "8", "24", "42", "48", "84") for does in ("pl", "mi", "mul")),
-        *("pg_i4toi2", "pg_int82", "pg_int84", "pg_nextval_oid", "pg_gen_random_uuid", "pg_current_user"),
+        *("pg_i4toi2", "pg_int82", "pg_int84", "pg_gen_random_uuid", "pg_current_user"),
+        *("pg_nextval_oid", "pg_nextval_identity"),
         *("pg_now", "pg_timestamptz_timestamp", "pg_timestamptz_date"),
         *("pg_varchar", "pg_bpchar", "pg_numeric", "pg_scaled", "pg_key_of"),
     )
@@ -164,6 +165,11 @@ class ShortReads:
         """Whether it is still the present one here. Who has read no table has not looked at the file either, and SQLite
         tells of changes only when it does."""
         return bool(read.tables) or (self._sqlite is not None and self._look_at(self._sqlite, read.stored))
+
+    def newest_catalog(self) -> Catalog:
+        """As everybody sees it now."""
+        self._ends = inf
+        return self._catalogs.read(self._connected().sqlite)
 
     def stamp(self, table: int, row: int) -> int | None:
         """Of a row as everybody sees it now; None: it is gone, or its table is."""

@@ -16,7 +16,7 @@ from functools import partial
 from query.backend import Row
 from query.bind.locking import STRENGTHS
 from query.catalog import Catalog
-from query.definitions import CATALOG, Object, Sequence, Table
+from query.definitions import CATALOG, Object, Table
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
@@ -30,13 +30,13 @@ from query.execution.proposing import changed_rows, propose
 from query.execution.races import Races
 from query.execution.rules import is_plain
 from query.execution.savepoints import Savepoint, place_of
-from query.execution.sequences import NoValueLeft
+from query.execution.sequences import NoValueLeft, Taken
 from query.execution.settling import Changed, Settling, changed, strength_of
 from query.execution.table_locks import WRITING
 from query.execution.timing import Timing
 from query.execution.tools import Tools
 from query.parameters import Parameters
-from query.store.entries import Commit, ObjectChange, SequenceAt, SetSequence, TableRead
+from query.store.entries import Commit, ObjectChange, SetSequence, TableRead
 from query.types import Value
 
 READ_COMMITTED = "read committed"
@@ -70,10 +70,10 @@ class Transaction:
     stored: Catalog = field(init=False)
     """The catalog without this transaction's changes."""
     savepoints: list[Savepoint] = field(default_factory=list)
-    taken: list[tuple[int, int]] = field(default_factory=list)
+    taken: list[Taken] = field(default_factory=list)
     """Values of sequences that the statement under way has taken."""
-    restarts: dict[int, int] = field(default_factory=dict)
-    """Sequences that begin anew, and with which value, once the transaction is committed."""
+    restarts: dict[int, OwnSequences] = field(default_factory=dict)
+    """Sequences that have begun anew; for others they do once the transaction is committed."""
     returned: dict[int, Several[Row]] = field(default_factory=dict)
     """By the parts of the last statement whose WITH changes rows."""
     own: OwnSequences = field(default_factory=OwnSequences)
@@ -137,10 +137,16 @@ class Transaction:
     def _check_plan(self, error: SqlError | None) -> None:
         """See `planned`."""
         row = self.tools.connection.sqlite.execute("SELECT entry FROM changed WHERE oid = 0").fetchone()
-        if row is None or row[0] != self.stored.version:
+        if row is None or (row[0] != self.stored.version and self._is_outdated()):
             raise OldPlan from error
         if error is not None:
             raise error
+
+    def _is_outdated(self) -> bool:
+        """Somebody's `setval` concerns only those who have taken values of that sequence."""
+        newest = self.tools.short_reads.newest_catalog()
+        shared = (each for each in self.taken if self.own_sequences(each[0]) is None)
+        return not newest.plans_as(self.stored) or any(self.tools.sequences.is_void(each, newest) for each in shared)
 
     def note_read(self, tables: Several[int]) -> None:
         """These are read: SERIALIZABLE means that nobody changes them meanwhile."""
@@ -182,33 +188,28 @@ class Transaction:
 
     # --- sequences --------------------------------------------------------------------------------------------
 
+    def give_back(self) -> None:
+        """The statement begins anew, and takes the same values again."""
+        while self.taken:
+            _, value, values = self.taken.pop()
+            values.appendleft(value)
+
     async def fetch_values(self, sequence: int, taken: int) -> None:
         """Have more values of a sequence than the statement had taken when it ran out of them."""
-        found = self.catalog.find(sequence)
-        if isinstance(found, Sequence) and self.stored.find(sequence) is None:
-            self.tools.sequences.add(sequence, self._own(sequence).next_values(found))
-        else:
-            await self.tools.sequences.fetch(sequence, self.catalog, taken)
-
-    async def set_sequence(self, wanted: SetSequence) -> None:
-        """`setval`."""
-        if self.stored.find(wanted.sequence) is None:
-            self._own(wanted.sequence).set(wanted)
-            self.tools.sequences.forget(wanted.sequence)
-        else:
-            await self.tools.sequences.set(wanted)
+        await self.tools.sequences.fetch(sequence, self.tools.short_reads.newest_catalog(), taken)
 
     def restart(self, sequences: Several[tuple[int, int]]) -> None:
         """Have these begin anew, with these values."""
         for oid, value in sequences:
             if self.stored.find(oid) is not None:
-                self.restarts[oid] = value
-            else:
-                self._own(oid).set(SetSequence(oid, value, is_called=False))
-                self.tools.sequences.forget(oid)
+                self.restarts[oid] = OwnSequences()  # a savepoint keeps the one before
+                self.define([(oid, self.catalog.find(oid))])  # see `execution.sequences`
+            (self.own_sequences(oid) or self.own).set(SetSequence(oid, value, is_called=False))
 
-    def _own(self, sequence: int) -> OwnSequences:
-        """Those that the ledger doesn't know: of this transaction, or of the session."""
+    def own_sequences(self, sequence: int) -> OwnSequences | None:
+        """Who gives out its values, if not the ledger: this transaction, or the session."""
+        if sequence in self.stored.objects:
+            return self.restarts.get(sequence)
         return self.tools.temporary.sequences if self._is_temporary(sequence) else self.own
 
     def _is_temporary(self, oid: int) -> bool:
@@ -320,8 +321,7 @@ class Transaction:
     def _again(self, version: int) -> None:
         """Be as before the statement, which begins anew."""
         self.tools.overlay.undo(version)
-        self.tools.sequences.give_back(self.taken)
-        self.taken.clear()
+        self.give_back()
 
     def _write(self, table: Table, rows: Several[ChangedRow], touched: frozenset[int] | None = None) -> None:
         stored = self.stored.find(table.oid)
@@ -395,8 +395,6 @@ class Transaction:
             if entry is not None:
                 await propose(self.tools.access, entry, rows)
                 self._holder.has_committed = True
-                for oid in self.restarts:
-                    self.tools.sequences.forget(oid)
             self._keep_temporary()
         finally:
             self.end()
@@ -426,23 +424,23 @@ class Transaction:
         else:
             changes = self.tools.overlay.changes(self.catalog)
             found = [each for each in changes if not self._is_temporary(each.table) and self.catalog.find(each.table)]
-        if found or self._objects or self.restarts:
+        if found or self._objects:
             found += self.locked.unchanged(found, self.catalog)
         return found
 
     def _entry(self, tables: set[int]) -> Commit | None:
         """All but the rows; None: nothing has changed."""
-        if not self._objects and not self.restarts:
+        if not self._objects:
             return Commit((), (), self._tables_read()) if tables else None
         changed = {oid: now for oid, now in self._objects.items() if not self._is_temporary(oid)}
-        if not tables and not changed and not self.restarts:
+        if not tables and not changed:
             return None
         objects = tuple(
             ObjectChange(oid, self.stored.entry_of(oid), b"" if now is None else CATALOG.encode(now))
             for oid, now in changed.items()
             if now is not None or self.stored.find(oid) is not None
         )
-        restarted = (SequenceAt(oid, value, is_called=False) for oid, value in self.restarts.items())
+        restarted = (each for own in self.restarts.values() for each in own.stand())
         sequences = (each for each in (*self.own.stand(), *restarted) if self.catalog.find(each.sequence) is not None)
         return Commit(objects, (), self._tables_read(), sequences=tuple(sequences))
 

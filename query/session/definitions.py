@@ -152,7 +152,7 @@ def context_of(state: SessionState, place: Place) -> Context:
         return str(make_verifier(password, secrets.token_bytes(SALT_BYTES)))
 
     def number() -> int:
-        return state.tools.sequences.take(0)
+        return state.tools.sequences.take(0)[1]
 
     session = state.catalog.role(state.parameters.value(SESSION) or "")
     return Context(place.database, place.role, number, verifier, place.search_path, session, place.settings)

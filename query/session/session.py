@@ -271,10 +271,10 @@ class SqlSession:
             if is_leased and not state.is_leased():
                 is_leased = False
                 await self._see_enough(prepared)
-            elif stored is before:
+            elif stored is before or stored.plans_as(before):
                 if isinstance(found, SqlError):
                     raise found
-                at_once.note_short(state, prepared, plan, stored)
+                at_once.note_short(state, prepared, plan, before)
                 return found
         raise OldPlan
 

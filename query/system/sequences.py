@@ -5,7 +5,7 @@ Source: PostgreSQL 15, section 9.17; `sequence.c`.
 
 from __future__ import annotations
 
-from query.definitions import Sequence, Table
+from query.definitions import Sequence
 from query.errors import SqlError
 from query.functions.library import Library
 from query.settings import Moment
@@ -41,13 +41,14 @@ def next_value(moment: Moment, number: int) -> int:
     session = session_of(moment)
     usable = session.usable_sequences(moment.user)
     if number not in usable:
-        found = session.catalog.find(number)
-        owner = session.catalog.find(found.table) if isinstance(found, Sequence) else None
-        # Whoever may insert into a table may have the next number of its identity.
-        if not (isinstance(found, Sequence) and isinstance(owner, Table) and owner.columns[found.column - 1].identity):
-            sequence_of(moment, number, "Uw")
-        usable.add(number)
+        usable.add(sequence_of(moment, number, "Uw").oid)
     return session.next_value(number)
+
+
+@LIBRARY.scalar("nextval_identity", momentary=True, constant=False)
+def next_identity(moment: Moment, number: int) -> int:
+    """The default of an identity column, for whoever may insert into its table. Nobody can call it by a name."""
+    return session_of(moment).next_value(number)
 
 
 @LIBRARY.scalar("currval_oid", momentary=True, constant=False)

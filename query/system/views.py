@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from query.definitions import Index, Sequence, Table, View
 from query.resolution.system_rows import system_relations
 from query.system import written
+from query.system.access_lists import holds
 from query.system.library import Record, Rows, Seen, SystemTables
 from query.system.relations import has_triggers
 
@@ -71,6 +72,7 @@ def indexes(seen: Seen) -> Iterator[Record]:
 def sequences(seen: Seen) -> Iterator[Record]:
     for schema, sequence in _all(seen):
         if isinstance(sequence, Sequence):
+            may_see = any(holds(seen.catalog, seen.role, sequence, letter) for letter in "Ur")
             yield {
                 "schemaname": schema,
                 "sequencename": sequence.name,
@@ -82,7 +84,7 @@ def sequences(seen: Seen) -> Iterator[Record]:
                 "increment_by": sequence.increment,
                 "cycle": int(sequence.cycles),
                 "cache_size": 1,
-                "last_value": seen.session.last_value(sequence.oid),
+                "last_value": seen.session.last_value(sequence.oid) if may_see else None,
             }
 
 

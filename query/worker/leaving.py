@@ -15,8 +15,8 @@ OF_THE_SESSION = frozenset(
 )
 """Functions, as SQLite knows them, that change the session which calls them, or have others wait for it."""
 
-NEXTVAL = "pg_nextval_oid"
-"""A change that is a transaction by itself may call it there (`worker.lending`)."""
+NEXTVAL = frozenset(("pg_nextval_oid", "pg_nextval_identity"))
+"""A change that is a transaction by itself may call these there (`worker.lending`)."""
 
 TABLES_OF_THE_SESSION = frozenset(
     ("pg_catalog.pg_stat_activity", "pg_catalog.pg_prepared_statements", "pg_catalog.pg_cursors")
@@ -31,7 +31,7 @@ def may_leave(plan: Plan, catalog: Catalog) -> bool:
     if not OF_THE_SESSION.isdisjoint(written.functions) or not TABLES_OF_THE_SESSION.isdisjoint(written.system):
         return False
     if plan.change is None:
-        return NEXTVAL not in written.functions
+        return NEXTVAL.isdisjoint(written.functions)
     return is_plain(plan.change, catalog.table(plan.change.table), catalog)
 
 
@@ -39,6 +39,6 @@ def may_be_held(plan: Plan) -> bool:
     """Whether the worker can keep what it changes until the transaction ends: no rule between rows speaks of it, which
     would have to be judged at once, and it brings no new rows, which only their transaction can number."""
     change = plan.change
-    if change is None or NEXTVAL in change.functions:
+    if change is None or not NEXTVAL.isdisjoint(change.functions):
         return False
     return change.kind != "insert" and not change.concerns_others

@@ -47,7 +47,8 @@ class Lender:
     def take_back(self, repaid: Repay) -> None:
         """The statement has ended, well or not."""
         for sequence, count in repaid.left:
-            self._state.tools.sequences.take_back(self._loans.pop(sequence), count)
+            if (loan := self._loans.pop(sequence, None)) is not None:
+                self._state.tools.sequences.take_back(loan, count)
         self._state.calls.current.update(repaid.current)
 
 
@@ -57,6 +58,7 @@ class BorrowedValues(SequenceValues):
     borrow: BorrowValues
 
     async def fetch(self, sequence: int, catalog: Catalog, taken: int) -> None:
+        self._follow(sequence, catalog.entry_of(sequence))
         self.add(sequence, await self.borrow(sequence, taken))
 
     def give_up(self) -> tuple[tuple[int, int], ...]:

@@ -75,12 +75,12 @@ async def test_more_come_before_there_is_none_left() -> None:
     values = SequenceValues(node)
     await values.fetch(1, CATALOG, 0)
     for _ in range(AT_ONCE):
-        assert values.take(1)
+        assert values.take(1)[1]
         values.look_ahead(1, CATALOG)
     ((entry, tell),) = node.soon
     first, count = AT_ONCE + 1, SQL.decode(entry, Reserve).count
     tell(f"{first} {first + count - 1}")
-    assert [values.take(1) for _ in range(count)] == list(range(first, first + count))
+    assert [values.take(1)[1] for _ in range(count)] == list(range(first, first + count))
 
 
 @pytest.mark.autojump
@@ -89,7 +89,7 @@ async def test_values_of_before_a_setval_are_not_given_out_behind_it() -> None:
     values = SequenceValues(node)
     await values.fetch(1, CATALOG, 0)
     for _ in range(AT_ONCE):
-        assert values.take(1)
+        assert values.take(1)[1]
         values.look_ahead(1, CATALOG)
     values.forget(1)
     node.soon[0][1]("33 64")

@@ -7,6 +7,8 @@ It is what plans are made of; nothing here knows who executes it, or in which la
 
 from __future__ import annotations
 
+from dataclasses import field
+
 from mesh.dataclass import dataclass
 from query.errors import SqlError
 from query.types import BOOL, INT4, Value
@@ -57,7 +59,7 @@ class Failing:
 
     type: int
     operand: Bound
-    error: SqlError
+    error: SqlError = field(compare=False)  # the same expression, written twice, has two
     typmod: int = -1
 
 

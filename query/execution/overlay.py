@@ -89,6 +89,10 @@ class Overlay:
         shown = {oid: shown.table for oid, shown in self._shown.items() if oid not in self._unused}
         return list((shown | {oid: unseen.table for oid, unseen in self._unseen.items()}).values())
 
+    def has_written(self, table: int) -> bool:
+        """Whether the transaction has changed rows of it, be they rolled back since."""
+        return table in self._touched
+
     # --- what is shown ----------------------------------------------------------------------------------------
 
     def follow(self, stored: Catalog) -> None:

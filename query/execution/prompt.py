@@ -20,7 +20,6 @@ from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Outcome
-from query.execution.holders import Holder
 from query.execution.locked_rows import RowTaken
 from query.execution.locks import Keys, RowsTaken
 from query.execution.own_rows import Changed as Own
@@ -97,7 +96,7 @@ class PromptTransaction(Transaction):
             table = change.table
             numbers = {row.number for row in rows if row.number > 0}
             if numbers:
-                other = tools.locks.take(self._holder, {table.oid: numbers}, change.strength)
+                other = tools.locks.take(self.holder, {table.oid: numbers}, change.strength)
                 if other is not None:
                     self._again(tools.overlay.version)
                     return RowsTaken(table.oid, numbers, change.strength)
@@ -108,7 +107,7 @@ class PromptTransaction(Transaction):
 
     def _are_free(self, changes: Sequence[Changed], keys: Keys) -> bool:
         """Whether nobody has the rows, or keys, that these change; this transaction has them then."""
-        locks, holder = self.tools.locks, self._holder
+        locks, holder = self.tools.locks, self.holder
         for each in changes:
             rows = {each.table.oid: each.numbers}
             if each.numbers and locks.take(holder, rows, strength_of(each.written, each.table)) is not None:
@@ -141,24 +140,19 @@ class PromptTransaction(Transaction):
     def waits_for(self, taken: RowsTaken, go_on: Callable[[], None]) -> bool:
         """See `wait_for`: whether somebody else has these rows; then `go_on` is called when he has ended. False: nobody
         has them, or he waits for this one."""
-        locks, holder = self.tools.locks, self._holder
+        locks, holder = self.tools.locks, self.holder
         holder.waits_for = None
         other = locks.who_has(holder, taken)
         return other is not None and locks.call_when_ended(holder, other, go_on)
 
     def waits_no_more(self) -> None:
         """It was cancelled: what has to be called is called in vain."""
-        self._holder.waits_for = None
+        self.holder.waits_for = None
 
     def settle(self, *, is_committed: bool) -> None:
         """Others have agreed, or not."""
-        self._holder.has_committed = is_committed
+        self.holder.has_committed = is_committed
         self.end()
-
-    @property
-    def holder(self) -> Holder:
-        """What others wait for."""
-        return self._holder
 
     async def take_over(self, oid: int, entry: int, rows: Sequence[ChangedRow], newest: Catalog) -> None:
         """Have rows that the worker has found for it, and whose locks it has.
@@ -175,7 +169,7 @@ class PromptTransaction(Transaction):
 
         def take() -> None:
             self._write(self.catalog.table(oid), rows)
-            self.tools.locks.spell_out(self._holder, {row.number for row in rows})
+            self.tools.locks.spell_out(self.holder, {row.number for row in rows})
 
         if len(rows) <= FEW_ROWS:
             take()

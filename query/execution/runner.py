@@ -160,7 +160,7 @@ class Runner:
         finally:
             self._until = NEVER
 
-    async def run(self, job: Callable[[], T], *, again: Callable[[], None] | None = None, is_long: bool = False) -> T:
+    async def run(self, job: Callable[[], T], *, again: Callable[[], object] | None = None, is_long: bool = False) -> T:
         """The result of a job.
 
         Args:

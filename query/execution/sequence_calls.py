@@ -60,6 +60,8 @@ class SequenceCalls:
             taken = self._taken_before.popleft()
         else:
             if (own := transaction.own_sequences(sequence)) is None:
+                if transaction.catalog is not transaction.stored:
+                    _refuse_other_steps(transaction.stored.find(sequence), transaction.catalog.find(sequence))
                 taken = self._values.take(sequence, transaction.stored.entry_of(sequence))
             else:
                 found = transaction.catalog.find(sequence)
@@ -110,9 +112,7 @@ class SequenceCalls:
                     give_back()
                     await transaction.wait_for(error.holder)
                 except NoValueLeft as error:
-                    taken = len(transaction.taken)
-                    give_back()
-                    await transaction.fetch_values(error.sequence, taken)
+                    await transaction.fetch_values(error.sequence, give_back())
                 except NotSet as error:
                     with transaction.planned():  # before anything happens that cannot be taken back
                         kept += transaction.taken
@@ -126,7 +126,10 @@ class SequenceCalls:
     async def _move(self, wanted: SetSequence, transaction: Transaction) -> None:
         if (own := transaction.own_sequences(wanted.sequence)) is not None:
             own.set(wanted)
-        elif not transaction.catalog.entry_of(wanted.sequence):
-            await self._values.set(wanted)
         else:
-            await self._values.set_everywhere(wanted, transaction.tools.short_reads.newest_catalog)
+            await self._values.set(wanted, transaction.tools.short_reads.newest_catalog)
+
+
+def _refuse_other_steps(stored: object, own: object) -> None:
+    if isinstance(stored, Sequence) and isinstance(own, Sequence) and stored.increment != own.increment:
+        raise unsupported("nextval in the transaction that has changed the sequence's INCREMENT without RESTART")

@@ -70,6 +70,7 @@ class SequenceValues:
         self._values: dict[int, deque[int]] = {}
         self._lent: dict[int, Loan] = {}  # behind which no others were fetched, and nothing was set
         self._entries: dict[int, int] = {}  # of the newest definitions that anybody here has gone by
+        self._followed = 0
         self._fetching = trio.Lock()
         self._coming: dict[int, bytes] = {}  # what `look_ahead` has proposed, by the sequence
         self._fetched: dict[int, tuple[int, float]] = {}  # how many the last time, and when that was
@@ -88,6 +89,13 @@ class SequenceValues:
         sequence, _, values = taken
         self._follow(sequence, newest.entry_of(sequence))
         return self._values.get(sequence) is not values
+
+    def follow_all(self, newest: Catalog) -> None:
+        """Forget the values of all that were moved, for somebody who goes by an older catalog."""
+        if newest.version > self._followed:
+            self._followed = newest.version
+            for sequence in list(self._values):
+                self._follow(sequence, newest.entry_of(sequence))
 
     def _follow(self, sequence: int, entry: int) -> None:
         if entry > self._entries.get(sequence, 0):
@@ -116,14 +124,7 @@ class SequenceValues:
         self._lent.pop(sequence, None)
         self._coming.pop(sequence, None)  # maybe of before
 
-    async def set(self, wanted: SetSequence) -> None:
-        """`setval` of a sequence that the caller's transaction defines anew: by its commit other nodes hear of it."""
-        try:
-            await self._access.propose(SQL.encode(wanted), deadline=trio.current_time() + FETCH_S)
-        finally:
-            self.forget(wanted.sequence)  # it may be set, whatever we were told
-
-    async def set_everywhere(self, wanted: SetSequence, newest: Callable[[], Catalog]) -> None:
+    async def set(self, wanted: SetSequence, newest: Callable[[], Catalog]) -> None:
         """`setval`: for everybody, and at once.
 
         Raises:

@@ -7,6 +7,9 @@ Source: PostgreSQL 15, section 13.3.1, "Table-Level Locks".
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+
 from query.execution.holders import Holder
 
 MODES = (
@@ -38,13 +41,33 @@ class TableLocks:
     def __init__(self) -> None:
         self._modes: dict[Holder, dict[int, set[str]]] = {}
         self._lockers: set[Holder] = set()
+        self._closing: dict[Holder, int] = {}  # who waits for the writers of which table
 
     def __bool__(self) -> bool:
         """Whether somebody has said LOCK."""
-        return bool(self._lockers)
+        return bool(self._lockers or self._closing)
+
+    def has(self, holder: Holder, table: int, mode: str) -> bool:
+        """Whether it has locked the table so."""
+        return mode in self._modes.get(holder, {}).get(table, ())
+
+    @contextmanager
+    def closing(self, holder: Holder, table: int, writers: Iterable[Holder]) -> Iterator[None]:
+        """Within, all but these wait for the holder before they change the table: else its turn might never come."""
+        for writer in writers:
+            self._modes.setdefault(writer, {}).setdefault(table, set()).add(WRITING)
+        self._closing[holder] = table
+        try:
+            yield
+        finally:
+            del self._closing[holder]
 
     def take(self, holder: Holder, table: int, mode: str) -> Holder | None:
         """Lock a table, or tell who has it in a mode that excludes this one."""
+        if mode == WRITING and table not in self._modes.get(holder, ()):
+            for other, closed in self._closing.items():
+                if closed == table and other is not holder:
+                    return other
         for other, tables in self._modes.items():
             if other is not holder and not EXCLUDED[mode].isdisjoint(tables.get(table, ())):
                 return other

@@ -16,17 +16,18 @@ from functools import partial
 from query.backend import Row
 from query.bind.locking import STRENGTHS
 from query.catalog import Catalog
-from query.definitions import CATALOG, Object, Table
+from query.definitions import Object, Table
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Changing, Outcome
+from query.execution.clashes import refuse_clashes
 from query.execution.holders import Holder
 from query.execution.locked_rows import LockedRows, RowTaken
 from query.execution.own_sequences import OwnSequences
 from query.execution.pieces import ChangedRows
 from query.execution.plans import OldPlan, Plan
-from query.execution.proposing import changed_rows, propose
+from query.execution.proposing import changed_rows, propose, propose_defined
 from query.execution.races import Races
 from query.execution.rules import is_plain
 from query.execution.savepoints import Savepoint, place_of
@@ -36,7 +37,7 @@ from query.execution.table_locks import WRITING
 from query.execution.timing import Timing
 from query.execution.tools import Tools
 from query.parameters import Parameters
-from query.store.entries import Commit, ObjectChange, SetSequence, TableRead
+from query.store.entries import Commit, SetSequence, TableRead
 from query.types import Value
 
 READ_COMMITTED = "read committed"
@@ -81,11 +82,11 @@ class Transaction:
     _objects: dict[int, Object | None] = field(default_factory=dict)
     _direct: Changed | None = None
     _reads: dict[int, int] = field(default_factory=dict)
-    _holder: Holder = field(default_factory=Holder)
+    holder: Holder = field(default_factory=Holder)
     _version: int = 0  # of the overlay: there is something below it if the session has temporary tables
 
     def __post_init__(self) -> None:
-        self.locked = LockedRows(self.tools.locks, self._holder, self.tools.short_reads)
+        self.locked = LockedRows(self.tools.locks, self.holder, self.tools.short_reads)
         self.stored = self.catalog
         self.catalog = self.tools.temporary.over(self.stored)
         self._version = self.tools.overlay.version
@@ -102,6 +103,8 @@ class Transaction:
         if self.isolation != READ_COMMITTED and not self.has_snapshot:
             self.tools.connection.sqlite.execute("BEGIN")
             self.has_snapshot = True
+        if self.has_snapshot:  # sequences are no part of it
+            self.tools.sequences.follow_all(self.tools.short_reads.newest_catalog())
         self.know(newest)
 
     def know(self, newest: Catalog) -> None:
@@ -113,9 +116,9 @@ class Transaction:
         self.tools.overlay.follow(newest)
         if newest is self.stored:
             return
-        for oid in {*self._objects, *(table.oid for table in self.tools.overlay.tables)}:
-            is_other = newest.entry_of(oid) != self.stored.entry_of(oid)
-            if is_other and (oid in self._objects or not self.tools.overlay.let_go(oid)):
+        refuse_clashes(self._objects, self.stored, newest)
+        for oid in (table.oid for table in self.tools.overlay.tables):
+            if newest.entry_of(oid) != self.stored.entry_of(oid) and not self.tools.overlay.let_go(oid):
                 raise SqlError("40001", "could not serialize access due to concurrent update")
         self.stored = newest
         self.catalog = self._with_own(self.tools.temporary.over(newest))
@@ -178,21 +181,22 @@ class Transaction:
         Raises:
             SqlError: 40001, the other one has changed what this one must not see.
         """
-        await self.tools.runner.wait_lock(partial(self.tools.locks.wait, self._holder, other))
+        await self.tools.runner.wait_lock(partial(self.tools.locks.wait, self.holder, other))
         if self.has_snapshot and other.has_committed:
             raise SqlError("40001", "could not serialize access due to concurrent update")
 
     def let_go(self) -> None:
         """It has failed: nobody has to wait for what can only be rolled back."""
-        self.tools.locks.release(self._holder, kept=self.savepoints[-1].locks if self.savepoints else 0)
+        self.tools.locks.release(self.holder, kept=self.savepoints[-1].locks if self.savepoints else 0)
 
     # --- sequences --------------------------------------------------------------------------------------------
 
-    def give_back(self) -> None:
-        """The statement begins anew, and takes the same values again."""
-        while self.taken:
-            _, value, values = self.taken.pop()
+    def give_back(self) -> int:
+        """The statement begins anew, and takes the same values again; returns how many."""
+        taken, self.taken = self.taken, []
+        for _, value, values in reversed(taken):
             values.appendleft(value)
+        return len(taken)
 
     async def fetch_values(self, sequence: int, taken: int) -> None:
         """Have more values of a sequence than the statement had taken when it ran out of them."""
@@ -201,14 +205,13 @@ class Transaction:
     def restart(self, sequences: Several[tuple[int, int]]) -> None:
         """Have these begin anew, with these values."""
         for oid, value in sequences:
-            if self.stored.find(oid) is not None:
-                self.restarts[oid] = OwnSequences()  # a savepoint keeps the one before
-                self.define([(oid, self.catalog.find(oid))])  # see `execution.sequences`
-            (self.own_sequences(oid) or self.own).set(SetSequence(oid, value, is_called=False))
+            self.restarts[oid] = OwnSequences()  # a savepoint keeps the one before
+            self.restarts[oid].set(SetSequence(oid, value, is_called=False))
+            self.define([(oid, self.catalog.find(oid))])  # see `execution.sequences`
 
     def own_sequences(self, sequence: int) -> OwnSequences | None:
         """Who gives out its values, if not the ledger: this transaction, or the session."""
-        if sequence in self.stored.objects:
+        if sequence in self.stored.objects or sequence in self.restarts:
             return self.restarts.get(sequence)
         return self.tools.temporary.sequences if self._is_temporary(sequence) else self.own
 
@@ -278,7 +281,7 @@ class Transaction:
                 except SqlError as raised:
                     error = raised
                 self._check_plan(error)
-                other = None if self.keep_locked() else self._holder
+                other = None if self.keep_locked() else self.holder
             except OldPlan:
                 self._again(version)
                 raise
@@ -292,13 +295,13 @@ class Transaction:
             for each in found if other is None else ():
                 if other is None and each.numbers:
                     rows = {each.table.oid: each.numbers}
-                    other = self.tools.locks.take(self._holder, rows, strength_of(each.written, each.table))
+                    other = self.tools.locks.take(self.holder, rows, strength_of(each.written, each.table))
             if other is None and settling.keys:
-                other = self.tools.locks.take_keys(self._holder, settling.keys, is_last=is_last)
+                other = self.tools.locks.take_keys(self.holder, settling.keys, is_last=is_last)
             if other is None and not await self._are_old(found, races):
                 return found
             self._again(version)
-            if other is not None and other is not self._holder:
+            if other is not None and other is not self.holder:
                 await self.wait_for(other)
 
     async def _are_old(self, found: Several[Changed], races: Races) -> bool:
@@ -308,7 +311,7 @@ class Transaction:
 
     async def lock_table(self, table: int, mode: str, *, wait: bool = True) -> None:
         """LOCK TABLE, for sessions of this process. Raises 55P03 if somebody has it, and this one does not wait."""
-        while (other := self.tools.locks.take_table(self._holder, table, mode)) is not None:
+        while (other := self.tools.locks.take_table(self.holder, table, mode)) is not None:
             if not wait:
                 raise SqlError("55P03", f'could not obtain lock on relation "{self.catalog.table(table).name}"')
             await self.wait_for(other)
@@ -332,8 +335,11 @@ class Transaction:
         table = self.catalog.table(into.oid)
         changing = Changing(self.tools.connection, self.tools.overlay)
         job = partial(changing.find, written, table, (), lambda row: None)
-        outcome = await self.tools.runner.run(job)
-        return partial(self._write, into, outcome.rows)
+        while True:
+            try:
+                return partial(self._write, into, (await self.tools.runner.run(job, again=self.give_back)).rows)
+            except NoValueLeft as error:
+                await self.fetch_values(error.sequence, self.give_back())
 
     def empty(self, table: Table) -> None:
         """TRUNCATE."""
@@ -359,13 +365,13 @@ class Transaction:
     def save(self, name: str, parameters: Parameters) -> None:
         """SAVEPOINT."""
         version, objects, restarts = self.tools.overlay.version, dict(self._objects), dict(self.restarts)
-        locks = self._holder.save()
+        locks = self.holder.save()
         self.savepoints.append(Savepoint(name, version, locks, self.catalog, objects, restarts, parameters))
 
     def release(self, name: str) -> None:
         """RELEASE, with all behind it."""
         del self.savepoints[place_of(name, self.savepoints) :]
-        self._holder.forget(self.savepoints[-1].locks if self.savepoints else 0)
+        self.holder.forget(self.savepoints[-1].locks if self.savepoints else 0)
 
     def roll_back_to(self, name: str) -> Parameters:
         """ROLLBACK TO: the savepoint itself stays. Returns what was set then."""
@@ -373,7 +379,7 @@ class Transaction:
         found = self.savepoints[place]
         del self.savepoints[place + 1 :]
         self.tools.overlay.undo(found.version)
-        self.tools.locks.release(self._holder, kept=found.locks)
+        self.tools.locks.release(self.holder, kept=found.locks)
         changed, self._objects, self.restarts = self._objects, dict(found.objects), dict(found.restarts)
         is_old = found.catalog.version != self.stored.version
         self.catalog = self._with_own(self.tools.temporary.over(self.stored)) if is_old else found.catalog
@@ -391,10 +397,14 @@ class Transaction:
                 rows = self._rows()
             else:
                 rows = await self.tools.runner.run(self._rows, is_long=self._direct is not None)
-            entry = self._entry({each.table for each in rows})
-            if entry is not None:
-                await propose(self.tools.access, entry, rows)
-                self._holder.has_committed = True
+            defined = {oid: now for oid, now in self._objects.items() if not self._is_temporary(oid)}
+            if defined:
+                stands = (each for own in (self.own, *self.restarts.values()) for each in own.stand())
+                entry = Commit((), (), self._tables_read(), b"", tuple(at for at in stands if defined.get(at.sequence)))
+                await propose_defined(self.tools, entry, rows, defined, self.stored)
+            elif rows:
+                await propose(self.tools.access, Commit((), (), self._tables_read()), rows)
+            self.holder.has_committed = bool(defined or rows)
             self._keep_temporary()
         finally:
             self.end()
@@ -405,6 +415,8 @@ class Transaction:
             return
         temporary.keep({oid: now for oid, now in self._objects.items() if self._is_temporary(oid)})
         if temporary:
+            for at in (each for oid, own in self.restarts.items() if self._is_temporary(oid) for each in own.stand()):
+                temporary.sequences.set(SetSequence(at.sequence, at.value, at.is_called))
             for oid in temporary.emptied():
                 overlay.empty(temporary.tables()[oid], None)
             self._version = overlay.version
@@ -415,7 +427,7 @@ class Transaction:
             self.tools.connection.sqlite.execute("COMMIT")  # of temporary tables alone
             self.has_snapshot = False
         self.tools.overlay.clear(self.tools.temporary.tables(), self._version)
-        self.tools.locks.release(self._holder)
+        self.tools.locks.release(self.holder)
 
     def _rows(self) -> list[ChangedRows]:
         """All rows that others are to see."""
@@ -427,22 +439,6 @@ class Transaction:
         if found or self._objects:
             found += self.locked.unchanged(found, self.catalog)
         return found
-
-    def _entry(self, tables: set[int]) -> Commit | None:
-        """All but the rows; None: nothing has changed."""
-        if not self._objects:
-            return Commit((), (), self._tables_read()) if tables else None
-        changed = {oid: now for oid, now in self._objects.items() if not self._is_temporary(oid)}
-        if not tables and not changed:
-            return None
-        objects = tuple(
-            ObjectChange(oid, self.stored.entry_of(oid), b"" if now is None else CATALOG.encode(now))
-            for oid, now in changed.items()
-            if now is not None or self.stored.find(oid) is not None
-        )
-        restarted = (each for own in self.restarts.values() for each in own.stand())
-        sequences = (each for each in (*self.own.stand(), *restarted) if self.catalog.find(each.sequence) is not None)
-        return Commit(objects, (), self._tables_read(), sequences=tuple(sequences))
 
     def _tables_read(self) -> tuple[TableRead, ...]:
         return tuple([TableRead(oid, changed) for oid, changed in self._reads.items()])

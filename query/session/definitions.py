@@ -25,7 +25,8 @@ from query.pgwire.scram import make_verifier, read_verifier
 from query.privileges import require_all
 from query.session.cursors import read_by_them
 from query.session.roles import SESSION
-from query.session.transactions import fail, finish, require_alone
+from query.session.standstill import relied_on, stop_writers
+from query.session.transactions import abandon, fail, finish, require_alone
 from query.store.filling import UNFILLED
 from query.values.codecs import codec_of
 
@@ -43,6 +44,9 @@ ELSEWHERE = 0.25
 """Other nodes fill their indexes by themselves, and may be slower."""
 
 GONE_S = 10.0
+
+TRIES_MAX = 5
+"""Fewer than a statement has: each may compute a whole table anew, while others wait."""
 
 
 def _alone(statement: Definition) -> str:
@@ -63,6 +67,16 @@ async def define(state: SessionState, statement: Definition, *, is_alone: bool =
         require_alone(state, alone)
     if is_alone and isinstance(statement, CreateIndex | Alter) and (made := await _made_ahead(state, statement)):
         return await _define_with(state, made, statement)
+    for _ in range(TRIES_MAX - 1 if is_alone and isinstance(statement, CreateIndex | Alter) else 0):
+        try:
+            said = await _define(state, statement)
+            await finish(state)
+        except SqlError as error:
+            if error.sqlstate != "40001":
+                raise
+            abandon(state)
+        else:
+            return said
     return await _define(state, statement)
 
 
@@ -87,6 +101,12 @@ async def _define(state: SessionState, statement: Definition) -> Execution:
     planned, _ = await _planned(state, transaction, statement)
     if transaction.is_read_only:
         raise SqlError("25006", f"cannot execute {planned.tag} in a read-only transaction")
+    catalog, relied = transaction.catalog, list(relied_on(planned, transaction.stored))
+    for table in (*relied, *filter(transaction.stored.find, planned.emptied)):
+        await stop_writers(state, transaction, table)
+    if (relied or planned.emptied) and state.begun().catalog is not catalog:  # by somebody whom it has waited for
+        return await _define(state, statement)
+    transaction.lock(relied)
     state.notices += planned.notices
     refuse_in_use(statement, planned, transaction.catalog, read_by_them(state))
     tag = await _carry_out(state, transaction, planned, place)
@@ -187,6 +207,7 @@ async def _converted(
     assert isinstance(into, Table), "only tables have rows"
     plan = make_plan(step.statement, (), before, place, into=into)
     assert plan.change is not None, "it is an UPDATE"
+    transaction.taken.clear()  # see `_fill`
     return await transaction.convert(plan.change, into)
 
 
@@ -195,6 +216,7 @@ async def _fill(transaction: Transaction, step: Fill, place: Place) -> int:
     assert plan.change is not None, "it changes rows"
     others = [need for need in plan.privileges if need[0] != plan.change.table]  # that one is being defined
     require_all(transaction.catalog, place.role, others)
+    transaction.taken.clear()  # those of the steps before stay taken if this one begins anew
     outcome = await transaction.change(plan.change, (), is_last=False)
     return outcome.count
 

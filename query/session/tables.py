@@ -13,10 +13,12 @@ from query.defining.planned import Verify
 from query.definitions import ForeignKey, Key, Table
 from query.errors import SqlError
 from query.execution.portals import Said
+from query.execution.table_locks import AGAINST_WRITING
 from query.execution.transaction import Transaction
 from query.parse import command_tree as commands
 from query.privileges import may
 from query.session.definitions import context_of, verify
+from query.session.standstill import stop_writers
 
 if TYPE_CHECKING:
     from query.session.state import SessionState
@@ -85,6 +87,8 @@ async def lock(state: SessionState, statement: commands.Lock) -> Execution:
         privileges = TO_LOCK.get(statement.mode, "wdD")
         if not any(may(draft.catalog, draft.context.role, table, letter) for letter in privileges):
             raise SqlError("42501", f"permission denied for table {table.name}")
+        if statement.mode in AGAINST_WRITING and not statement.nowait:
+            await stop_writers(state, transaction, table.oid, statement.mode)
         await transaction.lock_table(table.oid, statement.mode, wait=not statement.nowait)
         if statement.mode not in OTHERS_MAY_WRITE:
             transaction.lock([table.oid])

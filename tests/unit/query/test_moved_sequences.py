@@ -48,3 +48,19 @@ async def test_an_identity_gives_numbers_to_who_may_insert_and_only_then(tmp_pat
     assert await refusal(session, "SELECT nextval('t_id_seq')") == "42501"
     assert await refusal(session, "SELECT nextval_identity('t_id_seq'::regclass)") == "42883"
     assert await say(session, "SELECT last_value FROM pg_sequences") == [(None,)]
+
+
+async def test_neither_a_snapshot_nor_a_rollback_hides_that_it_was_set(tmp_path: Path) -> None:
+    here, there = await sessions_at(tmp_path, 1, 1)
+    for text in ("CREATE SEQUENCE s", "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT nextval('s')"):
+        await say(there, text)
+    for text in ("BEGIN", "GRANT USAGE ON SEQUENCE s TO PUBLIC", "SELECT setval('s', 1000)", "ROLLBACK"):
+        await say(here, text)
+    assert await say(there, "SELECT nextval('s')") == [(1001,)]
+
+
+async def test_steps_that_are_not_committed_yet_are_refused_by_name(tmp_path: Path) -> None:
+    (session,) = await sessions_at(tmp_path, 1)
+    for text in ("CREATE SEQUENCE s", "BEGIN", "ALTER SEQUENCE s INCREMENT 100"):
+        await say(session, text)
+    assert await refusal(session, "SELECT nextval('s')") == "0A000"

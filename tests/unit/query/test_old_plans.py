@@ -98,7 +98,8 @@ async def test_rows_of_a_table_that_is_defined_anew_meanwhile_are_never_taken_fo
     two = await two_clients(tmp_path)
     await ask(two.first, "begin")
     await ask(two.first, "insert into t values (2, 2.50)")
-    await ask(two.second, WIDER)
+    elsewhere = await Sessions(two.store).begin("freecloud", "freecloud", {})  # one of the same node would wait
+    await ask(elsewhere, WIDER)
     with pytest.raises(SqlError) as error:
         await ask(two.first, "select sum(price)::text from t")
     assert error.value.sqlstate == "40001"

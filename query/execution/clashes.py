@@ -1,0 +1,62 @@
+"""What others have defined while a transaction has defined something: whether both can stay.
+
+The store sees to it that no definition is replaced unseen, and that what is needed is there. That an index and the
+columns of its table still fit it cannot tell; so the proposer looks, and the entry says at which catalog.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from query.catalog import Catalog
+from query.definitions import Index, Object, Role, Sequence, Table, View
+from query.errors import SqlError
+
+Defined = Mapping[int, Object | None]
+"""New definitions by the object's number; None: it is gone."""
+
+
+def refuse_clashes(own: Defined, before: Catalog, newest: Catalog) -> None:
+    """Raise 40001 if what has happened between these two catalogs does not go with a transaction's definitions."""
+    if newest is before or not own:
+        return
+    numbers = before.objects.keys() | newest.objects.keys()
+    others = {oid: newest.find(oid) for oid in numbers if before.entry_of(oid) != newest.entry_of(oid)}
+    is_same = any(not _is_moved(before.find(oid), others[oid]) for oid in own.keys() & others.keys())
+    if is_same or _rest_on(own, others, before) or _rest_on(others, own, before):
+        raise SqlError("40001", "could not serialize access due to concurrent update")
+
+
+def _is_moved(old: Object | None, new: Object | None) -> bool:
+    """As by `setval`, which belongs to no transaction."""
+    return isinstance(old, Sequence) and old == new
+
+
+def _rest_on(these: Defined, those: Defined, before: Catalog) -> bool:
+    needed = {oid for made in these.values() for oid in _ground(made)} & those.keys()
+    return any(_shape(before.find(oid)) != _shape(those[oid]) for oid in needed)
+
+
+def _ground(made: Object | None) -> Iterable[int]:
+    match made:
+        case Index():
+            return (made.table,)
+        case View():
+            return made.needs
+        case Table():
+            return (key.target for key in made.foreign_keys)
+        case Role():
+            return made.member_of
+    return ()
+
+
+def _shape(made: Object | None) -> object:
+    """What others' definitions may go by."""
+    match made:
+        case Table():
+            return made.schema, made.name, [(each.name, each.type, each.typmod, each.dropped) for each in made.columns]
+        case View():
+            return made.schema, made.name, made.query, made.columns
+        case Role():
+            return made.member_of
+    return made

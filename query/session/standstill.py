@@ -1,0 +1,62 @@
+"""A definition that goes by the rows of a table needs them to stay as they are until it is committed.
+
+A row that came meanwhile would lack the new column's value, or break the new check. Sessions of this node wait, as in
+PostgreSQL; if one of another node changes the table, the definition is refused (40001).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import trio
+
+from query.access import harmless
+from query.backend import Standing
+from query.catalog import Catalog
+from query.defining.planned import Planned, Verify
+from query.definitions import Table
+from query.execution.holders import Holder
+from query.execution.proposing import COMMIT_S
+from query.store.entries import SQL, Commit
+
+if TYPE_CHECKING:
+    from query.execution.transaction import Transaction
+    from query.session.state import SessionState
+
+MODE = "share row exclusive"
+CHECK = "23514"
+BY_THE_STORE = frozenset(("23503", "23505"))
+"""References and unique keys it looks at itself, when the definition is applied."""
+
+
+def relied_on(planned: Planned, stored: Catalog) -> Iterator[int]:
+    """The tables whose rows it computes anew, or has to find in order."""
+    steps = {step.refusal.sqlstate if isinstance(step, Verify) else "" for step in planned.steps} - BY_THE_STORE
+    for oid, now in planned.changes if steps else ():
+        if isinstance(now, Table) and isinstance(old := stored.find(oid), Table):
+            is_known = {check.oid for check in now.checks} <= {check.oid for check in old.checks}
+            if not (steps == {CHECK} and is_known):  # VALIDATE CONSTRAINT: new rows keep to it already
+                yield oid
+
+
+async def stop_writers(state: SessionState, transaction: Transaction, table: int, mode: str = MODE) -> None:
+    """Lock a table as soon as those are done who have begun to change it; nobody else begins meanwhile."""
+    locks = state.tools.locks.tables
+    if locks.has(transaction.holder, table, mode):
+        return
+    with locks.closing(transaction.holder, table, _writers(state, table)):
+        await transaction.lock_table(table, mode)
+    if any(each.state.is_active for each in state.shared.known.values() if each.state is not state):
+        with harmless("the table could not be locked"):  # an empty entry, behind commits that are on their way
+            await state.shared.access.propose(SQL.encode(Commit((), ())), deadline=trio.current_time() + COMMIT_S)
+
+
+def _writers(state: SessionState, table: int) -> Iterator[Holder]:
+    """As long as nobody has locked a table they do not say so themselves."""
+    for other in (session.state for session in state.shared.known.values()):
+        transaction = other.transaction or other.committing
+        if transaction is not None and other.standing is not Standing.FAILED:
+            has_rows = any(whose == table for layer in transaction.holder.layers for whose, _ in list(layer))
+            if has_rows or other.tools.overlay.has_written(table):
+                yield transaction.holder

@@ -1,0 +1,86 @@
+"""Definitions beside others' rows and definitions: one of the two waits or is refused, and nothing is left broken."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from query.session.session import SqlSession
+from tests.unit.query.clients import refusal, say, sessions_at
+
+BY_THE_ROWS = (
+    "ALTER TABLE t ALTER j TYPE text",
+    "ALTER TABLE t ADD d int NOT NULL DEFAULT 5",
+    "ALTER TABLE t ADD s serial",
+    "ALTER TABLE t ADD g int GENERATED ALWAYS AS (2 * i) STORED",
+    "ALTER TABLE t ADD CHECK (i < 5)",
+    "ALTER TABLE t ALTER j SET NOT NULL",
+    "CREATE UNIQUE INDEX ON t ((i % 5))",
+)
+SETUP = "CREATE TABLE t (i int, j int); INSERT INTO t VALUES (1, 1); CREATE ROLE q; CREATE ROLE r"
+
+
+async def run(session: SqlSession, script: str) -> None:
+    for text in script.split(";"):
+        await say(session, text)
+
+
+async def waits(session: SqlSession) -> None:
+    with trio.fail_after(20):
+        while session.state.tools.runner.waits_for != "transactionid":
+            await trio.lowlevel.checkpoint()
+
+
+@pytest.mark.parametrize("definition", BY_THE_ROWS)
+async def test_a_row_from_another_node_has_a_definition_refused(tmp_path: Path, definition: str) -> None:
+    here, there = await sessions_at(tmp_path, 1, 1)
+    await run(here, f"{SETUP}; BEGIN; {definition}")
+    await say(there, "INSERT INTO t VALUES (6, 9)")
+    assert await refusal(here, "COMMIT") == "40001"
+    assert await say(here, "TABLE t") == [(1, 1), (6, 9)]
+
+
+@pytest.mark.parametrize(
+    "definition", ["ALTER TABLE t VALIDATE CONSTRAINT c", "CREATE UNIQUE INDEX ON t (i)", "ALTER TABLE t ADD k int"]
+)
+async def test_what_new_rows_cannot_break_lets_them_come(tmp_path: Path, definition: str) -> None:
+    one, other = await sessions_at(tmp_path, 2)
+    await run(one, f"{SETUP}; ALTER TABLE t ADD CONSTRAINT c CHECK (i > 0) NOT VALID; BEGIN; {definition}")
+    await run(other, "INSERT INTO t VALUES (6, 9); CREATE TABLE unrelated ()")
+    await say(one, "COMMIT")
+
+
+@pytest.mark.parametrize(
+    ("definition", "rows"), [(BY_THE_ROWS[0], [("1",), ("2",), ("3",), ("4",)]), ("TRUNCATE t", [(4,)])]
+)
+async def test_it_waits_for_earlier_writers_and_later_ones_for_it(
+    tmp_path: Path, definition: str, rows: list[tuple[object]]
+) -> None:
+    early, defining, late = await sessions_at(tmp_path, 3)
+    await run(early, f"{SETUP}; BEGIN; INSERT INTO t VALUES (2, 2)")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run, defining, f"BEGIN; {definition}; COMMIT")
+        await waits(defining)
+        nursery.start_soon(run, late, "BEGIN; INSERT INTO t VALUES (4, 4); COMMIT")
+        await waits(late)
+        await run(early, "INSERT INTO t VALUES (3, 3); COMMIT")
+    assert await say(early, "SELECT j FROM t ORDER BY i") == rows
+
+
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize(
+    "both",
+    [
+        ("CREATE INDEX ON t (j)", "ALTER TABLE t DROP j"),
+        ("CREATE VIEW v AS SELECT j FROM t", "ALTER TABLE t RENAME j TO k"),
+        ("GRANT r TO q", "GRANT q TO r"),
+    ],
+)
+async def test_of_two_that_do_not_fit_the_later_is_refused(tmp_path: Path, both: tuple[str, str], order: int) -> None:
+    here, there = await sessions_at(tmp_path, 1, 1)
+    slow, quick = both[::order]
+    await run(here, f"{SETUP}; BEGIN; {slow}")
+    await say(there, quick)
+    assert await refusal(here, "COMMIT") == "40001"

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import random
 import shutil
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.cluster import Cluster, cluster
-from tests.e2e.teller import Teller, kill_someone, open_accounts, wrong
+from tests.e2e.sql_kills import kill_amid_work
+from tests.postgres import programs
 
 
 @pytest.fixture
@@ -25,14 +24,11 @@ def mesh() -> Iterator[Cluster]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
+@pytest.mark.skipif(programs() is None, reason="no pgbench here (tests/system-packages.sh)")
 def test_no_answer_about_a_transaction_is_wrong_whoever_is_killed(mesh: Cluster) -> None:
-    """Nine kills; `python -m bench.sql_kept --full` makes two hundred."""
-    nodes = mesh.start(3)
-    open_accounts(nodes[0])
-    rng = random.Random(3)
-    with ExitStack() as stack:
-        tellers = [stack.enter_context(Teller(number, nodes)) for number in range(3)]
-        for _ in range(9):
-            kill_someone(mesh, rng, tellers)
-    assert sum(teller.changes for teller in tellers) > 50
-    assert wrong(nodes, tellers) == []
+    """Six daemons; `python -m bench.sql_kept --full` kills two hundred."""
+    mesh.start(3)
+    outcome = kill_amid_work(mesh, 6, sessions_every=3)
+    assert any(each.cut_off for each in outcome.pgbenches)
+    assert outcome.mistakes == []
+    assert len(outcome.digests) == 1

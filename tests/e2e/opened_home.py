@@ -13,6 +13,7 @@ from consensus.group_effects import StateMachine
 from consensus.groups.state import GroupState, genesis
 from consensus.ledger_state import LedgerState
 from consensus.log_store import LogStore
+from consensus.parts import CHECK, Context
 from consensus.raft.messages import EntryKind
 from consensus.snapshot_store import SnapshotStore
 from consensus.sqlite_part import SqlitePart
@@ -37,6 +38,7 @@ class OpenedHome:
     def __init__(self, folder: Path) -> None:
         home = Home(folder)
         identity = load_identity(home.identity)
+        self._me = identity.node_id
         log = LogStore.open(RealDisk(home.log), identity.derive_key("log"), random_bytes=os.urandom)
         snapshots = SnapshotStore(RealDisk(home.snapshots), identity.derive_key("snapshots"), random_bytes=os.urandom)
 
@@ -47,10 +49,10 @@ class OpenedHome:
             return open_index(home.parts / name, key(name), name=name)
 
         self._indexes = [index(PART)]
-        tables = open_store(home.parts / SQL, key(SQL))
-        self._state = LedgerState(parts=[*self._indexes, tables])
+        self._tables = open_store(home.parts / SQL, key(SQL))
+        self._state = LedgerState(parts=[*self._indexes, self._tables])
         _replay(self._state, LEDGER_GROUP, log, snapshots)
-        tables.rest()
+        self._tables.rest()
         for slot, record in self._state.directory.groups.items():
             self._indexes.append(index(part_of(slot)))
             state = GroupState(self._indexes[-1])
@@ -66,6 +68,15 @@ class OpenedHome:
         for index in self._indexes:
             index.rest()
         self.chunks.close()
+
+    def sql_digest(self) -> bytes:
+        """What the node would tell others of its SQL tables (rule C7). That takes an entry: it may not start again."""
+        self._tables.run(CHECK, Context(self._state.applied + 1, 0, 0, self._me))
+        view = self._tables.take_view()
+        assert view is not None
+        digest = view.take_digest()
+        self._tables.rest()
+        return digest
 
     def bucket_keys(self, bucket: str) -> list[BucketKey]:
         """All keys of the bucket that this node can open."""

@@ -12,14 +12,10 @@ A connection lost before COMMIT was sent is of the last kind.
 
 from __future__ import annotations
 
-import os
 import random
-import signal
-import time
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import LiteralString
 
 import psycopg
@@ -28,7 +24,7 @@ from psycopg import sql
 from daemon.home import Home
 from daemon.sql_access import socket_url
 from tests.e2e.at_work import AtWork
-from tests.e2e.cluster import Cluster, Daemon, wait_until
+from tests.e2e.cluster import Daemon
 
 ACCOUNTS, EACH = 8, 1000
 PAUSE_S = 0.02
@@ -38,6 +34,7 @@ CONNECT_S = 60
 TABLES: LiteralString = """
 CREATE TABLE accounts (id int PRIMARY KEY, balance int NOT NULL);
 CREATE TABLE moves (mark text NOT NULL, source int, target int, amount int);
+CREATE INDEX ON moves (mark);
 """
 
 WAYS_TO_READ: tuple[tuple[LiteralString, LiteralString], ...] = (
@@ -184,35 +181,3 @@ def wrong(nodes: Sequence[Daemon], tellers: Sequence[Teller]) -> list[str]:
         marks = Counter(str(mark) for mark, *_ in moves)
         found += [f"{node.name}: {each}" for teller in tellers for each in teller.wrong(marks)]
     return found
-
-
-# --- who is killed ----------------------------------------------------------------------------------------------------
-
-
-def sql_process(node: Daemon) -> int | None:
-    """The process beside this daemon that has the SQL sessions."""
-    for entry in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):  # it has just ended
-            parent = int((entry / "stat").read_text().rpartition(")")[2].split()[1])
-            if parent == node.pid and b"query.process" in (entry / "cmdline").read_bytes():
-                return int(entry.name)
-    return None
-
-
-def kill_someone(mesh: Cluster, rng: random.Random, tellers: Sequence[Teller]) -> None:
-    """Kill the leader's daemon, another one, or a process with sessions alone, at a random moment of their work; have
-    it back, and see them get something done."""
-    time.sleep(rng.random() / 2)  # no event: the moment is what is drawn
-    victim = rng.choice(("leader", "follower", "sessions"))
-    leader = mesh.leader()
-    node = leader if victim == "leader" else rng.choice([each for each in mesh.nodes if each is not leader])
-    if victim == "sessions":
-        if (pid := sql_process(node)) is not None:
-            with suppress(ProcessLookupError):  # it has just ended by itself
-                os.kill(pid, signal.SIGKILL)
-    else:
-        node.kill_daemon()
-        done = node.up()
-        assert done.status == 0, f"{node.name} did not start again: {done.err}"
-    before = sum(teller.changes for teller in tellers)
-    wait_until("more changes", lambda: sum(teller.changes for teller in tellers) > before)

@@ -152,9 +152,12 @@ class ChangeBinder(ThroughViews):
         self, table: Table, columns: Sequence[Column], written: tree.Insert, given: dict[int, Bound]
     ) -> None:
         """Columns that always have a value of their own take no other."""
-        for column in columns:
+        body = written.source.body if written.source is not None else None
+        for place, column in enumerate(columns):
             value = given.get(column.number)
             if value is None or value == self.default(table, column):
+                continue
+            if isinstance(body, tree.Values) and all(isinstance(row[place], tree.Default) for row in body.rows):
                 continue
             if column.generated:
                 detail = f'Column "{column.name}" is a generated column.'

@@ -44,8 +44,15 @@ def create_table(draft: Draft, statement: CreateTable) -> str:
     if table is None:
         return "CREATE TABLE"
     clauses: list[KeyClause | CheckClause | ReferenceClause] = []
+    computed: list[tuple[Column, tree.Expression]] = []
     for element in statement.elements:
         match element:
+            case ColumnClause(identity=None) if element.generated is not None and serial_type(element) is None:
+                # It may be made of columns that come behind it: until all are there, it is only known as generated.
+                table = add_column(draft, table, replace(element, generated=None))
+                table = with_column(table, replace(table.columns[-1], generated="NULL"))
+                computed.append((table.columns[-1], element.generated))
+                clauses += element.constraints
             case ColumnClause():
                 table = add_column(draft, table, element)
                 clauses += element.constraints
@@ -53,6 +60,8 @@ def create_table(draft: Draft, statement: CreateTable) -> str:
                 table = _like(draft, table, element)
             case _:
                 clauses.append(element)
+    for column, expression in computed:
+        table = with_column(table, replace(column, generated=generated(draft, table, column, expression)))
     draft.put(table)
     for clause in _in_order(clauses):
         table = add_constraint(draft, table, clause, has_rows=False)

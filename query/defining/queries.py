@@ -6,16 +6,18 @@ column is renamed, the views that speak of it go on with the old name, as an ali
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
+from query.catalog import Catalog
 from query.defining.draft import Draft
 from query.defining.expressions import binder, describe, resolver
 from query.definitions import Table, View
 from query.errors import SqlError, unsupported
 from query.parse import tree
-from query.parse.rewriting import fields_of, rewritten
+from query.parse.rewriting import fields_of, nodes, rewritten
 from query.parse.statement import parse
 from query.parse.written_queries import written
 
@@ -176,6 +178,35 @@ def with_columns_renamed(view: View, relation: Table | View, schema: str, names:
         return replace(node, alias=tree.Alias(alias, columns) if columns or node.alias is not None else None)
 
     return replace(view, query=written(rewritten(query_of(view), change)))
+
+
+def with_later_columns_aside(catalog: Catalog, view: View) -> View:
+    """The view so that it means the same if it is made now: columns that came after it have no name that it uses."""
+    query = query_of(view)
+    used: set[str] = set()
+    for each in nodes(query):
+        match each:
+            case tree.Name(parts=(name,)):
+                used.add(name)
+            case tree.Join(using=names) | tree.Alias(columns=names):
+                used.update(names)
+    needed = (found for found in map(catalog.find, view.needs) if isinstance(found, Table | View))
+    relations: dict[tuple[str, ...], Table | View] = {(catalog.schema_of(r).name, r.name): r for r in needed}
+
+    def change(node: object) -> object:
+        if not isinstance(node, tree.TableSource) or (relation := relations.get(node.name)) is None:
+            return node
+        now = [column.name for column in relation.columns if getattr(column, "is_visible", True)]
+        known = len(known_columns(view, relation))
+        if used.isdisjoint(now[known:]):
+            return node
+        alias = node.alias or tree.Alias(relation.name)
+        free = (name for number in itertools.count(1) if (name := f"unused_{number}") not in used and name not in now)
+        later = (next(free) if name in used else name for name in now[known:])
+        return replace(node, alias=replace(alias, columns=(*alias.columns, *now[len(alias.columns) : known], *later)))
+
+    changed = rewritten(query, change)
+    return view if changed == query else replace(view, query=written(changed))
 
 
 def known_columns(view: View, relation: Table | View) -> list[str]:

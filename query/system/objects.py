@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import cache, partial
 
 from query.catalog import PG_CATALOG, PG_TEMP
+from query.defining.queries import with_later_columns_aside
 from query.definitions import Role, Sequence, Table, View
 from query.errors import SqlError
 from query.functions.library import Library
@@ -142,8 +143,11 @@ def constraint_for_people(moment: Moment, number: int, is_pretty: int) -> str | 
 
 @LIBRARY.scalar("pg_get_viewdef", "pg_get_viewdef_ext", "pg_get_viewdef_wrap", momentary=True)
 def view(moment: Moment, number: int, *_: int) -> str | None:
-    found = seen_at(moment).catalog.find(number)
-    return written.query(found) if isinstance(found, View) else None
+    seen = seen_at(moment)
+    found = seen.catalog.find(number)
+    if not isinstance(found, View):
+        return None
+    return written.expression(seen, written.query(with_later_columns_aside(seen.catalog, found)))
 
 
 @LIBRARY.scalar("pg_get_viewdef_name", "pg_get_viewdef_name_ext", momentary=True)

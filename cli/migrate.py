@@ -1,19 +1,22 @@
 """`freecloud db migrate`: have the SQL database be as a folder of files says, whatever it was before.
 
 Each file is a step, in the order of the names, and a transaction that begins by writing its own name down. So a step is
-done once or not at all, whoever tries it at the same time, and a run that was cut off is simply begun anew.
+done once or not at all, whoever tries it at the same time, and a run that was cut off is simply begun anew. A file's
+own BEGIN and COMMIT are left out, for they would keep its name with a half of it.
 """
 
 from __future__ import annotations
 
 import argparse
 import hashlib
+import io
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli import output
 from cli.dialects import takes_dialect, translated
+from cli.scripts import statements_in
 from cli.statements import carry_out, mistake_at, position_of
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
 
@@ -49,9 +52,10 @@ def run(options: argparse.Namespace) -> int:
     if not options.plan:
         carry_out(options, CREATE)
     left = left_of(steps, _done(options))
-    for step in left:
+    scripts = [as_one_transaction(step.name, translated(step.text, options.dialect)) for step in left]
+    for step, (begin, text) in zip(left, scripts, strict=True):
         if not options.plan:
-            _do(options, step)
+            _do(options, step, begin, text)
         told: MigrationStep = {"name": step.name, "checksum": step.checksum, "done": not options.plan}
         if options.json:
             output.result(told)
@@ -103,6 +107,23 @@ def left_of(steps: list[Step], done: dict[str, str]) -> list[Step]:
     return left
 
 
+def as_one_transaction(name: str, text: str) -> tuple[str, str]:
+    """The BEGIN for a step, and its text with blanks for its own BEGIN and COMMIT: all else keeps its place.
+
+    Raises:
+        UsageError: It would mean something else as one transaction.
+    """
+    statements = list(statements_in(io.StringIO(text)))
+    why = "a step is one transaction"
+    if any(each.rolls_back for each in statements):
+        raise UsageError(f"{name} has a ROLLBACK", why=why, hint="use SAVEPOINT and ROLLBACK TO")
+    modes = {each.modes for each in statements if each.begins and each.modes}
+    if len(modes) > 1:
+        raise UsageError(f"{name} begins transactions of several kinds", why=why, hint="make a file of each")
+    kept = (" " * len(each.text) if each.begins or each.commits else each.text for each in statements)
+    return " ".join(("BEGIN", *next(iter(modes), ()))), "".join(kept)
+
+
 def _done(options: argparse.Namespace) -> dict[str, str]:
     try:
         return {str(name): str(checksum) for name, checksum in carry_out(options, ASK)}
@@ -112,11 +133,11 @@ def _done(options: argparse.Namespace) -> dict[str, str]:
         raise
 
 
-def _do(options: argparse.Namespace, step: Step) -> None:
+def _do(options: argparse.Namespace, step: Step, begin: str, text: str) -> None:
     name = step.name.replace("'", "''")
-    before = f"BEGIN; INSERT INTO {DONE} VALUES ('{name}', '{step.checksum}', now()); "  # noqa: S608 (quoted)
+    before = f"{begin}; INSERT INTO {DONE} VALUES ('{name}', '{step.checksum}', now()); "  # noqa: S608 (quoted)
     try:
-        carry_out(options, f"{before}{translated(step.text, options.dialect)}\n; COMMIT")
+        carry_out(options, f"{before}{text}\n; COMMIT")
     except FreecloudError as error:
         if error.stable_code == TAKEN and step.name in error.why:
             raise ConflictError(f"somebody else does {step.name} now", hint="run it again when he is done") from error

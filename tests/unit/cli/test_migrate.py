@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.migrate import Step, left_of, steps_in
+from cli.migrate import Step, as_one_transaction, left_of, steps_in
 from mesh.errors import ConflictError, MissingError, UsageError
 
 STEPS = [Step(f"{number:03}.sql", f"SELECT {number}") for number in (1, 2, 3)]
@@ -40,3 +40,28 @@ def test_only_files_of_sql_are_steps(tmp_path: Path) -> None:
         steps_in(tmp_path)
     with pytest.raises(UsageError, match=r"no \.sql files"):
         steps_in(tmp_path / "nowhere")
+
+
+@pytest.mark.parametrize(
+    "inner",
+    [
+        "'; COMMIT;'",
+        r"E'a''\'; COMMIT;'",
+        r"'\'",
+        "$a$ $$;\nEND; $a$",
+        '1 ";END;"',
+        "/* /* */;END; */",
+        "--;END;\n",
+        "a$b$",
+    ],
+)
+def test_only_the_begin_and_commit_of_a_step_are_left_out(inner: str) -> None:
+    kept = f"SELECT {inner}; ROLLBACK TO a;"
+    assert as_one_transaction("1.sql", f"BEGIN;{kept}/**/end") == ("BEGIN", f"      {kept}       ")
+
+
+def test_a_step_keeps_its_isolation_and_cannot_be_rolled_back() -> None:
+    begin, _ = as_one_transaction("1.sql", "START TRANSACTION ISOLATION LEVEL SERIALIZABLE; COMMIT")
+    assert begin == "BEGIN isolation level serializable"
+    with pytest.raises(UsageError, match="ROLLBACK"):
+        as_one_transaction("1.sql", "SELECT 1; ABORT; SELECT 2")

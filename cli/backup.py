@@ -1,31 +1,32 @@
-"""`freecloud db backup` and `restore`: a whole SQL database as one file, and back again, at once or not at all."""
+"""`freecloud db backup` and `restore`: a whole SQL database as a file or a folder, and back, all or nothing."""
 
 from __future__ import annotations
 
 import argparse
+import os
+import re
 import sys
-from collections.abc import Iterator
+import tempfile
+from collections.abc import Iterable, Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING
 
 from cli import output
-from cli.dumping import BEGIN, Dump
+from cli.dumping import AS_CSV, BEGIN, END, Contents, Dump, between_statements
 from cli.options import home_of
-from cli.statements import mistake_in
-from mesh.errors import DamagedError, FreecloudError, MissingError, UsageError
+from cli.restoring import restore_from
+from daemon.csv_lines import csv_line
+from mesh.errors import ConflictError, MissingError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import Backup
     from daemon.sql_session import SqlSession
 
 OWNER = "freecloud"
-END = "-- all of it"
-ENDS = (END, "-- PostgreSQL database dump complete")
-"""The last line, also of what `pg_dump` writes: a file without it was cut short."""
-
-BLOCK_BYTES = 64 * 1024
-PROGRESS_ROWS = 10_000
+SCHEMA = "schema.sql"
+"""In a folder of CSV: all statements, with a `\\copy` for each of the other files."""
 
 
 def session_of(options: argparse.Namespace) -> SqlSession:
@@ -44,16 +45,21 @@ def session_of(options: argparse.Namespace) -> SqlSession:
 
 
 def backup(options: argparse.Namespace) -> int:
-    if options.file == "-":
-        if options.json:
-            raise UsageError("--json needs a file", why="the backup itself goes to stdout")
-        _write(sys.stdout, options)
-        return 0
-    path = Path(options.file)
-    unfinished = path.with_name(path.name + ".part")
-    with unfinished.open("w", encoding="utf-8") as file:
-        dump = _write(file, options)
-    unfinished.rename(path)
+    if options.file == "-" and options.csv:
+        raise UsageError("--csv needs a folder", why="each table is a file")
+    if options.file == "-" and options.json:
+        raise UsageError("--json needs a file", why="the backup itself goes to stdout")
+    path, progress = Path(options.file), output.Progress()
+    with closing(session_of(options)) as session:
+        list(session.rows(BEGIN))
+        dump = Dump(session.rows, lambda rows: progress.show(f"{rows} rows"))
+        try:
+            if options.file == "-":
+                sys.stdout.buffer.writelines(line.encode() for line in _script(dump))
+                return 0
+            save(dump, path, as_csv=options.csv)
+        finally:
+            progress.end()
     told: Backup = {"path": str(path), "tables": dump.tables, "rows": dump.rows}
     if options.json:
         output.result(told)
@@ -62,82 +68,77 @@ def backup(options: argparse.Namespace) -> int:
     return 0
 
 
-def _write(file: IO[str], options: argparse.Namespace) -> Dump:
-    """Write all of one moment."""
-    progress, written = output.Progress(), 0
-    with closing(session_of(options)) as session:
-        for _ in session.rows(BEGIN):
-            pass
-        dump = Dump(session.rows)
-        for line in dump.lines():
-            file.write(line + "\n")
-            if dump.rows >= written + PROGRESS_ROWS:
-                written = dump.rows
-                progress.show(f"{written} rows")
-        file.write(END + "\n")
-    progress.end()
-    return dump
+def save(dump: Dump, path: Path, *, as_csv: bool) -> None:
+    """For its owner's eyes alone; it gets its name when all of it is on the disk."""
+    if as_csv and path.exists() and (not path.is_dir() or any(path.iterdir())):
+        raise ConflictError(f"{path} is there already", hint="name a new folder")
+    if not as_csv and path.exists() and not path.is_file():
+        raise UsageError(f"{path} is no plain file", hint='--csv makes a folder, and "-" writes to stdout')
+    path = path.resolve()
+    if not path.parent.is_dir():
+        raise MissingError(f"there is no folder {path.parent}")
+    with tempfile.TemporaryDirectory(".part", ".backup-", path.parent) as beside:
+        unfinished = Path(beside, path.name)
+        if as_csv:
+            unfinished.mkdir(0o700)
+            _write(unfinished / SCHEMA, _script(dump, unfinished))
+            _sync(unfinished)
+        else:
+            _write(unfinished, _script(dump))
+        unfinished.rename(path)
+    _sync(path.parent)
+
+
+def _script(dump: Dump, folder: Path | None = None) -> Iterator[str]:
+    for line in dump.lines(between_statements if folder is None else partial(_in_a_file, folder)):
+        yield line + "\n"
+    yield END + "\n"
+
+
+def _in_a_file(folder: Path, contents: Contents) -> Iterator[str]:
+    """Write the rows; the lines that fetch them. Names are such as every file system has, and tells apart."""
+    stem = re.sub(r"[^a-z0-9_.]", "_", contents.table.replace('"', "").lower()).lstrip(".")
+    path, number = folder / f"{stem}.csv", 1
+    while path.exists():
+        number += 1
+        path = folder / f"{stem}-{number}.csv"
+    header = tuple(name[1:-1].replace('""', '"') if name[0] == '"' else name for name in contents.columns)
+    _write(path, (csv_line(row) for rows in ([header], contents.rows) for row in rows))
+    yield f"-- {path.stat().st_size} bytes"
+    yield f"\\copy {contents.table} ({', '.join(contents.columns)}) FROM '{path.name}' {AS_CSV};"
+
+
+def _write(path: Path, lines: Iterable[str]) -> None:
+    path.touch(0o600)
+    with path.open("w", encoding="utf-8", newline="") as file:
+        file.writelines(lines)
+    _sync(path)
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def restore(options: argparse.Namespace) -> int:
     """As one transaction: what fails leaves the database as it was."""
     with closing(session_of(options)) as session:
         if options.file == "-":
-            tables, rows = _read(sys.stdin.buffer, session)
+            tables, rows = restore_from(sys.stdin.buffer, session)
         else:
+            path = Path(options.file)
+            script, folder = (path / SCHEMA, path) if path.is_dir() else (path, None)
             try:
-                with Path(options.file).open("rb") as file:
-                    tables, rows = _read(file, session)
+                with script.open("rb") as file:
+                    tables, rows = restore_from(file, session, folder)
             except FileNotFoundError as error:
-                raise MissingError(f"there is no {options.file}") from error
+                raise MissingError(f"there is no {script}") from error
     told: Backup = {"path": options.file, "tables": tables, "rows": rows}
     if options.json:
         output.result(told)
     else:
         output.note(f"{rows} rows of {tables} tables are there")
     return 0
-
-
-def _read(file: IO[bytes], session: SqlSession) -> tuple[int, int]:
-    """Carry out what the file says; how many tables and rows it had."""
-    text, last, tables, rows = b"BEGIN;\n", b"", 0, _Rows(file)
-    for line in file:
-        text += line
-        last = line if line.strip(b"-\n ") else last
-        if line.startswith(b"COPY ") and line.endswith(b" FROM stdin;\n"):
-            _carry_out(session, text.decode(), rows)
-            text, tables = b"", tables + 1
-    if last.strip().decode(errors="replace") not in ENDS:
-        raise DamagedError("the backup was cut short", why="its last line is missing", hint="nothing was changed")
-    _carry_out(session, text.decode() + "COMMIT;", rows)
-    return tables, rows.count
-
-
-class _Rows:
-    """What follows a COPY, up to the line that ends it."""
-
-    def __init__(self, file: IO[bytes]) -> None:
-        self._file = file
-        self.count = 0
-
-    def __iter__(self) -> Iterator[bytes]:
-        block: list[bytes] = []
-        size = 0
-        for line in self._file:
-            if line == b"\\.\n":
-                break
-            self.count += 1
-            block.append(line)
-            size += len(line)
-            if size >= BLOCK_BYTES:
-                yield b"".join(block)
-                block, size = [], 0
-        yield b"".join(block)
-
-
-def _carry_out(session: SqlSession, text: str, rows: _Rows) -> None:
-    for said in session.ask(text, rows):
-        if isinstance(said, FreecloudError):
-            if place := mistake_in(text, said):
-                output.note(place, as_is=True)
-            raise said

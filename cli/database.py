@@ -41,11 +41,13 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     migrate.configure(steps)
     common_to_sql(steps)
     for name, what, run in (
-        ("backup", "write all of it to a file of SQL", _backup),
+        ("backup", "write all of it to a file of SQL, or a folder of CSV", _backup),
         ("restore", "have what a backup holds, in an empty database", _restore),
     ):
         file = verb(place, name, what, run, f"freecloud db {name} guests.sql")
-        file.add_argument("file", metavar="FILE", help='"-" is stdout, or stdin')
+        file.add_argument("file", metavar="FILE", help='"-" is stdout, or stdin; for CSV a folder')
+        if name == "backup":
+            file.add_argument("--csv", action="store_true", help="a new folder: schema.sql, and a file for each table")
         common_to_sql(file)
     common_to_sql(verb(place, "shell", "ask one thing after the other", shell, "freecloud db shell"))
 

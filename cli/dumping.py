@@ -7,22 +7,42 @@ with their table, whatever speaks of other tables after all rows.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from graphlib import CycleError, TopologicalSorter
+
+from mesh.errors import FreecloudError
 
 Row = tuple[str | None, ...]
 Ask = Callable[[str], Iterator[Row]]
 """The rows of a statement, as texts."""
 
-BEGIN = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET search_path = ''"
-"""To be said before: all is of one moment, and every name is told with its schema."""
+SETTINGS = """\
+SET search_path = '';
+SET client_encoding = 'UTF8';
+SET standard_conforming_strings = on;
+SET DateStyle = ISO;
+SET IntervalStyle = postgres;
+SET extra_float_digits = 3;
+SET statement_timeout = 0;
+SET lock_timeout = 0;
+SET idle_in_transaction_session_timeout = 0;"""
+"""Whatever the role likes: every name is told with its schema, and every value so that it is read as it was."""
+
+BEGIN = f"BEGIN ISOLATION LEVEL REPEATABLE READ; {SETTINGS}"
+"""To be said before: all is of one moment."""
+
+END = "-- all of it"
+"""To be written behind."""
 
 SCHEMAS = """\
-SELECT quote_ident(nspname) FROM pg_catalog.pg_namespace
-WHERE nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'public') ORDER BY 1"""
+SELECT quote_ident(nspname), obj_description(oid, 'pg_namespace') FROM pg_catalog.pg_namespace
+WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' ORDER BY 1"""
 
 RELATIONS = """\
 SELECT c.oid, c.relkind, quote_ident(n.nspname) || '.' || quote_ident(c.relname)
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-WHERE n.nspname !~ '^pg_' AND n.nspname <> 'information_schema' AND c.relkind IN ('r', 'v', 'S') ORDER BY c.oid"""
+WHERE n.nspname !~ '^pg_' AND n.nspname <> 'information_schema' AND c.relkind IN ('r', 'v', 'S')
+ORDER BY n.nspname, c.relname"""
 
 SEQUENCES = """\
 SELECT s.seqrelid, format_type(s.seqtypid, NULL), s.seqstart, s.seqincrement, s.seqmin, s.seqmax, s.seqcycle,
@@ -39,13 +59,21 @@ FROM pg_catalog.pg_attribute a LEFT JOIN pg_catalog.pg_attrdef d ON d.adrelid = 
 WHERE a.attrelid = {} AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum"""
 
 CONSTRAINTS = """\
-SELECT quote_ident(conname), contype, pg_get_constraintdef(oid) FROM pg_catalog.pg_constraint
+SELECT quote_ident(conname), contype, pg_get_constraintdef(oid), obj_description(oid, 'pg_constraint'),
+    pg_get_expr(conbin, conrelid)
+FROM pg_catalog.pg_constraint
 WHERE conrelid = {} AND contype IN ('p', 'u', 'c', 'f') ORDER BY contype = 'f', conname"""
 
 INDEXES = """\
-SELECT pg_get_indexdef(i.indexrelid) FROM pg_catalog.pg_index i
-WHERE i.indrelid = {} AND NOT EXISTS (SELECT 1 FROM pg_catalog.pg_constraint c WHERE c.conindid = i.indexrelid)
+SELECT pg_get_indexdef(i.indexrelid), i.indexrelid::regclass, obj_description(i.indexrelid, 'pg_class')
+FROM pg_catalog.pg_index i WHERE i.indrelid = {0} AND i.indexrelid NOT IN
+    (SELECT conindid FROM pg_catalog.pg_constraint WHERE conrelid = {0} AND contype IN ('p', 'u'))
 ORDER BY i.indexrelid"""
+
+USED_BY_VIEWS = """\
+SELECT quote_ident(view_schema) || '.' || quote_ident(view_name),
+    quote_ident(table_schema) || '.' || quote_ident(table_name)
+FROM information_schema.view_table_usage ORDER BY 1, 2"""
 
 COMMENTS = """\
 SELECT d.description, quote_ident(a.attname) FROM pg_catalog.pg_description d
@@ -59,88 +87,170 @@ ESCAPED = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r", "\
 NO_ROWS_MORE = "\\."
 """The line that ends those of a COPY."""
 
+AS_CSV = "WITH (FORMAT csv, HEADER)"
+NAMES_A_RELATION = "::regclass"
+GREATEST = {"smallint": 2**15 - 1, "integer": 2**31 - 1, "bigint": 2**63 - 1}
+PROGRESS_ROWS = 10_000
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """Of a table; names are as statements have them."""
+
+    table: str
+    columns: list[str]
+    rows: Iterator[Row]
+
+
+def between_statements(contents: Contents) -> Iterator[str]:
+    """The lines that fill a table, its rows among them."""
+    yield f"COPY {contents.table} ({', '.join(contents.columns)}) FROM stdin;"
+    for row in contents.rows:
+        yield "\t".join("\\N" if value is None else value.translate(ESCAPED) for value in row)
+    yield NO_ROWS_MORE
+
 
 class Dump:
-    """What `lines` has told, in figures."""
+    """What `lines` has told, in figures; `progress` hears now and then how many rows."""
 
-    def __init__(self, ask: Ask) -> None:
+    def __init__(self, ask: Ask, progress: Callable[[int], None] = lambda rows: None) -> None:
         self._ask = ask
+        self._progress = progress
+        self._names: dict[str | None, str] = {}
+        self._columns: dict[str | None, list[Row]] = {}
         self.tables = self.rows = 0
 
-    def lines(self) -> Iterator[str]:
-        """The statements, and the rows between them."""
-        yield "SET search_path = '';"
-        yield from (f"CREATE SCHEMA {name};" for (name,) in self._ask(SCHEMAS))
+    def lines(self, filled: Callable[[Contents], Iterator[str]] = between_statements) -> Iterator[str]:
+        """The statements, and between them what `filled` makes of each table's rows."""
+        yield SETTINGS
+        for schema, comment in self._ask(SCHEMAS):
+            if schema != "public":
+                yield f"CREATE SCHEMA {schema};"
+            if (schema, comment) != ("public", "standard public schema"):
+                yield from _comment(f"SCHEMA {schema}", comment)
         relations = list(self._ask(RELATIONS))
-        names = {oid: str(name) for oid, _, name in relations}
+        names = self._names = {oid: str(name) for oid, _, name in relations}
+        self._columns = {oid: list(self._ask(COLUMNS.format(oid))) for oid, kind, _ in relations if kind != "S"}
         sequences = list(self._ask(SEQUENCES))
-        yield from (_sequence(names, sequence) for sequence in sequences if sequence[7] != "i")
+        for each in sequences:
+            if each[7] != "i":
+                yield f"CREATE SEQUENCE {names[each[0]]} AS {each[1]} {_counting(each, each[1])};"
+        identities = {each[8:]: each for each in sequences if each[7] == "i"}
         later: list[str] = []
         tables = [str(oid) for oid, kind, _ in relations if kind == "r"]
         for oid in tables:
-            yield from self._table(oid, names[oid], later)
+            parts = [self._column(oid, each, identities.get((oid, each[0])), later) for each in self._columns[oid]]
+            parts += self._constraints(oid, later)
+            yield f"CREATE TABLE {names[oid]} (" + ",".join(f"\n    {part}" for part in parts) + "\n);"
         yield from (
             f"ALTER SEQUENCE {names[sequence]} OWNED BY {names[table]}.{column};"
             for sequence, *_, kind, table, column in sequences
             if kind == "a"
         )
+        yield from self._views({names[oid]: oid for oid, kind, _ in relations if kind == "v"})
         for oid in tables:
-            yield from self._contents(oid, names[oid])
+            yield from self._contents(oid, filled)
         for sequence, *_ in sequences:
-            ((value, is_called),) = self._ask(f"SELECT last_value, is_called FROM {names[sequence]}")  # noqa: S608
+            ((value, is_called),) = self._ask(f"SELECT last_value, is_called FROM {names[sequence]}")
             was_called = "true" if is_called == "t" else "false"
             yield f"SELECT pg_catalog.setval({_literal(names[sequence])}, {value}, {was_called});"
+        for oid in tables:
+            for definition, index, comment in self._ask(INDEXES.format(oid)):
+                yield f"{definition};"
+                yield from _comment(f"INDEX {index}", comment)
         yield from later
         for number, letter, name in relations:
-            if letter == "v":
-                ((query,),) = self._ask(f"SELECT pg_get_viewdef({number})")
-                yield f"CREATE VIEW {name} AS\n{query}"
-            yield from self._comments(str(number), KINDS[str(letter)], str(name))
+            for text, column in self._ask(COMMENTS.format(number)):
+                yield from _comment(f"COLUMN {name}.{column}" if column else f"{KINDS[str(letter)]} {name}", text)
 
-    def _table(self, oid: str, name: str, later: list[str]) -> Iterator[str]:
-        """Its definition; what has to wait for all rows goes to `later`."""
-        parts = [_column(column) for column in self._ask(COLUMNS.format(oid))]
-        for constraint, kind, definition in self._ask(CONSTRAINTS.format(oid)):
-            if kind == "f":
-                later.append(f"ALTER TABLE {name} ADD CONSTRAINT {constraint} {definition};")
+    def _column(self, table: str, column: Row, sequence: Row | None, later: list[str]) -> str:
+        """Its definition; what has to wait for all tables and rows goes to `later`."""
+        name, kind, not_null, identity, generated, expression = column
+        text = f"{name} {kind}"
+        if generated:
+            text += f" GENERATED ALWAYS AS ({expression}) STORED"
+        elif expression is not None and NAMES_A_RELATION in expression:
+            later.append(f"ALTER TABLE {self._names[table]} ALTER COLUMN {name} SET DEFAULT {expression};")
+        elif expression is not None:
+            text += f" DEFAULT ({expression})"
+        if sequence is not None:
+            options = f"SEQUENCE NAME {self._names[sequence[0]]} {_counting(sequence, kind)}"
+            text += f" GENERATED {'ALWAYS' if identity == 'a' else 'BY DEFAULT'} AS IDENTITY ({options})"
+        return text + " NOT NULL" * (not_null == "t")
+
+    def _constraints(self, oid: str, later: list[str]) -> Iterator[str]:
+        """Those that come with the table; the others go to `later`."""
+        table = self._names[oid]
+        for name, kind, definition, comment, check in list(self._ask(CONSTRAINTS.format(oid))):
+            text = f"CONSTRAINT {name} {definition}"
+            if kind == "c" and not text.endswith(" NOT VALID") and self._is_broken_by(f"{table} WHERE NOT ({check})"):
+                text += " NOT VALID"
+            if kind == "f" or text.endswith(" NOT VALID") or NAMES_A_RELATION in text:
+                later.append(f"ALTER TABLE {table} ADD {text};")
             else:
-                parts.append(f"CONSTRAINT {constraint} {definition}")
-        later[:0] = [f"{definition};" for (definition,) in self._ask(INDEXES.format(oid))]
-        yield f"CREATE TABLE {name} (" + ",".join(f"\n    {part}" for part in parts) + "\n);"
+                yield text
+            later += _comment(f"CONSTRAINT {name} ON {table}", comment)
 
-    def _contents(self, oid: str, name: str) -> Iterator[str]:
+    def _is_broken_by(self, rows: str) -> bool:
+        """The rows are asked, for the catalog does not remember that a check was added NOT VALID."""
+        try:
+            return bool(list(self._ask(f"SAVEPOINT asked; SELECT 1 FROM {rows} LIMIT 1; RELEASE asked")))
+        except FreecloudError as error:
+            if not error.stable_code.startswith("sql.22"):  # a value for which it can't be computed
+                raise
+        list(self._ask("ROLLBACK TO asked; RELEASE asked"))
+        return True
+
+    def _views(self, views: dict[str, str | None]) -> Iterator[str]:
+        """Each behind those that it needs. Of some that need each other, one is first made of its columns alone."""
+        queries = {name: str(text) for name in views for (text,) in self._ask(f"SELECT pg_get_viewdef({views[name]})")}
+        needs = {
+            name: [other for other in views if _literal(other) in text] if NAMES_A_RELATION in text else []
+            for name, text in queries.items()
+        }
+        for view, used in self._ask(USED_BY_VIEWS):
+            if view in views and used in views:
+                needs[view].append(used)
+        begun, order = set(), None
+        while order is None:
+            try:
+                order = list(TopologicalSorter(needs).static_order())
+            except CycleError as error:
+                begun.add(first := error.args[1][0])
+                needs = {name: [each for each in others if each != first] for name, others in needs.items()}
+                nothing = ", ".join(f"NULL::{kind} AS {name}" for name, kind, *_ in self._columns[views[first]])
+                yield f"CREATE VIEW {first} AS SELECT {nothing};"
+        for name in order:
+            columns = ", ".join(str(column[0]) for column in self._columns[views[name]])
+            named = f"{name} ({columns})" if columns else name
+            yield f"CREATE {'OR REPLACE ' * (name in begun)}VIEW {named} AS\n{queries[name]}"
+
+    def _contents(self, oid: str, filled: Callable[[Contents], Iterator[str]]) -> Iterator[str]:
         self.tables += 1
-        columns = ", ".join(str(column) for column, _, _, _, made, _ in self._ask(COLUMNS.format(oid)) if not made)
-        if not columns:
-            return
-        yield f"COPY {name} ({columns}) FROM stdin;"
-        for row in self._ask(f"SELECT {columns} FROM {name}"):  # noqa: S608 (quoted)
+        name, columns = self._names[oid], [str(column) for column, _, _, _, made, *_ in self._columns[oid] if not made]
+        rows = self._counted(f"SELECT {', '.join(columns) or 1} FROM {name}")
+        return (
+            filled(Contents(name, columns, rows)) if columns else (f"INSERT INTO {name} DEFAULT VALUES;" for _ in rows)
+        )
+
+    def _counted(self, query: str) -> Iterator[Row]:
+        for row in self._ask(query):
             self.rows += 1
-            yield "\t".join("\\N" if value is None else value.translate(ESCAPED) for value in row)
-        yield NO_ROWS_MORE
-
-    def _comments(self, oid: str, kind: str, name: str) -> Iterator[str]:
-        for text, column in self._ask(COMMENTS.format(oid)):
-            about = f"{kind} {name}" if column is None else f"COLUMN {name}.{column}"
-            yield f"COMMENT ON {about} IS {_literal(str(text))};"
+            if self.rows % PROGRESS_ROWS == 0:
+                self._progress(self.rows)
+            yield row
 
 
-def _sequence(names: dict[str | None, str], sequence: Row) -> str:
-    oid, kind, start, increment, least, most, cycles, *_ = sequence
-    bounds = f"MINVALUE {least} MAXVALUE {most}{' CYCLE' * (cycles == 't')}"
-    return f"CREATE SEQUENCE {names[oid]} AS {kind} START WITH {start} INCREMENT BY {increment} {bounds};"
+def _counting(sequence: Row, kind: str | None) -> str:
+    """Its options, within the bounds of a type: its column may have become a smaller one."""
+    _, _, start, increment, least, most, cycles, *_ = sequence
+    greatest = GREATEST.get(str(kind), GREATEST["bigint"])
+    first, low, high = (max(-greatest - 1, min(int(str(each)), greatest)) for each in (start, least, most))
+    return f"START WITH {first} INCREMENT BY {increment} MINVALUE {low} MAXVALUE {high}{' CYCLE' * (cycles == 't')}"
 
 
-def _column(column: Row) -> str:
-    name, kind, not_null, identity, generated, expression = column
-    text = f"{name} {kind}"
-    if generated:
-        text += f" GENERATED ALWAYS AS ({expression}) STORED"
-    elif expression is not None:
-        text += f" DEFAULT {expression}"
-    if identity:
-        text += f" GENERATED {'ALWAYS' if identity == 'a' else 'BY DEFAULT'} AS IDENTITY"
-    return text + " NOT NULL" * (not_null == "t")
+def _comment(about: str, text: str | None) -> list[str]:
+    return [] if text is None else [f"COMMENT ON {about} IS {_literal(text)};"]
 
 
 def _literal(text: str) -> str:

@@ -35,10 +35,10 @@ def position_of(error: FreecloudError) -> int:
     return int(notes[0].removeprefix("character ")) if notes and notes[0].startswith("character ") else 0
 
 
-def mistake_at(text: str, position: int) -> str:
+def mistake_at(text: str, position: int, lines_before: int = 0) -> str:
     """The line that has this character, with a mark below it."""
     place = position - 1
     start = text.rfind("\n", 0, place) + 1
     line = text[start:].split("\n")[0]
-    before = f"line {text.count(chr(10), 0, place) + 1}: "
+    before = f"line {lines_before + text.count(chr(10), 0, place) + 1}: "
     return f"{before}{line}\n{' ' * (len(before) + place - start)}^"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from mesh.errors import UnreachableError
@@ -69,8 +70,10 @@ class SqlSession:
         Raises:
             SqlError: It has failed.
         """
-        for said in self.ask(statement):
+        for said in (answer := self.ask(statement)):
             if isinstance(said, SqlError):
+                with suppress(UnreachableError):  # the error may have been its last word
+                    list(answer)
                 raise said
             if isinstance(said, TextRows):
                 yield from said.rows
@@ -82,7 +85,7 @@ class SqlSession:
 
     def close(self) -> None:
         """Say farewell."""
-        with self._socket:
+        with self._socket, suppress(ConnectionError):  # it may have gone first
             self._socket.sendall(requests.TERMINATE)
 
     def _connected(self) -> socket.socket:

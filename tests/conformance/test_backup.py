@@ -7,11 +7,13 @@ import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
-from cli.backup import END, _read
-from cli.dumping import BEGIN, Dump
+from cli.backup import SCHEMA, save
+from cli.dumping import BEGIN, END, Dump
+from cli.restoring import restore_from
 from daemon.sql_session import SqlSession
 from mesh.errors import DamagedError, FreecloudError
 from tests.postgres import Postgres
@@ -36,6 +38,34 @@ COMMENT ON COLUMN guests.name IS E'it''s \\ a name';
 COMMENT ON VIEW rich IS 'x';
 CREATE SEQUENCE steps AS smallint START 5 INCREMENT 2 CYCLE;
 SELECT nextval('steps');
+CREATE TABLE i (id int GENERATED ALWAYS AS IDENTITY (START 1000 INCREMENT -10 MAXVALUE 2000 CYCLE), v int);
+INSERT INTO i (v) VALUES (0);
+ALTER TABLE i RENAME TO renamed;
+ALTER TABLE renamed ADD CHECK (1 / v > 0) NOT VALID, ADD CHECK (v > 5) NOT VALID;
+CREATE TABLE p (k int PRIMARY KEY);
+CREATE UNIQUE INDEX pk ON p (k);
+CREATE TABLE c (n int DEFAULT nextval('i_id_seq'), at timestamp DEFAULT (now() AT TIME ZONE 'utc'));
+INSERT INTO c DEFAULT VALUES;
+INSERT INTO p VALUES (990);
+ALTER TABLE c ADD CONSTRAINT known FOREIGN KEY (n) REFERENCES p (k);
+CREATE VIEW v1 AS SELECT 1 AS a;
+CREATE VIEW v2 (a) AS SELECT 2;
+CREATE OR REPLACE VIEW v1 AS SELECT a FROM v2;
+CREATE VIEW counter AS SELECT nextval('steps');
+CREATE VIEW joined AS SELECT n, v FROM c, renamed;
+ALTER TABLE c ADD v int;
+CREATE VIEW chicken AS SELECT 1 AS a;
+CREATE VIEW egg AS SELECT a FROM chicken;
+CREATE OR REPLACE VIEW chicken AS SELECT a FROM egg;
+CREATE TABLE "../A" ("x;
+y" text);
+CREATE TABLE "../a" (x text);
+INSERT INTO "../A" VALUES (NULL), (''), ('\.'), (E'a\n\\.\nb\r'), ('ä,"'), (NULL);
+INSERT INTO nothing DEFAULT VALUES;
+COMMENT ON TABLE p IS E'a\nCOPY x FROM stdin;\nb';
+COMMENT ON INDEX pk IS 'an index';
+COMMENT ON SCHEMA shop IS 'a schema';
+COMMENT ON CONSTRAINT known ON c IS 'a constraint';
 """
 
 
@@ -75,9 +105,22 @@ def test_a_database_comes_back_as_it_was(postgres: Postgres, databases: tuple[st
     cut, wrong = text.removesuffix(END + "\n"), f"{text}SELECT 1/0;\n{END}"
     for broken, error in ((cut, DamagedError), (wrong, FreecloudError)):
         with closing(session(postgres, after)) as shop, pytest.raises(error):
-            _read(io.BytesIO(broken.encode()), shop)
+            restore_from(io.BytesIO(broken.encode()), shop)
     with closing(session(postgres, after)) as shop:
-        tables, rows = _read(io.BytesIO(text.encode()), shop)
-    assert (tables, rows) == (4, 9)
+        tables, rows = restore_from(io.BytesIO(text.encode()), shop)
+    assert (tables, rows) == (9, 18)
     assert backup_of(postgres, after) == text
     assert told_by_pg_dump(postgres, after) == told_by_pg_dump(postgres, before)
+
+
+def test_psql_reads_a_folder_of_csv(postgres: Postgres, databases: tuple[str, str], tmp_path: Path) -> None:
+    with closing(session(postgres, databases[0])) as shop:
+        list(shop.rows(BEGIN))
+        list(shop.rows('DELETE FROM public."../A" WHERE length("x;\ny") > 3'))  # psql ends at a line "\." in a value
+        list(shop.rows('ALTER TABLE public."../A" RENAME "x;\ny" TO x'))  # and its commands have one line
+        save(Dump(shop.rows), tmp_path, as_csv=True)
+    script = ["-c", "BEGIN; DROP SCHEMA IF EXISTS public, shop CASCADE; CREATE SCHEMA public", "-f", SCHEMA]
+    command = [str(postgres.programs / "psql"), postgres.conninfo(databases[1]), "-v", "ON_ERROR_STOP=1", *script]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    assert sum(map(int, re.findall(r"COPY (\d+)", done.stdout))) == 17

@@ -1,0 +1,117 @@
+"""Carrying out what a backup says, as one transaction: what fails leaves the database as it was."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
+
+from cli import output
+from cli.dumping import AS_CSV, END, NO_ROWS_MORE
+from cli.scripts import Statement, statements_in
+from cli.statements import mistake_at
+from mesh.errors import DamagedError, FreecloudError, UsageError
+
+if TYPE_CHECKING:
+    from daemon.sql_session import SqlSession
+
+ENDS = {END, "-- PostgreSQL database dump complete"}
+"""Behind the last statement, also of what `pg_dump` writes: a file without it was cut short."""
+
+FROM_FILE = re.compile(rf"(?:^-- (\d+) bytes\s+)?^\\copy (.*) FROM '([\w.-]+)' {re.escape(AS_CSV)};\Z", re.S | re.M)
+BLOCK_BYTES = 64 * 1024
+UNCHANGED = "nothing was changed"
+
+
+def restore_from(file: IO[bytes], session: SqlSession, folder: Path | None = None) -> tuple[int, int]:
+    """How many tables and rows it had. `folder` has the files of CSV that it names."""
+    script, counts, last = _Script(file, session), [], ""
+    script.carry_out("BEGIN")
+    for statement in statements_in(script.lines()):
+        last, words = statement.text, statement.words
+        if not words or not last.endswith(";") or (statement.begins and not statement.modes) or statement.commits:
+            continue
+        if statement.rolls_back:
+            raise DamagedError("this is no backup", why="it has a ROLLBACK", hint=UNCHANGED)
+        if words[:2] == ("\\", "copy"):
+            counts.append(_copy_file(script, statement, folder))
+        elif words[0] == "copy" and "stdin" in words:
+            counts.append(script.carry_out(last, script.rows()))
+        else:
+            script.carry_out(last)
+    if statement.words or ENDS.isdisjoint(last.splitlines()):
+        raise _cut_short()
+    script.carry_out("COMMIT")
+    return len(counts), sum(counts)
+
+
+def _cut_short() -> DamagedError:
+    return DamagedError("the backup was cut short", why="its last line is missing", hint=UNCHANGED)
+
+
+def _copy_file(script: _Script, statement: Statement, folder: Path | None) -> int:
+    if folder is None:
+        raise UsageError("the rows of this backup are in other files", hint="name the folder that has them all")
+    found = FROM_FILE.search(statement.text)
+    if found is None:
+        raise DamagedError("a \\copy names no file of the backup's folder", why=statement.text.strip(), hint=UNCHANGED)
+    size, table, path = found[1], found[2], folder / found[3]
+    if not path.is_file():
+        raise DamagedError(f"{path} is missing", hint=UNCHANGED)
+    if size and int(size) != path.stat().st_size:
+        hint = f'{UNCHANGED}; if you have edited it, take the line "-- {size} bytes" out of the schema'
+        raise DamagedError(f"{path} is not as long as it was written", hint=hint)
+    with path.open("rb") as file:
+        return script.carry_out(f"COPY {table} FROM stdin {AS_CSV}", iter(lambda: file.read(BLOCK_BYTES), b""))
+
+
+class _Script:
+    """A file in which statements and rows take turns."""
+
+    def __init__(self, file: IO[bytes], session: SqlSession) -> None:
+        self._file = file
+        self._session = session
+        self._line = 0
+
+    def lines(self) -> Iterator[str]:
+        for line in self._file:
+            self._line += 1
+            try:
+                text = line.decode("utf-8-sig" if self._line == 1 else "utf-8")
+            except UnicodeDecodeError as error:
+                raise self._no_text() from error
+            if "\0" in text:
+                raise self._no_text()
+            yield text
+
+    def _no_text(self) -> DamagedError:
+        hint = f"{UNCHANGED}; unpack it if it is packed"
+        return DamagedError("the backup is not UTF-8 text", why=f"see line {self._line}", hint=hint)
+
+    def rows(self) -> Iterator[bytes]:
+        """What follows a COPY, up to the line that ends it."""
+        block, end = bytearray(), NO_ROWS_MORE.encode()
+        for line in self._file:
+            self._line += 1
+            if line.rstrip(b"\r\n") == end:
+                yield bytes(block)
+                return
+            block += line
+            if len(block) >= BLOCK_BYTES:
+                yield bytes(block)
+                block.clear()
+        raise _cut_short()
+
+    def carry_out(self, text: str, rows: Iterable[bytes] | None = None) -> int:
+        """The statement that was read last; how many rows it has copied."""
+        lines_before, tag = self._line - text.count("\n") - 1, ""
+        for said in self._session.ask(text, rows):
+            if isinstance(said, FreecloudError):
+                if position := said.position:
+                    output.note(mistake_at(text, position, lines_before), as_is=True)
+                elif place := said.fields.get("W"):
+                    output.note(place, as_is=True)
+                raise said
+            tag = getattr(said, "tag", tag)
+        return int(tag.removeprefix("COPY ")) if tag.startswith("COPY ") else 0

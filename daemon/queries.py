@@ -16,7 +16,10 @@ from daemon.query_parts import READERS, Parts, Readers
 from mesh.dataclass import dataclass
 from mesh.errors import UnavailableError
 from mesh.http.streams import SocketByteStream
+from query.backend import ResultColumn
+from query.errors import SqlError
 from query.pgwire.client import PgClient
+from query.pgwire.client_protocol import Columns
 
 CONNECT_S = 30.0
 """For the process to start on a busy machine; it takes half a second."""
@@ -32,12 +35,14 @@ class Query:
         text: One statement; several only without parameters.
         parameters: Of $1, $2 …, as PostgreSQL's text. None: there are none, and there may be several statements.
         role: As whom.
+        settings: Of its session.
     """
 
     text: str
     parameters: tuple[str | None, ...] | None
     role: str
     database: str
+    settings: tuple[tuple[str, str], ...] = ()
 
 
 async def carry_out(
@@ -45,11 +50,13 @@ async def carry_out(
     query: Query,
     emit: Callable[[QueryResult], Awaitable[None]],
     readers: Readers | None = None,
+    described: Callable[[tuple[ResultColumn, ...]], None] = lambda columns: None,
 ) -> None:
-    """Emit what its statements give, in parts; a slow `emit` holds the database back.
+    """Emit what its statements give, in parts; a slow `emit` holds the database back. `described` hears first.
 
     Raises:
         SqlError: A statement has failed; nothing of a series that is no transaction of its own was done.
+            25001: a transaction was left open, and so is undone.
         UnavailableError: The database does not answer.
     """
     async with _connected(socket, query) as client:
@@ -58,10 +65,21 @@ async def carry_out(
         else:
             await client.query(query.text, query.parameters)
         parts = Parts(READERS if readers is None else readers)
+        last = None
         while (piece := await client.next()) is not None:
-            part = parts.take(piece)
-            if part is not None:
+            if isinstance(piece, Columns):
+                described(piece.columns)
+            if (part := parts.take(piece)) is None:
+                continue
+            if query.parameters is not None and part["tag"] is not None:
+                last = part  # its commit is still to come, and may fail
+            else:
                 await emit(part)
+        if client.is_in_transaction:
+            detail, hint = "nothing of it was kept", "end it with COMMIT in the same request"
+            raise SqlError("25001", "the transaction was left open, and is rolled back", detail=detail, hint=hint)
+        if last is not None:
+            await emit(last)
 
 
 @asynccontextmanager
@@ -71,7 +89,7 @@ async def _connected(socket: Path, query: Query) -> AsyncGenerator[PgClient, Non
     with trio.move_on_after(CONNECT_S):
         stream = SocketByteStream.over(await trio.open_unix_socket(str(socket)))
         try:
-            client = await PgClient.log_in(stream, query.role, query.database)
+            client = await PgClient.log_in(stream, query.role, query.database, options=dict(query.settings))
         finally:
             if client is None:
                 await stream.aclose()

@@ -41,6 +41,9 @@ class PgClient:
         self._stream = stream
         self._protocol = protocol
         self._is_answering = False
+        self._is_extended = False
+        self.is_in_transaction = False
+        """As of the end of the last answer."""
 
     @classmethod
     async def log_in(
@@ -114,8 +117,11 @@ class PgClient:
             if isinstance(event, Ready):
                 self._is_answering = False
             elif isinstance(event, CopyBegins):
-                if event.into:
-                    await self._send(requests.copy_fail("there is nothing to copy"))
+                if event.into:  # who waits for rows has passed over the Sync that came with the statement
+                    await self._send(requests.copy_fail("there is nothing to copy") + requests.SYNC * self._is_extended)
+                    await self._end_of_answer()
+                    hint = "rows are sent by PostgreSQL's protocol: psql has \\copy"
+                    raise SqlError("0A000", "COPY FROM STDIN is not supported here", hint=hint)
             else:
                 return event
         return None
@@ -143,6 +149,7 @@ class PgClient:
 
     async def _ask(self, block: bytes) -> None:
         self._is_answering = True
+        self._is_extended = block.endswith(requests.SYNC)
         await self._send(block)
 
     async def _send(self, block: bytes) -> None:
@@ -170,6 +177,8 @@ class PgClient:
             if not piece:
                 raise _gone()
             self._protocol.receive(bytes(piece))
+        if isinstance(event, Ready):
+            self.is_in_transaction = event.standing.value != "I"
         return event
 
 

@@ -46,7 +46,7 @@ class Parts:
                 for row in rows:
                     pairs = zip(self._readers, row, strict=True)
                     self._rows.append([None if value is None else read(value) for read, value in pairs])
-                    self._chars += sum(len(value) for value in row if value is not None)
+                    self._chars += 1 + len(row) + sum(len(value) for value in row if value is not None)
             case CopiedRow(payload=payload):
                 self._rows.append([payload.decode(errors="replace").removesuffix("\n")])
                 self._chars += len(payload)

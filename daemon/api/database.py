@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from daemon.api.answers import LINES, Content, Lines
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation, schema
+from daemon.csv_lines import csv_line
 from daemon.documents.database import DatabaseUrl, QueryResult
 from daemon.sql_access import OWNER, socket_url, tcp_url
 from mesh.errors import UsageError
@@ -15,8 +16,8 @@ from mesh.errors import UsageError
 QUERY = schema(("sql",), sql="string", role="string", database="string")
 QUERY["properties"]["parameters"] = {"type": "array", "items": {"type": ["string", "number", "boolean", "null"]}}
 
-JSON, CSV = "application/json", "text/csv"
-"""What may be asked for instead of lines; both hold the result of one statement."""
+JSON, CSV, ARROW = "application/json", "text/csv", "application/vnd.apache.arrow.stream"
+"""What may be asked for instead of lines; each holds the result of one statement."""
 
 
 async def query(call: Call) -> Lines[QueryResult] | Content:
@@ -28,10 +29,16 @@ async def query(call: Call) -> Lines[QueryResult] | Content:
         if "\0" in (wanted.get(name) or ""):
             raise UsageError(f"the field {name!r} has a character that no text has", why="its number is 0")
     given = wanted.get("parameters")
-    is_whole = CSV in accept or (JSON in accept and LINES not in accept)
+    if "apache.arrow" in accept and ARROW not in accept:
+        raise UsageError("Arrow is answered as a stream only", hint=f"ask for {ARROW}", code="accept")
+    is_whole = ARROW in accept or CSV in accept or (JSON in accept and LINES not in accept)
     parameters = None if given is None and not is_whole else tuple(map(_text_of, given or ()))
     asked = Query(wanted["sql"], parameters, wanted.get("role") or OWNER, wanted.get("database") or OWNER)
     socket = call.services.home.sql_socket
+    if ARROW in accept:
+        from daemon.arrow_answers import answer_in_arrow
+
+        return Content(200, {}, ARROW, lambda give: answer_in_arrow(socket, asked, give))
     if CSV in accept:
         return Content(200, {}, f"{CSV}; charset=utf-8", lambda give: carry_out(socket, asked, _Csv(give).take, {}))
     if is_whole:
@@ -78,15 +85,7 @@ class _Csv:
         lines = [] if part["columns"] is None else [[column["name"] for column in part["columns"]]]
         lines += part["rows"]  # type: ignore[arg-type]  # all are texts here
         if lines:
-            await self._give("".join(",".join(map(_cell, line)) + "\n" for line in lines).encode())
-
-
-def _cell(value: str | None) -> str:
-    if value is None:
-        return ""
-    if value and not any(char in value for char in ',"\r\n') and value != "\\.":
-        return value
-    return '"' + value.replace('"', '""') + '"'
+            await self._give("".join(map(csv_line, lines)).encode())
 
 
 async def get_url(call: Call) -> DatabaseUrl:
@@ -100,7 +99,7 @@ OPERATIONS = (
         "POST",
         "/v1/db/query",
         "data",
-        "carry out SQL; one statement's result also as application/json or text/csv",
+        f"carry out SQL; one statement's result also as {JSON}, {CSV} or {ARROW}",
         query,
         QueryResult,
         QUERY,

@@ -11,6 +11,7 @@ MEDIA_TYPE = "application/problem+json"
 STATUS_OF_CODE = {
     "token": 401,
     "method": 405,
+    "accept": 406,
     "precondition": 412,
     "limit.body": 413,
     "range": 416,

@@ -12,10 +12,12 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import httpx
+import pytest
 import trio
 
 from daemon.api.app import Api
 from daemon.api.auth import make_token
+from daemon.api.database import ARROW
 from daemon.config import Config
 from daemon.home import Home
 from daemon.refusals import Refusals
@@ -130,3 +132,22 @@ async def test_a_statement_ends_when_nobody_waits_for_it(tmp_path: Path) -> None
         with trio.move_on_after(1):
             await node.ask("SELECT pg_sleep(3600)")
         await node.database.sessions[0].closed.wait()
+
+
+@pytest.mark.parametrize("accept", ["*/*", "application/json", "text/csv"])
+@pytest.mark.parametrize(("sql", "code"), [("COPY lines FROM STDIN", "sql.0A000"), ("BEGIN", "sql.25001")])
+async def test_what_needs_more_than_one_request_is_refused(tmp_path: Path, accept: str, sql: str, code: str) -> None:
+    async with api(tmp_path) as node:
+        with trio.fail_after(20):
+            last = json.loads((await node.ask(sql, accept)).text.splitlines()[-1])
+    assert last.get("problem", last)["code"] == code
+
+
+async def test_without_pyarrow_nothing_is_carried_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "pyarrow.py").write_text("raise ImportError")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    async with api(tmp_path) as node:
+        answer = await node.ask("SELECT 1", ARROW)
+        assert not node.database.sessions
+    assert answer.status_code == 406
+    assert "pyarrow" in answer.text

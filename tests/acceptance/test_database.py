@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
 import tempfile
 from collections.abc import Iterator
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
 from pathlib import Path
 
 import pytest
 
+from daemon.api.database import ARROW
+from mesh.errors import FreecloudError
+from tests.conformance.test_backup import SHOP
 from tests.e2e.cluster import Cluster, cluster
 from tests.e2e.sql import ask, psql
 from tests.e2e.terminal import in_terminal
+from tests.postgres import Postgres
 
 
 @pytest.fixture(scope="module")
@@ -62,3 +69,87 @@ def test_a_backup_of_one_node_is_restored_through_another(mesh: Cluster, tmp_pat
     restored = second.run("db", "restore", file, "--database", "other")
     assert restored.status == 0, restored.err
     assert ask(second, "SELECT * FROM kept ORDER BY id", "--csv", "--database", "other") == "id,name\n1,Ada\n2,\n"
+
+
+def in_arrow(mesh: Cluster, sql: str) -> bytes:
+    return b"".join(mesh.nodes[0].client.content("POST", "/v1/db/query", body={"sql": sql}, accept=ARROW))
+
+
+def test_arrow_has_real_types(mesh: Cluster) -> None:
+    ipc = pytest.importorskip("pyarrow.ipc")
+    wanted = {
+        "true": ("bool", True),
+        "NULL::int2": ("int16", None),
+        "'-inf'::float8": ("double", float("-inf")),
+        "1.1::numeric(5, 2)": ("decimal128(5, 2)", Decimal("1.10")),
+        "1.10": ("string", "1.10"),
+        "'ä'::bytea": ("binary", "ä".encode()),
+        "date '1066-10-14'": ("date32[day]", date(1066, 10, 14)),
+        "time '01:02:03.000004'": ("time64[us]", time(1, 2, 3, 4)),
+        "timestamptz '2020-01-01 12:00+02'": ("timestamp[us, tz=UTC]", datetime(2020, 1, 1, 10, tzinfo=UTC)),
+        "interval '-13 mons 3 days -1 s'": ("month_day_nano_interval", (-13, 3, -(10**9))),
+        """ARRAY['a,"', NULL, 'NULL', '']""": ("list<item: string>", ['a,"', None, "NULL", ""]),
+    }
+    table = ipc.open_stream(in_arrow(mesh, "SELECT " + ", ".join(wanted))).read_all()
+    assert [(str(column.type), column[0].as_py()) for column in table.columns] == list(wanted.values())
+    assert ipc.open_stream(in_arrow(mesh, "SELECT 1 AS a WHERE false")).read_all().shape == (0, 1)
+    with pytest.raises(FreecloudError, match='column "never"'):
+        in_arrow(mesh, "SELECT date 'infinity' AS never")
+
+
+def test_arrow_comes_in_batches_also_of_nothing_but_null(mesh: Cluster) -> None:
+    ipc = pytest.importorskip("pyarrow.ipc")
+    sizes = [len(batch) for batch in ipc.open_stream(in_arrow(mesh, "SELECT NULL FROM generate_series(1, 50000)"))]
+    assert max(sizes) < sum(sizes) == 50_000
+
+
+def test_a_transaction_that_is_left_open_is_no_success(mesh: Cluster) -> None:
+    done = mesh.nodes[0].run("db", "query", "BEGIN; CREATE TABLE unkept (a int)")
+    assert done.status == 4
+    assert "rolled back" in done.err
+
+
+def test_a_step_that_fails_behind_its_own_commit_is_not_done(mesh: Cluster, tmp_path: Path) -> None:
+    for divisor, status in ((0, 4), (1, 0)):
+        (tmp_path / "1.sql").write_text(f"BEGIN; CREATE TABLE m1 (a int); COMMIT; BEGIN; SELECT 1/{divisor}; COMMIT;")
+        done = mesh.nodes[0].run("db", "migrate", str(tmp_path))
+        assert done.status == status, done.err
+
+
+@pytest.fixture(scope="module")
+def shop(mesh: Cluster) -> str:
+    """The backup of a database with all that is hard to restore."""
+    ask(mesh.nodes[0], "CREATE DATABASE shop")
+    ask(mesh.nodes[0], SHOP, "--database", "shop")
+    done = mesh.nodes[0].run("db", "backup", "-", "--database", "shop")
+    assert done.status == 0, done.err
+    return done.out
+
+
+@pytest.mark.parametrize("form", ["plain", "csv"])
+def test_a_backup_makes_the_same_database_again(mesh: Cluster, shop: str, tmp_path: Path, form: str) -> None:
+    node, path = mesh.nodes[0], tmp_path / "backup"
+    assert node.run("db", "backup", str(path), "--database", "shop", *["--csv"] * (form == "csv")).status == 0
+    assert list(tmp_path.iterdir()) == [path]
+    assert not [each for each in tmp_path.rglob("*") if each.stat().st_mode & 0o077]
+    ask(node, f"CREATE DATABASE {form}")
+    file, told = (path / "public.orders.csv", "not as long") if form == "csv" else (path, "not UTF-8")
+    whole = file.read_bytes()
+    file.write_bytes(whole[:-3] + b"\xff")
+    assert told in node.run("db", "restore", str(path), "--database", form).err
+    file.write_bytes(whole)
+    done = node.run("db", "restore", str(path), "--database", form)
+    assert done.status == 0, done.err
+    assert node.run("db", "backup", "-", "--database", form).out == shop
+    assert "nextval('public.steps'" in shop
+    assert ask(node, "SELECT a, v FROM v1, joined", "--csv", "--database", form) == "a,v\n2,0\n"
+
+
+def test_what_pg_dump_wrote_is_a_database_again(mesh: Cluster, postgres: Postgres) -> None:
+    psql(postgres.conninfo("postgres"), "CREATE DATABASE moved")
+    psql(postgres.conninfo("moved"), "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES")
+    text = subprocess.check_output([postgres.programs / "pg_dump", "-Ox", postgres.conninfo("moved")], text=True)
+    ask(mesh.nodes[0], "CREATE DATABASE moved")
+    done = mesh.nodes[0].run("db", "restore", "-", "--database", "moved", stdin=text)
+    assert done.status == 0, done.err
+    assert ask(mesh.nodes[0], "INSERT INTO t DEFAULT VALUES RETURNING id", "--csv", "--database", "moved") == "id\n2\n"

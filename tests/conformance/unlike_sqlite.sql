@@ -13,6 +13,7 @@ insert into u(id,e,v) select nextval('s'),id::text,nextval('s') from a order by 
 create view v as select id,random() r from a order by id; select count(*) from v where r=r
 select g, greatest(count(*),1) from a group by g
 select id, greatest(id-lag(id) over (order by id),0) from a
+select distinct on (jsonb_array_length('{}')) 1 order by jsonb_array_length('{}')
 select id, least(row_number() over (order by id),2) from a
 select g from a group by g having count(*) >= all (select count(*) from a group by g)
 select g from a group by g having 'x' = any(array_agg(t))
@@ -112,4 +113,3 @@ select count(*) from a where id = any(array[1,(random()*0)::int])
 select count(*) from a where clock_timestamp() > all(select ts from a where id=1)
 select ntile(nullif(id,1)) over (order by id) from a
 select timezone('-20.25', ts) from a
-select distinct on (jsonb_array_length('{}')) 1 order by jsonb_array_length('{}');

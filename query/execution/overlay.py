@@ -171,9 +171,18 @@ class Overlay:
         )
         self._sqlite.execute(f"CREATE INDEX IF NOT EXISTS temp.x{table.oid}_id ON x{table.oid} (_id)")
         for key in table.keys:
-            parts = (compared(table.columns[number - 1], f"c{number}") for number in key.columns)
-            name = f"x{table.oid}_{key.oid}"
-            self._sqlite.execute(f"CREATE INDEX IF NOT EXISTS temp.{name} ON x{table.oid} ({', '.join(parts)})")
+            self._index(table, key.oid, key.columns)
+
+    def index(self, table: Table, oid: int, columns: Sequence[int]) -> None:
+        """Many changed rows are about to be looked for by the columns of this index, or constraint."""
+        if table.oid in self._unseen:
+            self._lay(table.oid)
+        if table.oid in self._shown:
+            self._index(table, oid, columns)
+
+    def _index(self, table: Table, oid: int, columns: Sequence[int]) -> None:
+        parts = ", ".join(compared(table.columns[number - 1], f"c{number}") for number in columns)
+        self._sqlite.execute(f"CREATE INDEX IF NOT EXISTS temp.x{table.oid}_{oid} ON x{table.oid} ({parts})")
 
     def _drop(self, oid: int) -> None:
         self._sqlite.execute(f"DROP VIEW temp.t{oid}")

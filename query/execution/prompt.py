@@ -51,10 +51,10 @@ class PromptTransaction(Transaction):
         settling = self._settling()
         self.locked.begin_statement()
         with suppress(SqlError, RowTaken, NoValueLeft, apsw.Error):  # whatever it is, `change` meets it again
-            found = tools.runner.run_now(partial(self._checked, lambda: [settling.change(written, inputs)]))
+            found = tools.runner.run_now(partial(self._checked, lambda: settling.change(written, inputs)))
             self._check_plan(None)
             if self.keep_locked() and self._are_free(found, settling.keys) and tools.access.is_newest():
-                return found[0].outcome
+                return found[-1].outcome
         self._again(version)
         return None
 

@@ -1,35 +1,41 @@
-"""What holds between rows: unique keys, and references with what follows from them.
+"""What holds between rows: unique keys, and references.
 
 Within a transaction a statement is told at once that it breaks such a rule. Whatever is committed is checked by the
-store once more, against what others have done meanwhile.
+store once more, against what others have done meanwhile. It never sees temporary tables: what is deferred of them is
+noted, and checked here before the commit.
 
-Source: PostgreSQL 15, section 5.4; `ri_triggers.c` for what cascades, and in which order.
+Source: PostgreSQL 15, section 5.4; `ri_triggers.c`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
 
 from mesh.dataclass import dataclass
-from query.catalog import Catalog
-from query.definitions import Column, ForeignKey, Table
+from query.catalog import PG_TEMP, Catalog
+from query.definitions import Column, ForeignKey, Key, Table
 from query.emit.changes import WrittenChange, WrittenConflict
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
 from query.execution.connection import Connection
 from query.execution.locks import KEY_SHARE, UPDATE
+from query.execution.overlay import Overlay
 from query.execution.short_reads import ShortReads
 from query.execution.shown_rows import shown_key
 from query.execution.timing import Timing
-from query.store.columns import compared
+from query.store.columns import compared, named
 from query.types import Value
 
 Row = tuple[Value, ...]
-Write = Callable[[Table, Sequence[ChangedRow], frozenset[int] | None], None]
-"""Has a transaction see rows; see `Overlay.write`."""
 
 CASCADES = frozenset("cnd")
-RESTRICT = "r"
+NO_ACTION, RESTRICT = "a", "r"
+
+TABLES_KEPT = 256
+
+WORTH_AN_INDEX = 50
+"""Rows that are looked for among those of the transaction."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,12 +46,18 @@ class Referred:
     key: ForeignKey
 
 
-def references_to(catalog: Catalog, table: Table) -> list[Referred]:
-    """The foreign keys that refer to a table."""
+def references_to(catalog: Catalog, table: Table) -> Sequence[Referred]:
+    """The foreign keys that refer to a table, the oldest first."""
     if not catalog.is_referred_to(table.oid):
         return []
-    tables = (each for each in catalog.everything(catalog.database_of(table)) if isinstance(each, Table))
-    return [Referred(each, key) for each in tables for key in each.foreign_keys if key.target == table.oid]
+    return _references_to(catalog, table.oid)
+
+
+@lru_cache(TABLES_KEPT)
+def _references_to(catalog: Catalog, oid: int) -> Sequence[Referred]:
+    tables = (each for each in catalog.everything(catalog.database_of(catalog.table(oid))) if isinstance(each, Table))
+    found = (Referred(each, key) for each in tables for key in each.foreign_keys if key.target == oid)
+    return sorted(found, key=lambda referred: referred.key.oid)
 
 
 def is_plain(written: WrittenChange, table: Table, catalog: Catalog) -> bool:
@@ -55,8 +67,10 @@ def is_plain(written: WrittenChange, table: Table, catalog: Catalog) -> bool:
     if written.kind == "insert":
         return True
     keys = (referred.key for referred in references_to(catalog, table))
-    actions = (key.on_delete if written.kind == "delete" else key.on_update for key in keys)
-    return not any(action in CASCADES for action in actions)
+    if written.kind == "delete":
+        return not any(key.on_delete in CASCADES for key in keys)
+    # Not RESTRICT either: the store is content if another row has the key in the end.
+    return all(key.on_update == NO_ACTION or written.changed.isdisjoint(key.target_columns) for key in keys)
 
 
 class Rules:
@@ -65,17 +79,17 @@ class Rules:
     Args:
         connection: On which the transaction's overlay is.
         catalog: Of the transaction.
-        write: Has the transaction see changed rows.
+        overlay: Of the transaction.
         timing: What SET CONSTRAINTS has said.
         newest: See `Settling`.
     """
 
     def __init__(
-        self, connection: Connection, catalog: Catalog, write: Write, timing: Timing, newest: ShortReads | None
+        self, connection: Connection, catalog: Catalog, overlay: Overlay, timing: Timing, newest: ShortReads | None
     ) -> None:
         self._connection = connection
         self._catalog = catalog
-        self._write = write
+        self._overlay = overlay
         self._timing = timing
         self._newest = newest
         self.keys: dict[int, dict[int, set[int]]] = {}
@@ -102,27 +116,36 @@ class Rules:
         Raises:
             SqlError: 23505; 40001, there is such a row that the transaction must not see.
         """
-        live = {column.number: place for place, column in enumerate(_live(table))}
-        for oid, name, numbers in self._unique(table):
-            if touched is not None and touched.isdisjoint(numbers):
+        live = places_of(table)
+        for oid, name, numbers, where in self._unique(table, rows):
+            if touched is not None and touched.isdisjoint(numbers) and not where:
                 continue
+            if len(rows) >= WORTH_AN_INDEX:
+                self._overlay.index(table, oid, numbers)
             columns = [table.columns[number - 1] for number in numbers]
-            match = _match(columns)
+            match = f"{_match(columns)} AND ({where})" if where else _match(columns)
             text = f"SELECT 1 FROM t{table.oid} WHERE {match} AND _id <> ?{len(columns) + 1}"  # numbers
             for row in rows:
                 if row.values is None:
                     continue
                 key = [row.values[live[number]] for number in numbers]
-                if None in key:
+                if None in key or (where and not self._holds(table, row, where)):
                     continue
                 self._note(UPDATE, oid, tuple(key))
                 is_taken = self._is_taken(table, match, key)
                 if is_taken and conflict is not None:
                     raise SqlError("40001", "could not serialize access due to concurrent update")
                 if is_taken or self._connection.execute(text, (*key, row.number)).fetchone():
-                    what = f'duplicate key value violates unique constraint "{name}"'
-                    detail = f"Key {shown_key(columns, key)} already exists."
-                    raise SqlError("23505", what, detail=detail, fields={"n": name, "t": table.name})
+                    raise self._duplicate(table, name, columns, key)
+
+    def _duplicate(self, table: Table, name: str, columns: Sequence[Column], key: Sequence[Value]) -> SqlError:
+        what = f'duplicate key value violates unique constraint "{name}"'
+        detail = f"Key {shown_key(columns, key)} already exists."
+        return SqlError("23505", what, detail=detail, fields={"n": name, "t": table.name})
+
+    def _holds(self, table: Table, row: ChangedRow, condition: str) -> bool:
+        text = f"SELECT 1 FROM t{table.oid} WHERE _id = ? AND ({condition})"  # written by this program
+        return self._connection.execute(text, (row.number,)).fetchone() is not None
 
     def _is_taken(self, table: Table, match: str, key: Sequence[Value]) -> bool:
         """Whether a row has this key that has come since the state that the transaction sees."""
@@ -130,95 +153,66 @@ class Rules:
         before = f"SELECT 1 FROM main.t{table.oid} WHERE _id = ?"  # a number
         return row is not None and self._connection.sqlite.execute(before, (row,)).fetchone() is None
 
-    def _unique(self, table: Table) -> Iterator[tuple[int, str, tuple[int, ...]]]:
+    def _unique(self, table: Table, rows: Sequence[ChangedRow]) -> Iterator[tuple[int, str, tuple[int, ...], str]]:
+        """Number, name, columns and condition of all that is looked at now; the others are put off for these rows."""
         for key in table.keys:
-            if not self._timing.is_deferred(key):
-                yield key.oid, key.name, key.columns
+            if self._timing.is_deferred(key):
+                self._put_off(table, key, _keys_of(table, key, rows))
+            else:
+                yield key.oid, key.name, key.columns, ""
         for index in self._catalog.indexes(table.oid):
             numbers = tuple(part.column for part in index.parts)
-            if index.unique and not index.where and all(numbers):
-                yield index.oid, index.name, numbers
+            if index.unique and all(numbers) and (index.stored_where or not index.where):
+                yield index.oid, index.name, numbers, index.stored_where
 
     # --- references -------------------------------------------------------------------------------------------
 
     def keys_before(self, table: Table, rows: Sequence[ChangedRow]) -> dict[int, Row]:
-        """The columns of rows that are about to be changed, for `follow`; to be asked before they are written."""
-        if not references_to(self._catalog, table):
+        """The columns of rows that are about to be changed, for `cascades`; to be asked before they are written."""
+        if not self._catalog.is_referred_to(table.oid):
             return {}
         columns = ", ".join(f"c{column.number}" for column in table.columns)
         text = f"SELECT {columns} FROM t{table.oid} WHERE _id = ?"  # numbers
         found = ((row.number, self._connection.execute(text, (row.number,)).fetchone()) for row in rows)
         return {number: values for number, values in found if values is not None}
 
-    def follow(self, table: Table, rows: Sequence[ChangedRow], before: dict[int, Row]) -> None:
-        """What these changes mean for rows that refer to the table, and for what they refer to themselves.
+    def note_left(self, key: ForeignKey, was: Row) -> None:
+        """A row has these values no more, which others might refer to."""
+        self._note(UPDATE, _referred_key(self._catalog.table(key.target), key), was)
 
-        Raises:
-            SqlError: 23503.
-        """
-        self._check_targets(table, rows)
-        for referred in references_to(self._catalog, table):
-            for row in rows:
-                old = before.get(row.number)
-                if old is not None:
-                    self._follow_one(table, referred, row, old)
+    def referring(self, referred: Referred, key: Row) -> list[tuple[int, int]]:
+        """The rows that refer to this key: their numbers and stamps."""
+        match = _match(named(referred.table, referred.key.columns), "IS")
+        text = f"SELECT _id, _stamp FROM t{referred.table.oid} WHERE {match}"  # numbers
+        return list(self._connection.execute(text, key))
 
-    def _follow_one(self, table: Table, referred: Referred, row: ChangedRow, old: Row) -> None:
-        key = referred.key
-        was = tuple(old[number - 1] for number in key.target_columns)
-        if None in was:
+    def check_left(self, referred: Referred, was: Row, action: str) -> None:
+        """Raise 23503 if rows still refer to a key that its row has no more, and may not."""
+        key, table = referred.key, self._catalog.table(referred.key.target)
+        if action == NO_ACTION and self._timing.is_deferred(key):
+            self._put_off(referred.table, key, [was], is_left=True)
             return
-        live = {column.number: place for place, column in enumerate(_live(table))}
-        now = None if row.values is None else tuple(row.values[live[number]] for number in key.target_columns)
-        if now == was:
-            return
-        self._note(UPDATE, _referred_key(table, key), was)
-        action = key.on_delete if now is None else key.on_update
-        referring = self._referring(referred, was)
-        if not referring:
-            return
-        if action not in CASCADES:
-            waits = action != RESTRICT and self._timing.is_deferred(key)
-            if waits or self._is_there(table, key.target_columns, was):
-                return
+        is_replaced = action != RESTRICT and self._is_there(table, key.target_columns, was)
+        if not is_replaced and self._is_there(referred.table, key.columns, was):
             raise _still_referred(table, referred, was)
-        changed = [self._cascaded(referred, each, now, action) for each in referring]
-        before = self.keys_before(referred.table, changed)
-        self._write(referred.table, changed, None)
-        self.follow(referred.table, changed, before)
 
-    def _referring(self, referred: Referred, key: Row) -> list[Row]:
-        """The rows that refer to this key: their numbers, stamps and columns."""
-        table = referred.table
-        columns = [table.columns[number - 1] for number in referred.key.columns]
-        listed = ", ".join(["_id", "_stamp", *(f"c{column.number}" for column in _live(table))])
-        text = f"SELECT {listed} FROM t{table.oid} WHERE {_match(columns)}"  # numbers
-        return self._connection.execute(text, key).fetchall()
-
-    def _cascaded(self, referred: Referred, row: Row, now: Row | None, action: str) -> ChangedRow:
-        number, stamp, *values = row
-        assert isinstance(number, int) and isinstance(stamp, int), "the table is STRICT"
-        if action == "c" and now is None:
-            return ChangedRow(number, stamp, None)
-        live = {column.number: place for place, column in enumerate(_live(referred.table))}
-        for place, column in enumerate(referred.key.columns):
-            if action == "d" and referred.table.columns[column - 1].default:
-                raise SqlError("0A000", "SET DEFAULT with a default that is not NULL is not supported")
-            values[live[column]] = now[place] if action == "c" and now is not None else None
-        return ChangedRow(number, stamp, tuple(values))
-
-    def _check_targets(self, table: Table, rows: Sequence[ChangedRow]) -> None:
-        """What the rows refer to is there."""
-        live = {column.number: place for place, column in enumerate(_live(table))}
+    def check_targets(self, table: Table, rows: Sequence[ChangedRow]) -> None:
+        """Raise 23503 unless what the rows refer to is there."""
         for key in table.foreign_keys:
-            target = self._catalog.table(key.target)
-            for row in rows:
-                if row.values is None or self._timing.is_deferred(key):
-                    continue
-                values = tuple(row.values[live[number]] for number in key.columns)
-                if None not in values:
-                    self._note(KEY_SHARE, _referred_key(target, key), values)
-                    self.check_reference(table, key, values)
+            if self._timing.is_deferred(key):
+                self._put_off(table, key, _keys_of(table, key, rows))
+                continue
+            for values in _keys_of(table, key, rows):
+                self._check_target(table, key, values)
+
+    def _check_target(self, table: Table, key: ForeignKey, values: Row) -> None:
+        if None not in values:
+            self._note(KEY_SHARE, _referred_key(self._catalog.table(key.target), key), values)
+            self.check_reference(table, key, values)
+        elif key.match == "f" and any(value is not None for value in values):
+            what = f'insert or update on table "{table.name}" violates foreign key constraint "{key.name}"'
+            detail = "MATCH FULL does not allow mixing of null and nonnull key values."
+            raise SqlError("23503", what, detail=detail, fields={"n": key.name, "t": table.name})
 
     def check_reference(self, table: Table, key: ForeignKey, values: Row) -> None:
         """Raise 23503 unless the row is there that one of this table refers to by these values, or may still come."""
@@ -238,21 +232,64 @@ class Rules:
         text = f"SELECT 1 FROM t{table.oid} WHERE {_match(columns)}"  # numbers
         return self._connection.execute(text, values).fetchone() is not None
 
+    # --- what is deferred of temporary tables -----------------------------------------------------------------
+
+    def _put_off(self, table: Table, key: Key | ForeignKey, values: Iterable[Row], *, is_left: bool = False) -> None:
+        if self._catalog.schema_of(table).name == PG_TEMP:
+            self._timing.put_off.setdefault((key.oid, is_left), {}).update(dict.fromkeys(values))
+
+    def check_put_off(self) -> None:
+        """The transaction is about to be committed. Rows and constraints that were noted may be gone by now.
+
+        Raises:
+            SqlError: 23503, 23505.
+        """
+        self._timing.set(None, deferred=False)
+        for (oid, is_left), noted in self._timing.put_off.items():
+            if (table := self._catalog.owner_of(oid)) is None:
+                continue
+            keys: list[Key | ForeignKey] = [*table.keys, *table.foreign_keys]
+            key = next(each for each in keys if each.oid == oid)
+            if len(noted) >= WORTH_AN_INDEX:
+                self._overlay.index(table, oid, key.columns)
+            for values in noted:
+                if isinstance(key, Key):
+                    self._check_once(table, key, values)
+                elif is_left:
+                    self.check_left(Referred(table, key), values, NO_ACTION)
+                elif self.referring(Referred(table, key), values):
+                    self._check_target(table, key, values)
+
+    def _check_once(self, table: Table, key: Key, values: Row) -> None:
+        columns = named(table, key.columns)
+        text = f"SELECT 1 FROM t{table.oid} WHERE {_match(columns)} LIMIT 1 OFFSET 1"  # numbers
+        if self._connection.execute(text, values).fetchone():
+            raise self._duplicate(table, key.name, columns, values)
+
 
 def _referred_key(target: Table, reference: ForeignKey) -> int:
     """The number of the key that a reference goes to; of its table, if it is an index."""
     return next((key.oid for key in target.keys if key.columns == reference.target_columns), target.oid)
 
 
-def _live(table: Table) -> list[Column]:
-    return [column for column in table.columns if not column.dropped]
+def places_of(table: Table) -> dict[int, int]:
+    """Where each column is among the values of a changed row, by its number."""
+    live = [column for column in table.columns if not column.dropped]
+    return {column.number: place for place, column in enumerate(live)}
 
 
-def _match(columns: Sequence[Column]) -> str:
+def _keys_of(table: Table, key: Key | ForeignKey, rows: Sequence[ChangedRow]) -> Iterator[Row]:
+    places = places_of(table)
+    for row in rows:
+        if row.values is not None:
+            yield tuple(row.values[places[number]] for number in key.columns)
+
+
+def _match(columns: Sequence[Column], equals: str = "=") -> str:
     """These columns, each equal to the parameter of its place."""
     there = (compared(column, f"c{column.number}") for column in columns)
     wanted = (compared(column, f"?{place}") for place, column in enumerate(columns, 1))
-    return " AND ".join(f"{one} = {other}" for one, other in zip(there, wanted, strict=True))
+    return " AND ".join(f"{one} {equals} {other}" for one, other in zip(there, wanted, strict=True))
 
 
 def _still_referred(table: Table, referred: Referred, key: Row) -> SqlError:

@@ -9,12 +9,14 @@ from query.catalog import Catalog
 from query.definitions import Table
 from query.emit.changes import WrittenChange
 from query.emit.queries import Written
+from query.errors import unsupported
+from query.execution.cascades import Cascades, Wave, Write
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Changing, Outcome
 from query.execution.connection import Connection
 from query.execution.locks import NO_KEY_UPDATE, UPDATE, Keys
 from query.execution.overlay import Overlay
-from query.execution.rules import Rules, Write
+from query.execution.rules import Rules
 from query.execution.short_reads import ShortReads
 from query.execution.timing import Timing
 from query.types import Value
@@ -76,26 +78,29 @@ class Settling:
         self._catalog = catalog
         self._write = write
         self._changing = Changing(connection, overlay)
-        self._rules = Rules(connection, catalog, write, timing, newest)
+        self._rules = Rules(connection, catalog, overlay, timing, newest)
 
     @property
     def keys(self) -> Keys:
         """What others may have to wait for, besides rows."""
         return self._rules.keys
 
-    def change(self, written: WrittenChange, inputs: Sequence[Value]) -> Changed:
-        """One statement that changes rows."""
-        found, is_shown = self._find(written, inputs)
-        if written.concerns_others:
-            self._settle([found], are_shown=is_shown)
-        else:
+    def check_put_off(self) -> None:
+        """See `Rules.check_put_off`."""
+        self._rules.check_put_off()
+
+    def change(self, written: WrittenChange, inputs: Sequence[Value]) -> list[Changed]:
+        """One statement that changes rows: what follows from it, and last what it does itself."""
+        found, before = self._find(written, inputs)
+        if not written.concerns_others:
             self._write(found.table, found.outcome.rows, _touched(written))
-        return found
+            return [found]
+        return self._settle([found], [self._show(found) if before is None else before])
 
     def together(
         self, parts: Sequence[Part], inputs: Sequence[Value], returned: dict[int, Sequence[Row]]
     ) -> list[Changed]:
-        """All parts of a statement: each sees the tables as they were before it.
+        """All parts of a statement: each sees the tables as they were before it. What follows from them comes first.
 
         Args:
             returned: Is given the rows of each part, by its number.
@@ -109,40 +114,76 @@ class Settling:
                 if isinstance(part.does, Written):
                     returned[part.number] = list(self._connection.run(part.does, inputs))
                     continue
-                one, is_shown = self._find(part.does, inputs)
+                one, shown = self._find(part.does, inputs)
                 returned[part.number] = one.outcome.returned
                 found.append(one)
-                if is_shown:
+                if shown is not None:
                     self._overlay.undo(before)
         finally:
             snapshot.close()
-        self._settle(found, are_shown=False)
-        return found
+        _refuse_twice(found)
+        return self._settle(found, [self._show(each) for each in found])
 
-    def _find(self, written: WrittenChange, inputs: Sequence[Value]) -> tuple[Changed, bool]:
-        """What a statement does, and whether its rows were shown already: ON CONFLICT has to see them."""
+    def _find(self, written: WrittenChange, inputs: Sequence[Value]) -> tuple[Changed, dict[int, Row] | None]:
+        """What a statement does; and as `_show` if its rows were shown already: ON CONFLICT has to see them."""
         table = self._catalog.table(written.table)
-        shown = []
+        before: dict[int, Row] = {}
 
         def show(row: ChangedRow) -> None:
+            if _changes_old(written):
+                before.update(self._rules.keys_before(table, [row]))
             self._write(table, [row], None)
-            shown.append(row)
 
-        return changed(written, table, self._changing.find(written, table, inputs, show)), bool(shown)
+        outcome = self._changing.find(written, table, inputs, show)
+        return changed(written, table, outcome), before if written.conflict is not None and outcome.rows else None
 
-    def _settle(self, changes: Sequence[Changed], *, are_shown: bool) -> None:
-        """Write the rows; what refers to them follows when all are there."""
-        before = []
-        for each in changes:
-            rows = each.outcome.rows
-            before.append({} if each.written.kind == "insert" else self._rules.keys_before(each.table, rows))
-            if not are_shown:
-                self._write(each.table, rows, _touched(each.written))
+    def _show(self, change: Changed) -> dict[int, Row]:
+        """Write the rows; returns `Rules.keys_before`."""
+        rows = change.outcome.rows
+        before = self._rules.keys_before(change.table, rows) if _changes_old(change.written) else {}
+        self._write(change.table, rows, _touched(change.written))
+        return before
+
+    def _settle(self, changes: list[Changed], before: Sequence[dict[int, Row]]) -> list[Changed]:
+        """See to the rules between rows, now that all are written; returns them behind what follows from them."""
         for each in changes:
             if each.written.kind != "delete":
                 self._rules.check_unique(each.table, each.outcome.rows, _touched(each.written), each.written.conflict)
-        for each, keys in zip(changes, before, strict=True):
-            self._rules.follow(each.table, each.outcome.rows, keys)
+        if any(before):
+            return self._follow(changes, before) + changes
+        for each in changes:
+            self._rules.check_targets(each.table, each.outcome.rows)
+        return changes
+
+    def _follow(self, changes: Sequence[Changed], before: Sequence[dict[int, Row]]) -> list[Changed]:
+        """What rows refer to is looked for when all actions are done, which may change the statement's own rows."""
+        waves = [
+            Wave(each.table, {row.number: row for row in each.outcome.rows}, keys)
+            for each, keys in zip(changes, before, strict=True)
+        ]
+        cascades = Cascades(self._connection, self._catalog, self._changing, self._rules, self._write)
+        cascades.follow(waves)
+        for each in changes:
+            again = cascades.latest.get(each.table.oid, {})
+            self._rules.check_targets(each.table, [row for row in each.outcome.rows if row.number not in again])
+        for oid, latest in cascades.latest.items():
+            self._rules.check_targets(self._catalog.table(oid), list(latest.values()))
+        return [
+            changed(written, self._catalog.table(written.table), Outcome(rows, [], len(rows)))
+            for written, rows in cascades.done.values()
+        ]
+
+
+def _refuse_twice(changes: Sequence[Changed]) -> None:
+    """PostgreSQL carries out one of two changes of a row; which one depends on its plan."""
+    rows = [row[:2] for each in changes if _changes_old(each.written) for row in each.rows] if changes[1:] else []
+    if len(set(rows)) < len(rows):
+        raise unsupported("changing the same row in two parts of a statement with WITH")
+
+
+def _changes_old(written: WrittenChange) -> bool:
+    """Whether it may change rows that were there."""
+    return written.kind != "insert" or (written.conflict is not None and written.conflict.updates)
 
 
 def _touched(written: WrittenChange) -> frozenset[int] | None:

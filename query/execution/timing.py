@@ -18,6 +18,8 @@ class Timing:
         self._each: dict[int, bool] = {}
         self.ahead: list[Reference] | None = None
         """During a COPY, which is many statements here: what its rows refer to in their table, and may still come."""
+        self.put_off: dict[tuple[int, bool], dict[tuple[Value, ...], None]] = {}
+        """Keys in temporary tables that the commit looks at: by constraint, and whether they went rather than came."""
 
     def is_deferred(self, constraint: Key | ForeignKey) -> bool:
         """Whether the rows may break it until the transaction is committed."""

@@ -238,9 +238,7 @@ class Transaction:
             if found.outcome.rows:
                 self._direct = found
         else:
-            (found,) = await self._changed(
-                [written], lambda settling: [settling.change(written, inputs)], is_last=is_last
-            )
+            *_, found = await self._changed([written], lambda each: each.change(written, inputs), is_last=is_last)
         return found.outcome
 
     async def carry_out(self, plan: Plan, inputs: Several[Value], *, is_last: bool) -> tuple[int, Several[Row]]:
@@ -431,6 +429,8 @@ class Transaction:
 
     def _rows(self) -> list[ChangedRows]:
         """All rows that others are to see."""
+        if self.timing.put_off:
+            self._settling().check_put_off()
         if (direct := self._direct) is not None:
             found = [changed_rows(direct.written, direct.table, direct.outcome, self.catalog)]
         else:

@@ -113,7 +113,7 @@ class _Inserting:
             transaction.timing.ahead = None
         if is_last and self._ahead:
             catalog, tools = transaction.catalog, transaction.tools
-            check = Rules(tools.connection, catalog, lambda *_: None, transaction.timing, None).check_reference
+            check = Rules(tools.connection, catalog, tools.overlay, transaction.timing, None).check_reference
 
             def check_all() -> None:
                 for key, values in self._ahead:

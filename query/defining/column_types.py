@@ -5,20 +5,26 @@ Source: PostgreSQL 15, `tablecmds.c` (ATPrepAlterColumnType, ATExecAlterColumnTy
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
+from query.bound import Bound
+from query.catalog import Catalog
 from query.defining.columns import check_storable, column_named, type_named, with_column
+from query.defining.constraints import check_comparable, no_nulls, verify
 from query.defining.dependencies import views_on
 from query.defining.draft import Draft
 from query.defining.expressions import bind, uses
 from query.defining.planned import Convert
 from query.defining.queries import speaks_of_column
+from query.defining.sequences import sequences_of, with_options
+from query.defining.stored_expressions import stored_key, stored_where
 from query.definitions import Column, Table
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.action_tree import SetType
 from query.parse.statement import parse_expression
+from query.parse.table_tree import SequenceOption
 from query.resolution.casts import Context as Occasion
 from query.resolution.casts import find_cast
 from query.resolution.types import format_type
@@ -37,11 +43,17 @@ def set_types(draft: Draft, table: Table, actions: Sequence[SetType]) -> None:
         value = _value(draft, table, column, action, type_)
         _check_default(column, type_)
         changed = with_column(changed, replace(column, type=type_, typmod=typmod))
-        assignments.append(tree.Assignment((column.name,), tree.Cast(value, action.type, 0), 0))
+        assignments.append(tree.Assignment((column.name,), value, 0))  # a CAST would cut texts that are too long
+        for sequence in sequences_of(draft, table, column.number) if column.identity else ():
+            draft.put(with_options(draft, sequence, [SequenceOption("as", action.type, 0)]))
     draft.put(changed)
-    _check_again(draft, changed, {action.column for action in actions})
     name = (draft.catalog.schema_of(table).name, table.name)
     draft.steps.append(Convert(table.oid, tree.Update(name, "", tuple(assignments), (), None, (), 0)))
+    names = {action.column for action in actions}
+    draft.steps += (no_nulls(draft, changed, each) for each in changed.columns if each.not_null and each.name in names)
+    _check_again(draft, changed, names)
+    _index_again(draft, changed, names)
+    _refer_again(draft, changed, {column_named(changed, name).number for name in names})
 
 
 def _check_unused(draft: Draft, table: Table, column: Column) -> None:
@@ -80,10 +92,37 @@ def _check_default(column: Column, type_: int) -> None:
 
 
 def _check_again(draft: Draft, table: Table, names: set[str]) -> None:
-    """What was made of these columns has to have a meaning with the new types, too."""
-    texts = [check.expression for check in table.checks]
+    """Checks of these columns have to have a meaning with the new types, and to hold for the new values."""
+    for check in table.checks:
+        if any(uses(check.expression, name) for name in names):
+            bind(draft, parse_expression(check.expression), table, "check constraints")
+            draft.steps += verify(draft, table, check)
+
+
+def _index_again(draft: Draft, table: Table, names: set[str]) -> None:
+    """What SQLite is told of an index goes by the stored forms of its columns."""
+
+    def anew(text: str, old: str, write: Callable[[Catalog, Table, Bound], str]) -> str:
+        if not text or not any(uses(text, name) for name in names):
+            return old
+        return write(draft.catalog, table, bind(draft, parse_expression(text), table, "index expressions"))
+
     for index in draft.catalog.indexes(table.oid):
-        texts += [index.where, *(part.expression for part in index.parts)]
-    for text in texts:
-        if text and any(uses(text, name) for name in names):
-            bind(draft, parse_expression(text), table, "check constraints")
+        parts = tuple(replace(part, stored=anew(part.expression, part.stored, stored_key)) for part in index.parts)
+        now = replace(index, parts=parts, stored_where=anew(index.where, index.stored_where, stored_where))
+        if now.unique and now.where and not now.stored_where:
+            raise unsupported("a unique index where SQLite can't tell the rows")
+        if now != index:
+            draft.put(now)
+
+
+def _refer_again(draft: Draft, table: Table, numbers: set[int]) -> None:
+    """Likewise the foreign keys from and to these columns."""
+    for other in (each for each in draft.catalog.everything(draft.context.database) if isinstance(each, Table)):
+        for key in other.foreign_keys:
+            own = (key.columns if other.oid == table.oid else ()) + (key.target_columns * (key.target == table.oid))
+            if not numbers.isdisjoint(own):
+                target = draft.catalog.table(key.target)
+                for number, theirs in zip(key.columns, key.target_columns, strict=True):
+                    check_comparable(key.name, other.columns[number - 1], target.columns[theirs - 1])
+                draft.steps += verify(draft, other, key)

@@ -24,7 +24,8 @@ from query.parse.written import qualified, quoted
 from query.privileges import require
 from query.resolution.operators import find_operator
 from query.resolution.types import format_type
-from query.types import BOOL, INT2, INT4, INT8, TEXT, VARCHAR
+from query.store.numerics import scale_of
+from query.types import BOOL, INT2, INT4, INT8, NUMERIC, TEXT, VARCHAR
 
 STORED_ALIKE = (frozenset({INT2, INT4, INT8}), frozenset({TEXT, VARCHAR}))
 """Types whose equal values are stored in equal forms: a foreign key may go from one to another."""
@@ -163,7 +164,7 @@ def _with_reference(draft: Draft, table: Table, clause: ReferenceClause) -> tupl
     )
     theirs = [target.columns[number - 1] for number in wanted]
     for column, other in zip(own, theirs, strict=True):
-        _check_comparable(name, column, other)
+        check_comparable(name, column, other)
     made = ForeignKey(
         draft.context.new_number(),
         name,
@@ -208,7 +209,10 @@ def _target(draft: Draft, table: Table, clause: ReferenceClause) -> Table:
     return found
 
 
-def _check_comparable(name: str, column: Column, other: Column) -> None:
+def check_comparable(name: str, column: Column, other: Column) -> None:
+    """Raise unless equal values of a foreign key's column and of its target are stored alike."""
+    if column.type == other.type == NUMERIC and scale_of(column.typmod) != scale_of(other.typmod):
+        raise unsupported("a foreign key between numerics of different scales")
     if column.type == other.type or any({column.type, other.type} <= alike for alike in STORED_ALIKE):
         return
     types = f"{format_type(column.type)} and {format_type(other.type)}"

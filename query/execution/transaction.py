@@ -330,7 +330,8 @@ class Transaction:
 
     async def convert(self, written: WrittenChange, into: Table) -> Callable[[], None]:
         """Rows of a table whose definition is about to change: computed now, written by what is returned."""
-        table = self.catalog.table(into.oid)
+        table = self.catalog.table(into.oid)  # its rules are looked at afterwards, by the new types
+        table = dataclasses.replace(table, columns=tuple(dataclasses.replace(c, not_null=False) for c in table.columns))
         changing = Changing(self.tools.connection, self.tools.overlay)
         job = partial(changing.find, written, table, (), lambda row: None)
         while True:

@@ -33,3 +33,11 @@ async def test_keys_that_cascade_in_a_circle_are_not_exchanged_for_ever(tmp_path
     await say(one, "CREATE TABLE p (i int PRIMARY KEY REFERENCES p ON UPDATE CASCADE)")
     await say(one, "INSERT INTO p VALUES (1), (2)")
     assert await refusal(one, "UPDATE p SET i = 3 - i") == "0A000"
+
+
+async def test_numerics_that_are_stored_differently_do_not_refer_to_each_other(tmp_path: Path) -> None:
+    (session,) = await sessions_at(tmp_path, 1)
+    await say(session, "CREATE TABLE p (n numeric(5, 1) PRIMARY KEY)")
+    assert await refusal(session, "CREATE TABLE c (n numeric(5, 2) REFERENCES p)") == "0A000"
+    await say(session, "CREATE TABLE c (n numeric(7, 1) REFERENCES p)")
+    assert await refusal(session, "ALTER TABLE p ALTER n TYPE numeric") == "0A000"

@@ -58,7 +58,7 @@ def test_another_type_is_computed_from_the_old_rows(definer: Definer) -> None:
     (step,) = definer.run("alter table t alter a type text, alter b type int using length(b)").steps
     assert isinstance(step, Convert)
     values = [written(assignment.value) for assignment in step.statement.assignments]
-    assert values == ["(a)::text", "(length(b))::int"]
+    assert values == ["a", "length(b)"]
 
 
 def test_a_new_key_looks_for_duplicates_that_are_there(definer: Definer) -> None:

@@ -1,10 +1,15 @@
-"""Whose rule was broken: errors of class 23 name the table and its schema, for programs that act on them."""
+"""Whose rule was broken: errors of class 23 name the table and its schema, for programs that act on them.
+
+Their details show values, so they are for those who may read these. Source: PostgreSQL 15, `genam.c`
+(BuildIndexValueDescription), `ri_triggers.c` (ri_ReportViolation).
+"""
 
 from __future__ import annotations
 
 from query.catalog import Catalog, constraints_of
-from query.definitions import Table
+from query.definitions import PUBLIC, ForeignKey, Key, Role, Table, View
 from query.errors import SqlError
+from query.privileges import is_member, may, on_column
 
 OF_RULES = "23"
 """How the SQLSTATEs of such errors begin."""
@@ -19,7 +24,56 @@ def name_table(error: SqlError, catalog: Catalog, database: int) -> None:
     for table in catalog.everything(database):
         if not isinstance(table, Table) or (name is None and table.name != fields.get("t")):
             continue
-        names = [part.name for part in (*constraints_of(table), *catalog.indexes(table.oid))]
-        if name is None or (name in names and (fields.get("t") in (None, table.name))):
+        if name is None or (name in _rules(catalog, table) and (fields.get("t") in (None, table.name))):
             fields |= {"s": catalog.schema_of(table).name, "t": table.name}
             return
+
+
+def _rules(catalog: Catalog, table: Table) -> list[str]:
+    return [part.name for part in (*constraints_of(table), *catalog.indexes(table.oid))]
+
+
+def hide_values(error: SqlError, catalog: Catalog, database: int, acting: str, login: str) -> None:
+    """Take the values out of the error unless the acting role may read them.
+
+    An error has only names, and anybody can call a table like another one: each counts that the session can get at.
+    """
+    if not error.sqlstate.startswith(OF_RULES) or not error.detail.startswith(("Key ", "Failing row ")):
+        return
+    role, user = catalog.role(acting), catalog.role(login)
+    if role is not None and user is not None:
+        if "s" in role.attributes or error.what.startswith("could not create unique index"):  # as only owners try to
+            return
+        name, rule = error.fields.get("t"), error.fields.get("n")
+        tables = _within_reach(catalog, database, user)
+        meant = [table for table in tables if (table.name == name if name else rule in _rules(catalog, table))]
+        if meant and all(_may_read(catalog, role, *_shown(error, catalog, table)) for table in meant):
+            return
+    error.detail = error.why = ""
+
+
+def _within_reach(catalog: Catalog, database: int, user: Role) -> list[Table]:
+    """All whose rules a user might break: as any of his roles, through views, and by what refers to his rows."""
+    roles = {PUBLIC, *(role.oid for role in catalog.roles() if is_member(catalog, user, role))}
+    every = [found for found in catalog.everything(database) if isinstance(found, Table | View)]
+    tables = [found for found in every if isinstance(found, Table)]
+    ways = [(view.oid, below) for view in every if isinstance(view, View) for below in view.needs]
+    ways += [(key.target, table.oid) for table in tables for key in table.foreign_keys]
+    reached = {found.oid for found in every if roles & {found.owner, *(grant.role for grant in found.grants)}}
+    while more := {end for start, end in ways if start in reached} - reached:
+        reached |= more
+    return [table for table in tables if table.oid in reached]
+
+
+def _shown(error: SqlError, catalog: Catalog, table: Table) -> tuple[Table, tuple[int, ...]]:
+    """The columns whose values an error about this table has; all of them where that is not known."""
+    for rule in constraints_of(table):
+        if isinstance(rule, Key | ForeignKey) and rule.name == error.fields.get("n"):
+            if isinstance(rule, ForeignKey) and error.what.startswith("update or delete"):
+                return catalog.table(rule.target), rule.target_columns
+            return table, rule.columns
+    return table, tuple(column.number for column in table.columns if column.is_visible)
+
+
+def _may_read(catalog: Catalog, role: Role, table: Table, columns: tuple[int, ...]) -> bool:
+    return may(catalog, role, table, "r") or all(may(catalog, role, table, on_column("r", each)) for each in columns)

@@ -13,7 +13,6 @@ from query.backend import Execution, Notice, Prepared, Row, Standing, Tell
 from query.catalog import Catalog
 from query.cursor import Cursor
 from query.errors import SqlError, aborted
-from query.execution.broken_rules import name_table
 from query.execution.plans import LOCKING, SHORT_TEXT, OldPlan, Plan, PreparedStatement, are_alike, understand
 from query.execution.portals import Failed, Given, Reading, carried_out
 from query.execution.runner import TakesLong
@@ -184,14 +183,14 @@ class SqlSession:
         if state.untold is not None:  # it has been carried out
             error, state.untold = state.untold, None
             if isinstance(error, SqlError):
-                name_table(error, state.catalog, state.database)
+                state.fit_for_client(error, state.catalog)
             raise error
         state.statement, state.is_active = prepared.text, True
         state.tools.runner.begin_statement(hash(prepared.text) if prepared.has_rows else 0)
         try:
             return await self._execute_somewhere(prepared, parameters, is_last=is_last)
         except SqlError as error:
-            name_table(error, state.catalog, state.database)
+            state.fit_for_client(error, state.catalog)
             raise
         finally:
             state.is_active = False

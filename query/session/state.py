@@ -15,6 +15,7 @@ from query.catalog import PG_TEMP, Catalog
 from query.cursor import Cursor
 from query.definitions import Role
 from query.errors import SqlError
+from query.execution.broken_rules import hide_values, name_table
 from query.execution.connection import Connection
 from query.execution.overlay import Overlay
 from query.execution.plans import Place
@@ -188,6 +189,11 @@ class SessionState:
             self._known_place = place
         self._place_in = catalog
         return self._known_place
+
+    def fit_for_client(self, error: SqlError, catalog: Catalog) -> None:
+        """Have an error say whose rule was broken, and show nothing that this session may not read."""
+        hide_values(error, catalog, self.database, self.bearings.role, self.user)
+        name_table(error, catalog, self.database)
 
     def is_leased(self) -> bool:
         """Whether this node's copy is as new as can be; behind what was computed from it, that is to be asked again."""

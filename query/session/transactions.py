@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from query.backend import Execution, Notice, Standing
 from query.errors import SqlError
-from query.execution.broken_rules import name_table
 from query.execution.portals import Said
 from query.parse import command_tree as commands
 from query.session import cursors
@@ -167,7 +166,7 @@ async def finish(state: SessionState) -> None:
         try:
             await (held or transaction).commit()
         except SqlError as error:
-            name_table(error, transaction.catalog, state.database)
+            state.fit_for_client(error, transaction.catalog)
             raise
         if transaction.catalog is not transaction.stored:
             state.stored_catalog()  # so that all sessions here know at once

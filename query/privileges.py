@@ -6,14 +6,15 @@ Source: PostgreSQL 15, section 5.7; `aclchk.c`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 
 from mesh.dataclass import dataclass
-from query.catalog import Catalog
+from query.catalog import PG_TEMP, Catalog
 from query.definitions import PUBLIC, Database, Grant, Index, Object, Role, Schema, Sequence, Table, View
 from query.errors import SqlError
 
 Need = tuple[int, str, int]
-"""A relation, a privilege as a letter of `definitions.Grant`, and the role that has to have it; 0: who asks.
+"""A relation or a schema, a privilege as a letter of `definitions.Grant`, and who has to have it; 0: who asks.
 
 Behind the letter may stand those of columns that do as well, or `ANY_COLUMN`, or `NO_COLUMN`.
 """
@@ -147,6 +148,17 @@ def require(catalog: Catalog, role: Role, found: Grantable, privilege: str) -> N
         raise SqlError("42501", f"permission denied for {kind} {found.name}")
 
 
+def may_look_into(catalog: Catalog, role: Role, schema: Schema) -> bool:
+    """Whether a role may name what is in a schema. The temporary one is the session's, whoever that acts as."""
+    return schema.name == PG_TEMP or may(catalog, role, schema, "U")
+
+
+def usable_path(catalog: Catalog, role: Role, database: int, path: Iterable[str]) -> Iterator[str]:
+    """A search path without the schemas that a role may not look into."""
+    schemas = (catalog.schema(database, name) for name in path)
+    return (schema.name for schema in schemas if schema is not None and may_look_into(catalog, role, schema))
+
+
 def require_all(catalog: Catalog, role: Role, needs: Iterable[Need]) -> None:
     """Raises 42501 unless a statement may do all that it does. A view reads with its owner's rights."""
     is_superuser = "s" in role.attributes
@@ -155,8 +167,10 @@ def require_all(catalog: Catalog, role: Role, needs: Iterable[Need]) -> None:
             continue
         found = catalog.find(oid)
         who = catalog.find(owner) if owner else role
-        if not isinstance(found, Table | View | Sequence) or not isinstance(who, Role):
+        if not isinstance(found, Table | View | Sequence | Schema):
             continue
+        if not isinstance(who, Role):  # a temporary view keeps no other session from dropping its owner
+            raise SqlError("42501", f"permission denied for {type(found).__name__.lower()} {found.name}")
         if len(wanted) == 1 or not _may_by_columns(catalog, who, found, wanted[0], wanted[1:]):
             require(catalog, who, found, wanted[0])
 
@@ -177,10 +191,12 @@ def granted(
     grants: tuple[Grant, ...], role: int, privileges: str, grantor: int, *, grantable: bool
 ) -> tuple[Grant, ...]:
     """The grants with these privileges more."""
-    before = next((grant for grant in grants if grant.role == role), Grant(role, "", "", grantor))
+    before = next(
+        (grant for grant in grants if (grant.role, grant.grantor) == (role, grantor)), Grant(role, "", "", grantor)
+    )
     passed_on = _joined(before.grantable, privileges) if grantable else before.grantable
     now = Grant(role, _joined(before.privileges, privileges), passed_on, before.grantor)
-    return (*(grant for grant in grants if grant.role != role), now)
+    return (*(grant for grant in grants if grant is not before), now)
 
 
 def revoked(
@@ -193,11 +209,42 @@ def revoked(
         for_all: What everybody has while nothing was said: once some of it is taken, the rest has to be said.
     """
     default = Grant(role, for_all if role == PUBLIC else "", "", grantor)
-    before = next((grant for grant in grants if grant.role == role), default)
+    before = next((grant for grant in grants if (grant.role, grant.grantor) == (role, grantor)), default)
     kept = before.privileges if only_grantable else _without(before.privileges, privileges)
     now = Grant(role, kept, _without(before.grantable, privileges), before.grantor)
-    others = tuple(grant for grant in grants if grant.role != role)
+    others = tuple(grant for grant in grants if grant is not before)
     return (*others, now) if kept or (role == PUBLIC and for_all) else others
+
+
+def settled(found: Grantable) -> tuple[Grant, ...]:
+    """Its grants, with those that a former owner has made as the present one's."""
+    passing = {grant.role for grant in found.grants if grant.grantable}
+    grants: tuple[Grant, ...] = ()
+    for grant in found.grants:
+        grantor = grant.grantor if grant.grantor in passing else found.owner
+        grants = granted(grants, grant.role, grant.privileges, grantor, grantable=False)
+        grants = granted(grants, grant.role, grant.grantable, grantor, grantable=True)
+    return grants
+
+
+def upheld(grants: tuple[Grant, ...], owner: int) -> tuple[Grant, ...]:
+    """The grants without what does not go back to the owner, from one grant option to the next."""
+    given = [(grant.grantor, grant.role, letter) for grant in grants for letter in grant.grantable]
+    options = set[tuple[int, str]]()
+    while more := {(to, letter) for by, to, letter in given if by == owner or (by, letter) in options} - options:
+        options |= more
+    left = grants
+    for grant in grants:
+        lost = "".join(letter for letter in grant.privileges if (grant.grantor, letter) not in options)
+        if lost and grant.grantor != owner:
+            left = revoked(left, grant.role, lost, grant.grantor, only_grantable=False)
+    return left
+
+
+def handed_over(found: Grantable, owner: int) -> Grantable:
+    """The same with another owner, who stands for what the former one has granted."""
+    grants = (replace(each, grantor=owner) if each.grantor == found.owner else each for each in settled(found))
+    return replace(found, owner=owner, grants=tuple(grants))
 
 
 def _joined(one: str, other: str) -> str:

@@ -18,6 +18,7 @@ from query.execution.runner import THREADS_MAX
 from query.execution.sequences import SequenceValues
 from query.execution.short_reads import ShortReads
 from query.execution.turns import Turns
+from query.privileges import may
 from query.session.session import BARRIER_S, SqlSession
 from query.session.state import SessionState
 from query.worker.asking import Worker
@@ -51,7 +52,7 @@ class Sessions:
 
         Raises:
             SqlError: 3D000 or 28000, there is no such database, or role, or it may not log in; 42501 or another, for an
-                option.
+                option, or for want of CONNECT.
         """
         connection = Connection(self.access.connect())
         catalog = self.catalogs.read(connection.sqlite)
@@ -65,6 +66,9 @@ class Sessions:
             raise SqlError("28000", f'role "{user}" is not permitted to log in')
         if found is None:
             raise SqlError("3D000", f'database "{database}" does not exist')
+        if not may(catalog, role, found, "c"):
+            detail = "User does not have CONNECT privilege."
+            raise SqlError("42501", f'permission denied for database "{database}"', detail=detail)
         number = next(self._numbers)
         session = SqlSession(SessionState(self, connection, found.oid, role, number, options))
         self.known[number] = session

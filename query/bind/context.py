@@ -9,7 +9,7 @@ from query.bound import Constant, Input
 from query.catalog import PG_CATALOG, Catalog
 from query.definitions import Relation, Role, Schema
 from query.errors import SqlError
-from query.privileges import Need
+from query.privileges import Need, may_look_into, usable_path
 from query.settings import DEFAULT_SETTINGS, Settings
 from query.types import UNKNOWN
 
@@ -90,8 +90,16 @@ class Context:
 
     def find_relation(self, parts: Sequence[str]) -> Relation | None:
         """What a name means here; its schema, and its database, may stand before it."""
+        found = self._relation(parts)
+        # The names within a view were judged when it was made.
+        if found and not self.owner and not may_look_into(self.catalog, self.role, self.catalog.schema_of(found)):
+            self.note(found.schema, "U")
+        return found
+
+    def _relation(self, parts: Sequence[str]) -> Relation | None:
         if len(parts) == 1:
-            return self.catalog.search(self.database, (PG_CATALOG, *self.search_path), parts[0])
+            path = usable_path(self.catalog, self.role, self.database, (PG_CATALOG, *self.search_path))
+            return self.catalog.search(self.database, path, parts[0])
         schema = self.schema(parts)
         return self.catalog.relation(schema.oid, parts[-1]) if schema is not None else None
 
@@ -108,7 +116,7 @@ class Context:
         if text.isascii() and text.isdigit():
             return int(text)
         parts = [part.strip('"') if part.startswith('"') else part.lower() for part in text.split(".")]
-        found = self.find_relation(parts)
+        found = self._relation(parts)
         if found is None:
             raise SqlError("42P01", f'relation "{text}" does not exist')
         return found.oid

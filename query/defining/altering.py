@@ -9,12 +9,13 @@ from dataclasses import replace
 
 from query.catalog import constraints_of
 from query.defining.column_types import set_types
-from query.defining.columns import column_named, default_of, find_column, with_column
+from query.defining.columns import check_collation, column_named, default_of, find_column, type_named, with_column
 from query.defining.constraints import add_constraint, no_nulls, verify
 from query.defining.dependencies import Thing, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.names import constraint_names
 from query.defining.renaming import check_new_name, rename, rename_column, rename_constraint, set_owner, set_schema
+from query.defining.roles import role_to_rename
 from query.defining.sequences import sequence_for, sequences_of, with_options
 from query.defining.tables import add_column, check_identity, fill_with_default
 from query.definitions import Key, Object, Relation, Table, View
@@ -55,6 +56,8 @@ def alter(draft: Draft, statement: Alter) -> str:
         draft.notice(f'relation "{statement.name[-1]}" does not exist, skipping')
         return tag
     types = tuple(action for action in statement.actions if isinstance(action, SetType))
+    for each in types:
+        check_collation(each.collation, type_named(each.type)[0])
     for action in sorted(statement.actions, key=_pass):
         now = draft.catalog.find(found.oid)
         assert now is not None, "ALTER drops no object"
@@ -92,7 +95,7 @@ def _found(draft: Draft, statement: Alter) -> Object | None:
     name = statement.name
     match statement.kind:
         case "role":
-            return draft.role(RoleName(name[0]))
+            return role_to_rename(draft, RoleName(name[0]))
         case "database":
             found: Object | None = draft.catalog.database(name[0])
             if found is None:
@@ -129,6 +132,8 @@ def _act(draft: Draft, found: Object, action: Action) -> None:
             rename_column(draft, found, action.old, action.new)
         case SetDefault() if isinstance(found, View):
             raise unsupported("a default of a view's column")
+        case Tune(what="set storage parameters") if isinstance(found, View):
+            raise unsupported("a view with check_option, security_barrier or security_invoker")
         case Tune():
             pass
         case _:

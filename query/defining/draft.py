@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
 from query.backend import Notice
@@ -14,7 +14,7 @@ from query.definitions import Sequence as SequenceOf
 from query.errors import SqlError, unsupported
 from query.parse.table_tree import RoleName
 from query.parse.written import qualified, quoted
-from query.privileges import is_owner, require
+from query.privileges import is_owner, may, may_look_into, require, usable_path
 
 KINDS: dict[type, str] = {
     Database: "database",
@@ -98,7 +98,17 @@ class Draft:
     @property
     def path(self) -> tuple[str, ...]:
         """The schemas in which a name without one is looked for."""
-        return (PG_TEMP, PG_CATALOG, *self.context.search_path)
+        return (PG_TEMP, PG_CATALOG, *self._usable_path())
+
+    def _usable_path(self) -> Iterator[str]:
+        return usable_path(self.catalog, self.context.role, self.context.database, self.context.search_path)
+
+    @property
+    def database(self) -> Database:
+        found = self.catalog.find(self.context.database)
+        if not isinstance(found, Database):
+            raise SqlError("3D000", "this session's database is gone")
+        return found
 
     def schema(self, name: str) -> Schema:
         found = self.catalog.schema(self.context.database, name)
@@ -124,7 +134,7 @@ class Draft:
             self._check_database(name)
             found: Schema | None = self.schema(name[-2])
         else:
-            path = (each for each in self.context.search_path if each != PG_TEMP)
+            path = (each for each in self._usable_path() if each != PG_TEMP)
             known = (self.catalog.schema(self.context.database, each) for each in path)
             found = next((schema for schema in known if schema is not None), None)
         if found is None:
@@ -137,6 +147,8 @@ class Draft:
 
     def _temporary_schema(self) -> Schema:
         """The session's own; it begins with the first thing in it."""
+        if not may(self.catalog, self.context.role, self.database, "T"):
+            raise SqlError("42501", f'permission denied to create temporary tables in database "{self.database.name}"')
         self.temporary = True
         found = self.catalog.schema(self.context.database, PG_TEMP)
         if found is None:
@@ -169,6 +181,8 @@ class Draft:
             return self.catalog.search(self.context.database, self.path, name[0])
         self._check_database(name)
         schema = self.catalog.schema(self.context.database, name[-2])
+        if schema is not None and not may_look_into(self.catalog, self.context.role, schema):
+            raise SqlError("42501", f"permission denied for schema {schema.name}")
         return None if schema is None else self.catalog.relation(schema.oid, name[-1])
 
     def key_named(self, name: Sequence[str]) -> tuple[Table, Key] | None:

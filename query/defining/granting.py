@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import product
 
 from query.defining.columns import type_named
 from query.defining.dependencies import Thing, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.roles import objects
-from query.definitions import PUBLIC, Database, Schema, Sequence, Table, View
+from query.definitions import PUBLIC, Database, Role, Schema, Sequence, Table, View
 from query.definitions import Grant as GrantOf
 from query.errors import SqlError, unsupported
 from query.parse.definition_tree import Grant, Privilege, ReassignOwned
@@ -24,12 +25,15 @@ from query.privileges import (
     PRIVILEGES,
     Grantable,
     granted,
+    handed_over,
     is_member,
     is_owner,
     meant_by,
     on_column,
     revoked,
     rights_of,
+    settled,
+    upheld,
 )
 from query.resolution.tables import table
 from query.resolution.types import all_types, format_type
@@ -48,24 +52,39 @@ def grant(draft: Draft, statement: Grant) -> str:
             given = {letter for each in found.grants for letter in each.privileges}
             letters += "".join(sorted(letter for letter in given if _is_part(letter, letters)))
         allowed = _that_can_be_granted(draft, found, letters, revoke=statement.revoke)
-        if not allowed:
-            continue
-        grants = found.grants
-        for role in roles:
-            if statement.revoke:
-                for_all = FOR_ALL.get(type(found), "")
-                grants = revoked(
-                    grants,
-                    role,
-                    allowed,
-                    found.owner,
-                    only_grantable=statement.grant_option,
-                    for_all=for_all,
-                )
-            else:
-                grants = granted(grants, role, allowed, found.owner, grantable=statement.grant_option)
-        draft.put(replace(found, grants=grants))
+        if allowed:
+            draft.put(replace(found, grants=_changed(draft, statement, found, roles, allowed)))
     return tag
+
+
+def _changed(draft: Draft, statement: Grant, found: Grantable, roles: list[int], letters: str) -> tuple[GrantOf, ...]:
+    """The grants behind the statement. Everybody takes back only what he has given."""
+    owner = draft.catalog.find(found.owner)
+    if statement.revoke and found.owner in roles and isinstance(owner, Role) and "s" not in owner.attributes:
+        raise unsupported("REVOKE from the owner", position=statement.at + 1)
+    grants, for_all, option = settled(found), FOR_ALL.get(type(found), ""), statement.grant_option
+    if for_all and PUBLIC in roles and all(each.role != PUBLIC for each in grants):
+        grants = granted(grants, PUBLIC, for_all, found.owner, grantable=False)
+    for role, letter in product(roles, letters):
+        grantor = _grantor(draft, found, letter)
+        if statement.revoke:
+            default = for_all if grantor == found.owner else ""
+            grants = revoked(grants, role, letter, grantor, only_grantable=option, for_all=default)
+        else:
+            grants = granted(grants, role, letter, grantor, grantable=option)
+    left = upheld(grants, found.owner) if statement.revoke else grants
+    if left != grants and not statement.cascade:
+        raise SqlError("2BP01", "dependent privileges exist", hint="Use CASCADE to revoke them too.")
+    return left
+
+
+def _grantor(draft: Draft, found: Grantable, letter: str) -> int:
+    """In whose name a privilege is granted that can be."""
+    role = draft.context.role
+    if is_owner(draft.catalog, role, found):
+        return found.owner
+    able = {each.role for each in found.grants if letter in each.grantable} & rights_of(draft.catalog, role).roles
+    return role.oid if role.oid in able else min(able)
 
 
 def _is_public(role: RoleName) -> bool:
@@ -217,14 +236,16 @@ def reassign_owned(draft: Draft, statement: ReassignOwned) -> str:
     owners = {role.oid for role in roles}
     if statement.new is not None:
         new = draft.role(statement.new)
+        if not is_member(draft.catalog, draft.context.role, new):
+            raise SqlError("42501", "permission denied to reassign objects")
         for found in list(objects(draft)):
             if isinstance(found, GRANTABLE) and found.owner in owners:
-                draft.put(replace(found, owner=new.oid))
+                draft.put(handed_over(found, new.oid))
         return "REASSIGN OWNED"
     for found in list(objects(draft)):
         if isinstance(found, GRANTABLE) and any(each.role in owners for each in found.grants):
-            left: tuple[GrantOf, ...] = tuple(each for each in found.grants if each.role not in owners)
-            draft.put(replace(found, grants=left))
+            left: tuple[GrantOf, ...] = tuple(each for each in settled(found) if each.role not in owners)
+            draft.put(replace(found, grants=upheld(left, found.owner)))
     mine = [
         Thing(found.oid)
         for found in objects(draft)

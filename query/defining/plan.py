@@ -119,5 +119,7 @@ def _truncate(draft: Draft, statement: Truncate) -> str:
     draft.emptied += wanted
     if statement.restart_identity:
         for table in wanted.values():
-            draft.restarted += ((sequence.oid, sequence.start) for sequence in sequences_of(draft, table))
+            for sequence in sequences_of(draft, table):
+                draft.require_owner(sequence)
+                draft.restarted.append((sequence.oid, sequence.start))
     return "TRUNCATE TABLE"

@@ -18,11 +18,14 @@ from query.defining.sequences import sequences_of
 from query.definitions import Column, Database, Index, Object, Relation, Role, Schema, Sequence, Table, View
 from query.errors import SqlError
 from query.parse.table_tree import RoleName
-from query.privileges import is_member, may, require
+from query.privileges import handed_over, is_member, may, require
 
 
 def rename(draft: Draft, found: Object, name: str) -> None:
     """Give it another name."""
+    _require_to_create(draft, found)
+    if isinstance(found, Role | Schema) and name.startswith("pg_"):
+        raise SqlError("42939", f'{kind_of(found)} name "{name}" is reserved')
     match found:
         case Role():
             if draft.catalog.role(name) is not None:
@@ -43,6 +46,14 @@ def rename(draft: Draft, found: Object, name: str) -> None:
             schema = draft.catalog.schema_of(found).name
             _tell_views(draft, found, (schema, found.name), (schema, name))
     draft.put(replace(found, name=name))
+
+
+def _require_to_create(draft: Draft, found: Object) -> None:
+    """A schema or a database gets another name or owner only from who could make one: names decide what others find."""
+    if isinstance(found, Schema):
+        require(draft.catalog, draft.context.role, draft.database, "C")
+    elif isinstance(found, Database) and not {"s", "d"} & set(draft.context.role.attributes):
+        raise SqlError("42501", f"permission denied for database {found.name}")
 
 
 def _tell_views(draft: Draft, found: Relation, old: tuple[str, str], new: tuple[str, str]) -> None:
@@ -133,6 +144,7 @@ def set_owner(draft: Draft, found: Object, name: RoleName) -> None:
         raise SqlError("42809", f"{kind_of(found)} {found.name} has no owner of its own")
     if not is_member(draft.catalog, draft.context.role, new):
         raise SqlError("42501", f'must be member of role "{new.name}"')
+    _require_to_create(draft, found)
     if not isinstance(found, Database | Schema):
         if isinstance(found, Sequence) and found.table:
             detail = f'Sequence "{found.name}" is linked to table "{draft.catalog.table(found.table).name}".'
@@ -142,8 +154,8 @@ def set_owner(draft: Draft, found: Object, name: RoleName) -> None:
             raise SqlError("42501", f"permission denied for schema {schema.name}")
     if isinstance(found, Table):
         for sequence in sequences_of(draft, found):
-            draft.put(replace(sequence, owner=new.oid))
-    draft.put(replace(found, owner=new.oid))
+            draft.put(handed_over(sequence, new.oid))
+    draft.put(handed_over(found, new.oid))
 
 
 def check_new_name(table: Table, name: str) -> None:

@@ -11,6 +11,7 @@ from dataclasses import replace
 from query.defining.draft import Draft, kind_of
 from query.definitions import Database, Index, Object, Role
 from query.errors import SqlError, unsupported
+from query.parameters import NOTHING_SET
 from query.parse.definition_tree import AlterRole, AlterRoleSetting, CreateRole, Drop, GrantRole, RoleOption
 from query.parse.table_tree import RoleName
 from query.privileges import is_member, owner_of
@@ -39,8 +40,9 @@ def create_role(draft: Draft, statement: CreateRole) -> str:
         names = option.value if isinstance(option.value, tuple) else ()
         if option.name == "in role":
             for group in names:
+                _spare_superuser(draft, draft.role(group), "alter")
                 _join(draft, draft.role(group), statement.name)
-        elif option.name in ("role", "admin"):
+        elif option.name == "role":
             for member in names:
                 _join(draft, draft.role(RoleName(statement.name)), draft.role(member).name)
     return "CREATE ROLE"
@@ -48,6 +50,9 @@ def create_role(draft: Draft, statement: CreateRole) -> str:
 
 def alter_role(draft: Draft, statement: AlterRole) -> str:
     role = draft.role(statement.name)
+    for option in statement.options:
+        if isinstance(option.value, tuple):
+            raise unsupported("ALTER ROLE with members", position=option.at + 1)
     is_own_password = role.oid == draft.context.role.oid and all(each.name == "password" for each in statement.options)
     if not is_own_password:
         _require_createrole(draft, "permission denied")
@@ -61,15 +66,40 @@ def alter_role_setting(draft: Draft, statement: AlterRoleSetting) -> str:
     if not statement.name.name:
         raise unsupported("ALTER ROLE ALL", position=statement.at + 1)
     role = draft.role(statement.name)
+    _spare_superuser(draft, role, "alter")
     if role.oid != draft.context.role.oid:
         _require_createrole(draft, "permission denied")
     others = tuple(each for each in role.settings if each[0] != statement.parameter)
     if not statement.parameter:
         others = ()
     elif statement.values is not None:
-        others = (*others, (statement.parameter, ", ".join(statement.values)))
+        others = (*others, (statement.parameter, _setting(draft, statement.parameter, statement.values)))
     draft.put(replace(role, settings=others))
     return "ALTER ROLE"
+
+
+def _setting(draft: Draft, name: str, values: tuple[str, ...]) -> str:
+    """As a client would have it in its startup message. Raises as SET does."""
+    if name.lower() == "session_authorization":
+        raise unsupported("session_authorization as a parameter of a role")
+    changed = NOTHING_SET.changed(name, values, superuser="s" in draft.context.role.attributes)
+    return (changed.value(name) or "") if name.lower() == "search_path" else ", ".join(values)
+
+
+def role_to_rename(draft: Draft, name: RoleName) -> Role:
+    """Raises unless who asks may give it another name."""
+    role = draft.role(name)
+    for which, own in (("session", draft.context.session_role), ("current", draft.context.role)):
+        if own is not None and own.oid == role.oid:
+            raise SqlError("0A000", f"{which} user cannot be renamed")
+    _spare_superuser(draft, role, "rename")
+    _require_createrole(draft, "permission denied to rename role")
+    return role
+
+
+def _spare_superuser(draft: Draft, role: Role, verb: str) -> None:
+    if "s" in role.attributes and "s" not in draft.context.role.attributes:
+        raise SqlError("42501", f"must be superuser to {verb} superusers")
 
 
 def grant_role(draft: Draft, statement: GrantRole) -> str:
@@ -101,8 +131,7 @@ def drop_roles(draft: Draft, statement: Drop) -> None:
             continue
         if role.oid in (draft.context.role.oid, (draft.context.session_role or draft.context.role).oid):
             raise SqlError("55006", "current user cannot be dropped")
-        if "s" in role.attributes and "s" not in draft.context.role.attributes:
-            raise SqlError("42501", "must be superuser to drop superusers")
+        _spare_superuser(draft, role, "drop")
         if lines := _depending(draft, role):
             what = f'role "{name}" cannot be dropped because some objects depend on it'
             raise SqlError("2BP01", what, detail="\n".join(lines))
@@ -147,6 +176,8 @@ def _with_options(draft: Draft, role: Role, options: Iterable[RoleOption]) -> Ro
         elif option.name == "password":
             verifier = draft.context.make_verifier(option.value) if isinstance(option.value, str) else ""
             role = replace(role, password=verifier)
+        elif option.name == "admin":
+            raise unsupported("ADMIN OPTION", position=option.at + 1)
         elif option.name == "valid until" and option.value != "infinity":
             raise unsupported("VALID UNTIL", position=option.at + 1)
         elif option.name == "connection limit" and option.value != -1:

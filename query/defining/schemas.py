@@ -18,10 +18,13 @@ SAME_AS_HERE = {
     "lc_ctype": {"c", "posix", "c.utf-8", "c.utf8"},
     "locale": {"c", "posix", "c.utf-8", "c.utf8"},
     "template": {"template0", "template1"},
+    "connection limit": {"-1"},
+    "allow_connections": {"true", "on", "1"},
+    "is_template": {"false", "off", "0"},
 }
 """What can be asked of a new database, and is so in any case."""
 
-WITHOUT_MEANING = frozenset({"tablespace", "strategy", "connection limit", "allow_connections", "is_template", "oid"})
+WITHOUT_MEANING = frozenset({"tablespace", "strategy", "oid"})
 
 
 def create_schema(draft: Draft, statement: CreateSchema) -> str:
@@ -62,6 +65,8 @@ def create_database(draft: Draft, statement: CreateDatabase) -> str:
             raise SqlError("42601", f'option "{option}" not recognized', position=statement.at + 1)
     if not {"s", "d"} & set(draft.context.role.attributes):
         raise SqlError("42501", "permission denied to create database")
+    if not is_member(draft.catalog, draft.context.role, owner):
+        raise SqlError("42501", f'must be member of role "{owner.name}"')
     if draft.catalog.database(statement.name) is not None:
         raise SqlError("42P04", f'database "{statement.name}" already exists')
     database = Database(draft.context.new_number(), statement.name, owner.oid)

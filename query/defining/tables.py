@@ -31,6 +31,7 @@ from query.parse import tree
 from query.parse.definition_tree import CreateTable, CreateTableAs
 from query.parse.statement import parse_expression
 from query.parse.table_tree import CheckClause, ColumnClause, KeyClause, LikeClause, Names, ReferenceClause
+from query.privileges import require
 from query.types import TEXT, UNKNOWN
 
 PARAMETERS = frozenset(
@@ -139,6 +140,7 @@ def check_identity(type_: int) -> None:
 def _like(draft: Draft, table: Table, clause: LikeClause) -> Table:
     """The columns of another table, and what else was asked for."""
     source = draft.table(clause.table, clause.at)
+    require(draft.catalog, draft.context.role, source, "r")
     including = clause.including
     for theirs in source.columns:
         if not theirs.is_visible:

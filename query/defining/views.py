@@ -26,10 +26,9 @@ def create_view(draft: Draft, statement: CreateView) -> str:
     if statement.check_option:
         raise unsupported("WITH CHECK OPTION", position=statement.at + 1)
     for parameter in statement.parameters:
-        if parameter in ("check_option", "security_invoker"):
+        if parameter in ("check_option", "security_barrier", "security_invoker"):
             raise unsupported(f"a view with {parameter}", position=statement.at + 1)
-        if parameter != "security_barrier":
-            raise SqlError("22023", f'unrecognized parameter "{parameter}"')
+        raise SqlError("22023", f'unrecognized parameter "{parameter}"')
     if isinstance(statement.query.body, tree.Select) and statement.query.body.into:
         raise SqlError("42601", "views must not contain SELECT INTO")
     columns = _columns(draft, statement)

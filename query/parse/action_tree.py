@@ -26,6 +26,7 @@ class SetType:
     type: TypeName
     using: Expression | None
     at: int
+    collation: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -173,9 +173,8 @@ class Altering(Creating):
         at = self.next.at
         if self.take("set", "data", "type") or self.take("type"):
             type_ = self.type_name()
-            if self.take("collate"):
-                self.names()
-            return SetType(column, type_, self.expression() if self.take("using") else None, at)
+            collation = self.names() if self.take("collate") else ()
+            return SetType(column, type_, self.expression() if self.take("using") else None, at, collation)
         if self.take("set", "default"):
             return SetDefault(column, self.expression())
         if self.take("drop", "default"):

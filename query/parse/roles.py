@@ -136,8 +136,8 @@ class Roles(Parameters):
         roles = self.role_names()
         if not revoke:
             grant_option = self.take("with", "grant", "option")
-        if self.take("granted", "by"):
-            self.role_name()
+        if self.take("granted", "by") and self.role_name() != RoleName("current_user", True):
+            raise unsupported("GRANTED BY other than CURRENT_USER", position=at + 1)
         cascade = revoke and self.one_of("cascade", "restrict") == "cascade"
         return Grant(privileges, kind, objects, roles, at, revoke, grant_option, cascade, tuple(arguments))
 

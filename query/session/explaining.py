@@ -20,6 +20,7 @@ from query.parse import tree
 from query.parse.statement import Statement, parse
 from query.parse.written_queries import written
 from query.plan_texts import FORMATS, Step, lines
+from query.privileges import require_all
 from query.session import statements
 from query.types import JSON, TEXT
 
@@ -73,7 +74,9 @@ def _steps(
     explained: tree.Query | tree.Insert | tree.Update | tree.Delete,
     types: Sequence[int],
 ) -> list[Step]:
-    plan = make_plan(explained, types, transaction.catalog, state.place(transaction.catalog))
+    place = state.place(transaction.catalog)
+    plan = make_plan(explained, types, transaction.catalog, place)
+    require_all(transaction.catalog, place.role, plan.privileges)
     found = plan.read or plan.change
     assert found is not None, "it reads or it changes"
     connection = state.tools.connection

@@ -6,6 +6,7 @@ Source: PostgreSQL 15, `variable.c` (check_role, check_session_authorization).
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 
 from query.catalog import Catalog
 from query.definitions import Role
@@ -59,11 +60,26 @@ def parameters_at_start(catalog: Catalog, user: Role, options: Mapping[str, str]
     Raises:
         SqlError: One of them cannot be set, or not by this user.
     """
-    found = started({}, options, superuser=is_superuser(user)).told({SESSION: user.name})
+    found = started(options, superuser=is_superuser(user))
+    if user.settings:  # who has set these was allowed to
+        found = started(_settings_of(catalog, user), options)
+    found = found.told({SESSION: user.name})
     for name, value in options.items():
         if name.lower() in (ROLE, SESSION):  # a client may come as whom it could become later, and as nobody else
             check_role(found, catalog, user.name, name.lower(), value)
     return told_who(found, catalog)
+
+
+def _settings_of(catalog: Catalog, user: Role) -> dict[str, str]:
+    """Those of ALTER ROLE … SET. One that cannot be had any more keeps nobody out."""
+    found = {}
+    for name, value in user.settings:
+        with suppress(SqlError):
+            alone = started({name: value}).told({SESSION: user.name})
+            if name.lower() in (ROLE, SESSION):
+                check_role(alone, catalog, user.name, name.lower(), value)
+            found[name] = value
+    return found
 
 
 def told_who(parameters: Parameters, catalog: Catalog, *, local: bool = False) -> Parameters:

@@ -86,6 +86,7 @@ class SessionState:
         self.connection = connection
         self.database = database
         self.user = user.name
+        self._login: int | None = user.oid  # its name may become another role's
         self.process_number = number
         self.standing = Standing.IDLE
         self.notices: list[Notice] = []
@@ -179,8 +180,8 @@ class SessionState:
         """Where statements are understood now; the same object for as long as it is equal."""
         if catalog is self._place_in and self._known_place is not None:
             return self._known_place
-        role = catalog.role(self.bearings.role)
-        if role is None:
+        role, login = catalog.role(self.bearings.role), catalog.role(self.user)
+        if role is None or (login is not None and self._login not in (None, login.oid)):
             raise SqlError("28000", "this session's role is gone")
         has_own = catalog.schema(self.database, PG_TEMP) is not None
         path = self.bearings.search_path

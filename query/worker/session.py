@@ -97,6 +97,7 @@ class ActingState(SessionState):
         Args:
             claim, borrow: For the transaction that follows.
         """
+        self._login = None  # the session that asks has looked
         self.borrowed.borrow = borrow
         self.calls.forget()
         self._asker, self._claim_rows, self.user = asker, claim, asker.user

@@ -84,3 +84,11 @@ async def test_of_two_that_do_not_fit_the_later_is_refused(tmp_path: Path, both:
     await run(here, f"{SETUP}; BEGIN; {slow}")
     await say(there, quick)
     assert await refusal(here, "COMMIT") == "40001"
+
+
+async def test_a_session_does_not_become_the_next_role_of_its_name(tmp_path: Path) -> None:
+    (owner,) = await sessions_at(tmp_path, 1)
+    await run(owner, f"{SETUP}; CREATE ROLE eve LOGIN")
+    eve = await owner.state.shared.begin("eve", "freecloud", {})
+    await run(owner, "DROP ROLE eve; CREATE ROLE eve SUPERUSER")
+    assert await refusal(eve, "TABLE t") == "28000"

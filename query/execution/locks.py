@@ -177,8 +177,9 @@ class RowLocks:
         finally:
             holder.waits_for = None
 
-    def release(self, holder: Holder, *, kept: int = 0) -> None:
+    def release(self, holder: Holder, *, kept: int | None = None) -> None:
         """Its transaction has ended, or has gone back to where `Holder.save` gave this number."""
+        has_ended, kept = kept is None, kept or 0
         with self._lock:
             holder.times_let_go += 1
             for row, before in reversed(holder.noted[holder.marks[kept] :]):
@@ -194,7 +195,10 @@ class RowLocks:
             if not kept:
                 self._large.pop(holder, None)
                 self._keyed.discard(holder)
+            if has_ended:
                 self.tables.release(holder)
+            else:
+                self.tables.go_back(holder)
         if holder.ended is not None:
             holder.ended.set()
             holder.ended = None

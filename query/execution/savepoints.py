@@ -23,6 +23,7 @@ class Savepoint:
     objects: dict[int, Object | None]
     restarts: dict[int, OwnSequences]
     parameters: Parameters
+    reads: dict[int, int]  # see `Transaction.lock`
 
 
 def place_of(name: str, savepoints: Sequence[Savepoint]) -> int:

@@ -35,6 +35,16 @@ EXCLUDED = {
 """Of each mode those that nobody else may have meanwhile (table 13.2)."""
 
 
+def has_rows_of(holder: Holder, table: int) -> bool:
+    """Whether it has locked some: then whoever wants the whole table waits for it."""
+    return any(whose == table for layer in holder.layers for whose, _ in list(layer))
+
+
+def _mark(table: int, mode: str) -> tuple[int, int]:
+    """Stands for a table's lock among a holder's rows, and so goes with the same savepoint as they do."""
+    return -table, MODES.index(mode)
+
+
 class TableLocks:
     """Those of one process."""
 
@@ -64,7 +74,7 @@ class TableLocks:
 
     def take(self, holder: Holder, table: int, mode: str) -> Holder | None:
         """Lock a table, or tell who has it in a mode that excludes this one."""
-        if mode == WRITING and table not in self._modes.get(holder, ()):
+        if mode == WRITING and table not in self._modes.get(holder, ()) and not has_rows_of(holder, table):
             for other, closed in self._closing.items():
                 if closed == table and other is not holder:
                     return other
@@ -74,7 +84,17 @@ class TableLocks:
         self._modes.setdefault(holder, {}).setdefault(table, set()).add(mode)
         if mode != WRITING:
             self._lockers.add(holder)
+            holder.layers[-1][_mark(table, mode)] = set()
         return None
+
+    def go_back(self, holder: Holder) -> None:
+        """It has let go of the rows behind a savepoint; a writer it stays."""
+        if holder in self._lockers:
+            marks, tables = {mark for layer in holder.layers for mark in layer}, self._modes[holder]
+            for table, modes in tables.items():
+                tables[table] = {mode for mode in modes if mode == WRITING or _mark(table, mode) in marks}
+            if all(modes <= {WRITING} for modes in tables.values()):
+                self._lockers.discard(holder)
 
     def release(self, holder: Holder) -> None:
         """Its transaction has ended."""

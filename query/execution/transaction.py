@@ -187,7 +187,7 @@ class Transaction:
 
     def let_go(self) -> None:
         """It has failed: nobody has to wait for what can only be rolled back."""
-        self.tools.locks.release(self.holder, kept=self.savepoints[-1].locks if self.savepoints else 0)
+        self.tools.locks.release(self.holder, kept=self.savepoints[-1].locks if self.savepoints else None)
 
     # --- sequences --------------------------------------------------------------------------------------------
 
@@ -290,6 +290,8 @@ class Transaction:
                 self._again(version)
                 await self.fetch_values(error.sequence, taken)
                 continue
+            for each in found if other is None and self.tools.locks.tables else ():  # by a cascade, or locked since
+                other = other or self.tools.locks.take_table(self.holder, each.table.oid, WRITING)
             for each in found if other is None else ():
                 if other is None and each.numbers:
                     rows = {each.table.oid: each.numbers}
@@ -364,8 +366,8 @@ class Transaction:
     def save(self, name: str, parameters: Parameters) -> None:
         """SAVEPOINT."""
         version, objects, restarts = self.tools.overlay.version, dict(self._objects), dict(self.restarts)
-        locks = self.holder.save()
-        self.savepoints.append(Savepoint(name, version, locks, self.catalog, objects, restarts, parameters))
+        locks, reads = self.holder.save(), dict(self._reads)
+        self.savepoints.append(Savepoint(name, version, locks, self.catalog, objects, restarts, parameters, reads))
 
     def release(self, name: str) -> None:
         """RELEASE, with all behind it."""
@@ -379,6 +381,8 @@ class Transaction:
         del self.savepoints[place + 1 :]
         self.tools.overlay.undo(found.version)
         self.tools.locks.release(self.holder, kept=found.locks)
+        if self.isolation != SERIALIZABLE:  # there what was read stays read
+            self._reads = dict(found.reads)
         changed, self._objects, self.restarts = self._objects, dict(found.objects), dict(found.restarts)
         is_old = found.catalog.version != self.stored.version
         self.catalog = self._with_own(self.tools.temporary.over(self.stored)) if is_old else found.catalog

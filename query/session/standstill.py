@@ -18,6 +18,7 @@ from query.defining.planned import Planned, Verify
 from query.definitions import Table
 from query.execution.holders import Holder
 from query.execution.proposing import COMMIT_S
+from query.execution.table_locks import has_rows_of
 from query.store.entries import SQL, Commit
 
 if TYPE_CHECKING:
@@ -56,7 +57,7 @@ def _writers(state: SessionState, table: int) -> Iterator[Holder]:
     """As long as nobody has locked a table they do not say so themselves."""
     for other in (session.state for session in state.shared.known.values()):
         transaction = other.transaction or other.committing
-        if transaction is not None and other.standing is not Standing.FAILED:
-            has_rows = any(whose == table for layer in transaction.holder.layers for whose, _ in list(layer))
+        if transaction is not None and (transaction.savepoints or other.standing is not Standing.FAILED):
+            has_rows = has_rows_of(transaction.holder, table)
             if has_rows or other.tools.overlay.has_written(table):
                 yield transaction.holder

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from query.session.session import SqlSession
 from tests.unit.query.clients import refusal, say, sessions_at
@@ -92,3 +93,51 @@ async def test_a_session_does_not_become_the_next_role_of_its_name(tmp_path: Pat
     eve = await owner.state.shared.begin("eve", "freecloud", {})
     await run(owner, "DROP ROLE eve; CREATE ROLE eve SUPERUSER")
     assert await refusal(eve, "TABLE t") == "28000"
+
+
+async def test_a_cascade_waits_for_a_locked_table(tmp_path: Path) -> None:
+    locking, deleting = await sessions_at(tmp_path, 2)
+    await run(locking, "CREATE TABLE p (i int PRIMARY KEY); CREATE TABLE c (i int REFERENCES p ON DELETE CASCADE)")
+    await run(locking, "INSERT INTO p VALUES (1); INSERT INTO c VALUES (1); BEGIN; ALTER TABLE c ADD CHECK (i > 0)")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run, deleting, "DELETE FROM p")
+        await waits(deleting)
+        await say(locking, "COMMIT")
+    assert await say(locking, "TABLE c") == []
+
+
+async def test_who_has_locked_a_row_meanwhile_may_change_it(tmp_path: Path) -> None:
+    early, defining, late = await sessions_at(tmp_path, 3)
+    await run(early, f"{SETUP}; BEGIN; INSERT INTO t VALUES (2, 2)")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run, defining, BY_THE_ROWS[0])
+        await waits(defining)
+        await run(late, "BEGIN; SELECT * FROM t FOR UPDATE")
+        await say(early, "COMMIT")
+        await run(late, "UPDATE t SET j = 7 WHERE i = 1; COMMIT")
+    assert await say(early, "SELECT j FROM t ORDER BY i") == [("7",), ("2",)]
+
+
+async def test_it_waits_for_a_failed_writer_who_has_a_savepoint(tmp_path: Path) -> None:
+    early, defining = await sessions_at(tmp_path, 2)
+    await run(early, f"{SETUP}; BEGIN; INSERT INTO t VALUES (2, 2); SAVEPOINT s")
+    assert await refusal(early, "SELECT 1 / 0") == "22012"
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run, defining, BY_THE_ROWS[0])
+        await waits(defining)
+        await say(early, "ROLLBACK TO s")
+        await trio.testing.wait_all_tasks_blocked()
+        await waits(defining)
+        await say(early, "COMMIT")
+    assert await say(early, "SELECT j FROM t ORDER BY i") == [("1",), ("2",)]
+
+
+async def test_the_lock_of_a_table_goes_with_its_savepoint(tmp_path: Path) -> None:
+    one, other = await sessions_at(tmp_path, 2)
+    await run(one, f"{SETUP}; BEGIN; SAVEPOINT a; SAVEPOINT b; {BY_THE_ROWS[1]}; RELEASE b; SAVEPOINT c; ROLLBACK TO c")
+    with trio.fail_after(20):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run, other, "INSERT INTO t VALUES (2, 2)")
+            await waits(other)
+            await say(one, "ROLLBACK TO a")
+    await run(one, "INSERT INTO t VALUES (3, 3); COMMIT")

@@ -118,6 +118,8 @@ class Rules:
         """
         live = places_of(table)
         for oid, name, numbers, where in self._unique(table, rows):
+            if conflict is not None:
+                self._timing.found_free.add(name)
             if touched is not None and touched.isdisjoint(numbers) and not where:
                 continue
             if len(rows) >= WORTH_AN_INDEX:

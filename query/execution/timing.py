@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from query.definitions import ForeignKey, Key
+from query.errors import SqlError
 from query.types import Value
 
 Reference = tuple[ForeignKey, tuple[Value, ...]]
@@ -20,6 +21,14 @@ class Timing:
         """During a COPY, which is many statements here: what its rows refer to in their table, and may still come."""
         self.put_off: dict[tuple[int, bool], dict[tuple[Value, ...], None]] = {}
         """Keys in temporary tables that the commit looks at: by constraint, and whether they went rather than came."""
+        self.found_free: set[str] = set()
+        """Names of the unique keys that a statement with ON CONFLICT has looked at."""
+
+    def as_race(self, refusal: SqlError) -> SqlError:
+        """What to tell of a refused commit: if another node has taken such a key since, another try would see it."""
+        if refusal.sqlstate == "23505" and any(refusal.what.endswith(f'constraint "{n}"') for n in self.found_free):
+            return SqlError("40001", "could not serialize access due to concurrent update", detail=refusal.detail)
+        return refusal
 
     def is_deferred(self, constraint: Key | ForeignKey) -> bool:
         """Whether the rows may break it until the transaction is committed."""
@@ -30,6 +39,8 @@ class Timing:
 
     def set(self, constraints: Iterable[int] | None, *, deferred: bool) -> None:
         """SET CONSTRAINTS, of these or (None) of all."""
+        if deferred:
+            self.found_free.clear()  # it may break them itself from now on
         if constraints is None:
             self._all = deferred
             self._each.clear()

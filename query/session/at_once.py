@@ -253,7 +253,7 @@ def _agreed(
         logger.exception("a transaction has not come to its end")
         is_committed, told = False, SqlError("XX000", "internal error", hint="The log of this node has more.")
     if isinstance(told, FreecloudError) and not (is_alone and told.stable_code == "sql.40001"):
-        state.untold = told
+        state.untold = transaction.timing.as_race(told) if isinstance(told, SqlError) else told
     tell(tag if is_committed else None)
 
 

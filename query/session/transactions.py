@@ -167,7 +167,7 @@ async def finish(state: SessionState) -> None:
             await (held or transaction).commit()
         except SqlError as error:
             state.fit_for_client(error, transaction.catalog)
-            raise
+            raise transaction.timing.as_race(error) from None
         if transaction.catalog is not transaction.stored:
             state.stored_catalog()  # so that all sessions here know at once
     _end_alone(state, is_kept=True)

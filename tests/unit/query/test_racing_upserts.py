@@ -1,0 +1,33 @@
+"""ON CONFLICT, while another node takes the same key."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from query.errors import SqlError
+from tests.unit.query.clients import ask, say, sessions_at
+
+TABLE = "CREATE TABLE t (i int PRIMARY KEY, n int)"
+UPSERT = "INSERT INTO t VALUES ({}, 1) ON CONFLICT (i) DO UPDATE SET n = t.n + 1"
+
+
+async def test_a_block_is_told_to_begin_again(tmp_path: Path) -> None:
+    here, there = await sessions_at(tmp_path, 1, 1)
+    for text in (TABLE, "BEGIN", UPSERT.format(1)):
+        await say(here, text)
+    await say(there, UPSERT.format(1))
+    with pytest.raises(SqlError, match="could not serialize"):
+        await ask(here, await here.prepare("COMMIT", ()))
+
+
+async def test_a_statement_by_itself_is_tried_again(tmp_path: Path) -> None:
+    sessions = await sessions_at(tmp_path, 1, 1, 1)
+    await say(sessions[0], TABLE)
+    for key in range(10):
+        async with trio.open_nursery() as nursery:
+            for session in sessions:
+                nursery.start_soon(say, session, UPSERT.format(key))
+    assert await say(sessions[0], "SELECT n FROM t") == [(3,)] * 10

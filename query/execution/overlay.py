@@ -144,13 +144,33 @@ class Overlay:
         if known is not None and (known.table is table or known.table == table):
             return
         if known is None:
-            self._create(table)
+            self._create(table, _types_of(table))
         else:
             self._altered.add(table.oid)
-            for column in table.columns[len(known.table.columns) :]:
-                added = f"c{column.number} {stored_type(column)}"
-                self._sqlite.execute(f"ALTER TABLE temp.x{table.oid} ADD COLUMN {added}")
+            self._fit(table)
         self._view(Shown(table, base, known.emptied if known is not None else 0))
+
+    def _fit(self, table: Table) -> None:
+        """Have the temporary table hold rows of this definition beside those of earlier ones, which may come back.
+
+        It keeps columns that were rolled back. One with values of two types is ANY: else SQLite makes 7 of '007'.
+        """
+        name, run = f"x{table.oid}", self._sqlite.execute
+        types = {str(row[1]): str(row[2]) for row in run(f"PRAGMA temp.table_info({name})") if str(row[1])[0] == "c"}
+        mixed = {}
+        for column, wanted in _types_of(table).items():
+            if column not in types:
+                run(f"ALTER TABLE temp.{name} ADD COLUMN {column} {wanted}")
+                types[column] = wanted
+            elif types[column] not in (wanted, "ANY"):
+                mixed[column] = "ANY"
+        if mixed:
+            rows = run(f"SELECT * FROM temp.{name}").fetchall()
+            with self._sqlite:
+                run(f"DROP TABLE temp.{name}")
+                self._create(table, types | mixed)
+                if rows:
+                    self._sqlite.executemany(f"INSERT INTO temp.{name} VALUES ({', '.join('?' * len(rows[0]))})", rows)
 
     def _view(self, shown: Shown) -> None:
         oid = shown.table.oid
@@ -162,9 +182,9 @@ class Overlay:
         self._sqlite.execute(f"CREATE TEMP VIEW t{oid} AS {rows}")
         self._shown[oid] = shown
 
-    def _create(self, table: Table) -> None:
+    def _create(self, table: Table, types: Mapping[str, str]) -> None:
         """What a statement that began anew has left behind is used again."""
-        columns = "".join(f", c{column.number} {stored_type(column)}" for column in table.columns)
+        columns = "".join(f", {column} {type_}" for column, type_ in types.items())
         self._sqlite.execute(
             f"""CREATE TEMP TABLE IF NOT EXISTS x{table.oid} (_n INTEGER PRIMARY KEY, _id INTEGER, _stamp INTEGER,
                 _made INTEGER, _over INTEGER, _gone INTEGER{columns}) STRICT"""
@@ -338,6 +358,10 @@ class Overlay:
 def tables_of(text: str) -> frozenset[int]:
     """The stored tables that a statement speaks of."""
     return frozenset(map(int, _TABLES.findall(text)))
+
+
+def _types_of(table: Table) -> dict[str, str]:
+    return {f"c{column.number}": stored_type(column) for column in table.columns}
 
 
 def _base_rows(table: Table, base: Table) -> str:

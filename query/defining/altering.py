@@ -14,6 +14,7 @@ from query.defining.constraints import add_constraint, no_nulls, verify
 from query.defining.dependencies import Thing, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.names import constraint_names
+from query.defining.planned import Fill
 from query.defining.renaming import check_new_name, rename, rename_column, rename_constraint, set_owner, set_schema
 from query.defining.roles import role_to_rename
 from query.defining.sequences import sequence_for, sequences_of, with_options
@@ -43,6 +44,7 @@ from query.parse.action_tree import (
 )
 from query.parse.definition_tree import Alter
 from query.parse.table_tree import RoleName
+from query.parse.tree import Update
 
 
 def alter(draft: Draft, statement: Alter) -> str:
@@ -81,7 +83,7 @@ def _alter_key(draft: Draft, table: Table, key: Key, statement: Alter) -> None:
 def _pass(action: Action) -> int:
     """What is dropped goes first, and constraints are added to columns that are there."""
     match action:
-        case DropColumn() | DropConstraint():
+        case DropColumn() | DropConstraint() | DropExpression() | DropIdentity() | SetDefault(default=None):
             return 0
         case SetType():
             return 1
@@ -193,11 +195,21 @@ def _add_column(draft: Draft, table: Table, action: AddColumn) -> None:
     draft.put(changed)
     column = changed.columns[-1]
     if column.default or column.identity or column.generated:
-        draft.steps.append(fill_with_default(draft, changed, column.name))
+        _fill_together(draft, fill_with_default(draft, changed, column.name))
     elif column.not_null:
         draft.steps.append(no_nulls(draft, changed, column))
     for constraint in clause.constraints:
         changed = add_constraint(draft, changed, constraint, has_rows=True)
+
+
+def _fill_together(draft: Draft, fill: Fill) -> None:
+    """All new columns by one UPDATE: a row that has only some of them may break the rules of the others."""
+    assert isinstance(fill.statement, Update), "the rows are there"
+    for place, step in enumerate(draft.steps):
+        if isinstance(step, Fill) and isinstance(first := step.statement, Update):
+            draft.steps[place] = Fill(replace(first, assignments=first.assignments + fill.statement.assignments))
+            return
+    draft.steps.append(fill)
 
 
 def _drop_column(draft: Draft, table: Table, action: DropColumn) -> None:

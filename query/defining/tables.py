@@ -209,6 +209,7 @@ def create_table_as(draft: Draft, statement: CreateTableAs) -> str:
 def fill_with_default(draft: Draft, table: Table, name: str) -> Fill:
     """Has a new column get its default in the rows that are there."""
     column = column_named(table, name)
-    assignment = tree.Assignment((column.name,), tree.Default(0), 0)
+    value = parse_expression(column.default) if column.default else tree.Default(0)  # the statement may set another
+    assignment = tree.Assignment((column.name,), value, 0)
     schema = draft.catalog.schema_of(table).name
     return Fill(tree.Update((schema, table.name), "", (assignment,), (), None, (), 0))

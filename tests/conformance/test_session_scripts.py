@@ -24,7 +24,7 @@ ROWS_AT_ONCE = 1000
 
 def asked(connection: psycopg.Connection, text: str) -> object:
     try:
-        cursor = connection.execute(text)
+        cursor = connection.execute(text, prepare=False)
         found = cursor.pgresult
         assert found is not None, "there is an answer"
         cells = [[found.get_value(row, column) for column in range(found.nfields)] for row in range(found.ntuples)]

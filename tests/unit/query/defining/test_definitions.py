@@ -47,7 +47,7 @@ def test_a_new_column_with_a_default_is_filled_and_one_without_is_verified(defin
     definer.run("create table t (a int)")
     (fill,) = definer.run("alter table t add b int default 5").steps
     assert isinstance(fill, Fill)
-    assert written(fill.statement).split() == ["UPDATE", "public.t", "SET", "b", "=", "DEFAULT"]
+    assert written(fill.statement).split() == ["UPDATE", "public.t", "SET", "b", "=", "5"]
     (verify,) = definer.run("alter table t add c int not null").steps
     assert isinstance(verify, Verify)
     assert verify.refusal.sqlstate == "23502"

@@ -27,7 +27,7 @@ class Timing:
     def as_race(self, refusal: SqlError) -> SqlError:
         """What to tell of a refused commit: if another node has taken such a key since, another try would see it."""
         if refusal.sqlstate == "23505" and any(refusal.what.endswith(f'constraint "{n}"') for n in self.found_free):
-            return SqlError("40001", "could not serialize access due to concurrent update", detail=refusal.detail)
+            return SqlError("40001", "could not serialize access due to concurrent update")
         return refusal
 
     def is_deferred(self, constraint: Key | ForeignKey) -> bool:

@@ -65,8 +65,8 @@ class Rpc:
             return
 
         call = (source, message.life, message.number)
-        if call in self._served:
-            return
+        if call in self._served or self._world.called.setdefault(call, self._host) is not self._host:
+            return  # a link ends at one machine, also while a copy of it runs
         self._served.add(call)
 
         def answer(response: object) -> None:

@@ -53,6 +53,7 @@ FINDINGS = {
     1_011_707: "segments that a snapshot from elsewhere has freed",
     1_012_778: "a snapshot in place of entries that were there",
     2_002_003: "a check of tables that were still being fetched",
+    2_010_346: "one call that the network gave to both of two copies",
 }
 
 

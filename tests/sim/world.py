@@ -56,6 +56,7 @@ class World:
         self.hosts: dict[str, Host] = {}
         self.copies: dict[str, Host] = {}  # second machines that run from a copy of a host's home
         self._copied: Counter[str] = Counter()  # how often each host's home was begun to run elsewhere
+        self.called: dict[tuple[str, int, int], Host] = {}  # whom each call has reached; see `Rpc`
         self._places = 1
         self.suspects: set[str] = set()  # hosts whose memory may be less than what they once promised
         self.operators = 0  # people at work on something that has to be finished before the calm

@@ -25,7 +25,7 @@ class Observer:
         self._core = core
         self._rng = rng
         self._committed = 0  # what the peers said is committed, as far as it was copied
-        self.puller = Puller(core.mesh_id, core.group, core.log.epoch, position=core.position, rng=rng)
+        self.puller = Puller(core.mesh_id, core.group, epoch=lambda: core.log.epoch, position=core.position, rng=rng)
 
     def answered(self, number: int, answer: PullAnswer | Piece, *, observing: bool) -> bool:
         """A peer answered.
@@ -53,7 +53,6 @@ class Observer:
         log = core.log.mirror
         if self._committed > core.machine.applied:
             core.apply(log.entries(core.machine.applied + 1, min(self._committed, log.last)))
-        self.puller.epoch = core.log.epoch
         self.puller.go_on(core.now)
 
     def is_called_by(self, envelope: Envelope) -> bool:

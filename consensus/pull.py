@@ -114,16 +114,23 @@ class Puller:
     Args:
         mesh_id: Whose ledger.
         group: Which group.
+        epoch: The one that the log is in by now. Who names an older one may be told to give up his log.
         position: Index and term of the last entry here that is durable and committed.
         rng: For jitter and for whom to ask first.
     """
 
     def __init__(
-        self, mesh_id: MeshId, group: int, epoch: int, *, position: Callable[[], tuple[int, int]], rng: random.Random
+        self,
+        mesh_id: MeshId,
+        group: int,
+        *,
+        epoch: Callable[[], int],
+        position: Callable[[], tuple[int, int]],
+        rng: random.Random,
     ) -> None:
         self.mesh_id = mesh_id
         self._group = group
-        self.epoch = epoch
+        self._epoch = epoch
         self._position = position
         self._rng = rng
         self._sources: list[NodeId] = []
@@ -289,9 +296,9 @@ class Puller:
         if self._pieces is not None:
             wait_s = 0.0
             at = self._meta.index if self._meta is not None else 0
-            request = PieceRequest(self.mesh_id, self._group, self.epoch, at, len(self._pieces))
+            request = PieceRequest(self.mesh_id, self._group, self._epoch(), at, len(self._pieces))
         else:
-            request = PullRequest(self.mesh_id, self._group, self.epoch, index, term, int(wait_s * 1000))
+            request = PullRequest(self.mesh_id, self._group, self._epoch(), index, term, int(wait_s * 1000))
         self._last = self._sources[0]
         self._asked = self._due = Pull(self._number, self._sources[0], request, wait_s + ANSWER_S)
         self._answer_until = now + wait_s + ANSWER_S

@@ -42,7 +42,7 @@ def asked(puller: Puller, now: float) -> Pull:
 
 
 def running(*sources: NodeId) -> Puller:
-    puller = Puller(MESH, 0, 1, position=lambda: (4, 1), rng=random.Random(1))
+    puller = Puller(MESH, 0, epoch=lambda: 1, position=lambda: (4, 1), rng=random.Random(1))
     puller.set_sources(sources, 0.0)
     puller.start(0.0)
     return puller

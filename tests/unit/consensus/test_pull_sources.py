@@ -18,7 +18,7 @@ def answer(heard_s_ago: float) -> PullAnswer:
 
 
 def puller() -> Puller:
-    made = Puller(MeshId("m"), 0, 1, position=lambda: (7, 1), rng=random.Random(1))
+    made = Puller(MeshId("m"), 0, epoch=lambda: 1, position=lambda: (7, 1), rng=random.Random(1))
     made.set_sources([A, B, C], 0.0)
     made.start(0.0)
     return made
@@ -73,7 +73,7 @@ def test_when_all_are_out_of_touch_they_are_asked_in_turn_without_haste() -> Non
 def test_who_looks_for_a_newer_epoch_asks_every_source_however_stale_their_answers() -> None:
     """Two survivors of a lost majority asked each other for ever, and never the third that had opened the epoch."""
     for sources in ([A, B], [A, B, C]):
-        machine = Puller(MeshId("m"), 0, 1, position=lambda: (7, 1), rng=random.Random(1))
+        machine = Puller(MeshId("m"), 0, epoch=lambda: 1, position=lambda: (7, 1), rng=random.Random(1))
         machine.set_sources(sources, 0.0)
         machine.start(0.0, patient=False)
         now, asked = 0.0, []

@@ -6,7 +6,7 @@ committed log from any peer. It changes by itself when the configuration does.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import field
 from enum import Enum
@@ -15,7 +15,7 @@ from typing import Protocol
 from consensus.log_records import GroupWrite
 from consensus.pull import PIECE_BYTES, Pull
 from consensus.raft.config import RaftConfig
-from consensus.raft.messages import Configuration, ReplicaMark, SnapshotMeta
+from consensus.raft.messages import Configuration, LogEntry, ReplicaMark, SnapshotMeta
 from consensus.raft.outputs import Event, Outgoing, RaftStatus, ReadReady, ReadRefused
 from mesh.dataclass import dataclass
 from mesh.names import MeshId, NodeId
@@ -59,6 +59,9 @@ class StateMachine(Protocol):
 
     def advance(self, index: int) -> None:
         """The entry at this index was Raft's own."""
+
+    def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
+        """The restarts that these entries, which are the next, register if they are committed; changes nothing."""
 
     def snapshot(self) -> bytes:
         """The whole state, but for what lies in files of its own (see `parts.StoredPart`)."""

@@ -52,6 +52,7 @@ class Replica:
         self._known_for: Configuration | None = None
         self._settled_at = -1  # where the state last spoke of members, if Raft knows all that it said
         log = core.log.mirror
+        self._starts_ahead = core.machine.starts_in(log.entries(core.machine.applied + 1, log.last))
         # Whom the observer knew as the leader is hearsay, for the moment until the leader calls here itself.
         core.hear_tell(core.leader, max(core.now - core.heard_at, STALE_S - LOOK_AROUND_S))
         core.leader = None
@@ -290,6 +291,7 @@ class Replica:
             return False
         facts = {node_id: core.facts(node_id) for node_id in members.everyone()}
         known = {node_id: fact.mark for node_id, fact in facts.items() if fact is not None}
+        self._add_starts_ahead(known)
         if core.has_opened_epoch():
             known.pop(core.me, None)  # the ledger may name an older store of it, until it leads and registers its own
         is_news = known != self._known or members != self._known_for
@@ -300,8 +302,25 @@ class Replica:
         may_vote = self._may_vote()
         if may_vote:
             self.raft.allow_votes(core.now)
-        self._settled_at = members_at if may_vote and not is_news and not core.is_stranger() else -1
+        is_settled = may_vote and not (is_news or self._starts_ahead or core.is_stranger())
+        self._settled_at = members_at if is_settled else -1
         return is_news
+
+    def _add_starts_ahead(self, known: dict[NodeId, ReplicaMark]) -> None:
+        """Restarts of peers that were in the log when this replica began count until they are applied or replaced.
+
+        What is committed is noted on the disk a moment later. Who died in that moment would else have forgotten a start
+        that he knew, and take the vote of a machine that was put back to before it.
+        """
+        core = self._core
+        self._starts_ahead = {
+            entry: mark
+            for entry, mark in self._starts_ahead.items()
+            if entry.index > core.machine.applied and core.log.mirror.term_at(entry.index) == entry.term
+        }
+        for mark in self._starts_ahead.values():
+            if mark.node_id != core.me and mark.node_id in known and known[mark.node_id].store_id == mark.store_id:
+                known[mark.node_id] = mark
 
     def _may_vote(self) -> bool:
         """Whether this replica remembers what it promised. A founder is known to nobody yet.

@@ -70,6 +70,7 @@ from consensus.ledger_facts import (
 )
 from consensus.part_batch import PartBatch
 from consensus.parts import CHECK, MovedPart, Part, StoredPart
+from consensus.raft.messages import EntryKind, LogEntry, ReplicaMark
 from consensus.records import (
     ApiToken,
     App,
@@ -204,6 +205,22 @@ class LedgerState:
         self.applied = max(self.applied, index)
         if self._ahead:
             self._look_ahead()
+
+    def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
+        """See `StateMachine.starts_in`; raises as `apply` does."""
+        trial = Facts(self._facts.limits)
+        trial.members.update(self.members)
+        starts = {}
+        for logged in entries:
+            if logged.kind is not EntryKind.NORMAL:
+                continue
+            proposal = LEDGER.decode(logged.payload, Proposal)
+            if isinstance(entry := proposal.entry, RegisterBoot):
+                context = Context(logged.index, logged.term, proposal.time_ms, proposal.proposer)
+                if is_done(apply_members.register_boot(trial, entry, context)):
+                    boot = entry.boot
+                    starts[logged] = ReplicaMark(entry.node_id, boot.store_id, boot.counter, boot.nonce)
+        return starts
 
     @property
     def is_complete(self) -> bool:

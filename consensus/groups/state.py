@@ -6,7 +6,7 @@ the mesh, its leader writes into its own log: whose memory counts (rule T3), and
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager
 
 from consensus.apply_credentials import OLD_SEAL
@@ -16,7 +16,7 @@ from consensus.ledger_entries import LEDGER, ForPart, OpenSession, Proposal, Res
 from consensus.ledger_facts import Context, done, refused
 from consensus.part_batch import PartBatch
 from consensus.parts import CHECK, StoredPart
-from consensus.raft.messages import ReplicaMark, SnapshotMeta, configuration_of
+from consensus.raft.messages import LogEntry, ReplicaMark, SnapshotMeta, configuration_of
 from consensus.records import Session
 from consensus.sessions import answer_without_running, open_in, remember
 from mesh.dataclass import dataclass
@@ -121,6 +121,10 @@ class GroupState:
         result = self._apply_once(proposal, Context(index, term, proposal.time_ms, proposal.proposer))
         self.advance(index)
         return result
+
+    def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
+        """Starts are the ledger's to know."""
+        return {}
 
     def advance(self, index: int) -> None:
         self.applied = max(self.applied, index)

@@ -53,6 +53,7 @@ FINDINGS = {
     1_011_707: "segments that a snapshot from elsewhere has freed",
     1_012_778: "a snapshot in place of entries that were there",
     2_002_003: "a check of tables that were still being fetched",
+    2_006_209: "a start that was applied, and not yet noted as committed",
     2_010_346: "one call that the network gave to both of two copies",
     2_015_225: "a voter that asks in the name of an epoch that it has left",
 }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 
 from consensus.beginnings import founding_write
@@ -12,7 +12,7 @@ from consensus.group import Group
 from consensus.group_effects import GroupConfig, GroupOutput, PeerFact, PeerFacts, Settled, StateMachine
 from consensus.log_store import LogOptions, LogStore
 from consensus.pull import Pull, PullRequest
-from consensus.raft.messages import RAFT, Envelope, ReplicaMark
+from consensus.raft.messages import RAFT, Envelope, LogEntry, ReplicaMark
 from consensus.raft.outputs import Outgoing, ReadReady, ReadRefused, Refusal
 from consensus.snapshot_store import SnapshotStore
 from mesh.errors import DamagedError, FreecloudError
@@ -48,6 +48,9 @@ class Tape:
         self.applied = index
         self.tape.append(payload)
         return b"done:" + payload
+
+    def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
+        return {}
 
     def advance(self, index: int) -> None:
         self.applied = max(self.applied, index)

@@ -16,12 +16,14 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
+from typing import Any, Generic, TypeVar
 
+from consensus.deferred_commits import DeferredCommits
 from consensus.disk import NoSpace, RealDisk
 from consensus.group_effects import Unfinished
 from consensus.ledger_entries import Done, Result, decode_result, encode_result
 from consensus.ledger_facts import Context
+from consensus.part_tables import PartTables, PatientTables
 from consensus.parts import CHECK, ReceivedPart
 from consensus.sqlite_state import SqliteState
 from consensus.state_copies import ReceivedCopy, StateCopy, StateView
@@ -56,27 +58,6 @@ _ANSWER = "SELECT term, result FROM answers WHERE entry = ?"
 _LAST = "SELECT entry, term FROM answers WHERE entry <= ? ORDER BY entry DESC LIMIT 1"
 _NEXT = "SELECT min(entry) FROM answers WHERE entry > ?"
 _FORGET = "DELETE FROM answers WHERE entry <= (SELECT entry FROM answers ORDER BY entry DESC LIMIT 1 OFFSET ?)"
-
-
-class PartTables(Protocol):
-    """What the entries of a part mean. All that it knows is in the state's tables."""
-
-    def run(self, payload: bytes, context: Context) -> Result:
-        """Apply one of its entries, within a batch. A refusal changes nothing."""
-
-
-@runtime_checkable
-class PatientTables(PartTables, Protocol):
-    """Tables that have entries which take long."""
-
-    def takes_long(self, payload: bytes) -> bool:
-        """Whether this one does; `run` is not asked for it then."""
-
-    def steps(self, payload: bytes, context: Context) -> Generator[None, None, Result]:
-        """Apply it bit by bit, in a batch of its own. If it is refused all that was done is taken back."""
-
-    def refuse(self, payload: bytes) -> None:
-        """It was refused, and nothing of it is there; this is what it changes all the same, within another batch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,7 +194,7 @@ class SqlitePart(Generic[TablesT]):
                 raise Unfinished
             if self._patient is not None and payload != CHECK and self._patient.takes_long(payload):
                 return self._go_on(self._patient, payload, context)
-            with self._state.batch():
+            with self._state.batch(can_wait=True):
                 result = Done("") if payload == CHECK else self._tables.run(payload, context)
                 self._note(result, context)
             if payload == CHECK:
@@ -352,6 +333,10 @@ class SqlitePart(Generic[TablesT]):
     @property
     def has_room(self) -> bool:
         return self._disk.free_bytes() > ROOM_BYTES and not self._state.is_overdue
+
+    def deferred_commits(self) -> DeferredCommits:
+        """For whoever knows when the file is read by others; once."""
+        return DeferredCommits(self._state, lambda: self.has_room)
 
     @property
     def is_grown(self) -> bool:

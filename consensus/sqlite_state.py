@@ -21,11 +21,12 @@ from pathlib import Path
 
 import apsw
 
-from consensus.disk import RealDisk
+from consensus.disk import AFTER_A_FAILURE, NoSpace, RealDisk
 from consensus.sealed_sqlite import connect, copy_into, failure, sync, told
 from consensus.state_copies import COPY, ReceivedCopy, StateView
 from consensus.state_head import Head, Tables, bring_up_to_date, create_tables, read_head, write_head
 from consensus.state_settling import LOG, LOG_INDEX, MARK, open_checked, settle, shorten_log
+from mesh.errors import DiskError
 
 SUFFIX = ".state"
 TEMPORARY = ".new"
@@ -70,6 +71,10 @@ class SqliteState:
         self._is_changing = False
         self._doom: BaseException | None = None  # what was raised within a batch of this batch
         self._before = 0, 0, b""  # `applied`, `term` and `note` when it began
+        self._is_deferred = False  # batches have ended, and their transaction is still open
+        self._loss: Exception | None = None  # of such batches: the tables are behind what was answered
+        self.may_defer: Callable[[], bool] = lambda: False
+        """Asked at the end of a batch that can wait. Who says yes has to `flush` soon (`deferred_commits`)."""
         self._changes = 0
         self._logged_pages = 0  # that are not settled; all of the log, if some are not
         self._log_pages = 0
@@ -121,16 +126,20 @@ class SqliteState:
     def view(self) -> StateView:
         """The state as the last batch has left it, for another thread; the writer goes on meanwhile. To be closed soon:
         the log grows."""
+        self.flush()
         self._opened()
         return StateView(self._path, self._key)
 
     # --- changing ---------------------------------------------------------------------------------------------
 
     @contextmanager
-    def batch(self) -> Iterator[None]:
+    def batch(self, *, can_wait: bool = False) -> Iterator[None]:
         """One transaction for all that is applied within; a batch within a batch is a part of it.
 
         Whatever is raised within undoes all of it, and `applied` is what it was before: the log goes on from there.
+
+        Args:
+            can_wait: Its commit may be deferred. Then nothing is raised within but what ends the process.
 
         Raises:
             NoSpace: The disk is full; it is to be tried again later.
@@ -143,15 +152,35 @@ class SqliteState:
                 self._doom = self._doom or error
                 raise
             return
-        self._begin()
+        if can_wait and self._is_deferred:
+            self._is_changing = True
+        else:
+            self._begin()
         try:
             yield
         except BaseException as error:
             self._roll_back(error)
             raise
-        self._commit()
+        if can_wait and self._doom is None and self.may_defer():
+            self._is_deferred, self._is_changing = True, False
+        else:
+            self._commit()
+
+    def flush(self) -> None:
+        """Commit what was deferred: other connections see it then.
+
+        Raises:
+            DiskError, DamagedError: That has failed, now or before. The next start has it from the log.
+        """
+        if self._loss is not None:
+            raise self._loss
+        if self._is_deferred:
+            assert not self._is_changing, "a batch that can wait is one call"
+            self._is_changing = True
+            self._commit()
 
     def _begin(self) -> None:
+        self.flush()
         connection = self._opened()
         if self.is_overdue:  # nobody has helped
             self.settle()
@@ -177,20 +206,25 @@ class SqliteState:
             self._roll_back(error)
             raise
         self._changes += 1
-        self._is_changing = False
+        self._is_changing = self._is_deferred = False
 
     def _roll_back(self, why: BaseException) -> None:
         """Undo what was begun. If that is for an error of SQLite, what that means is raised."""
         connection = self._opened()
         self.applied, self.term, self.note = self._before
         self.generation += 1
+        cause = failure(why, self._path) if isinstance(why, apsw.Error) else why
+        if self._is_deferred:
+            self._loss = DiskError(f"cannot write {self._path}", why=str(cause), hint=AFTER_A_FAILURE)
         try:
             if connection.in_transaction:  # else SQLite has undone it already
                 connection.execute("ROLLBACK")
         finally:
-            self._is_changing = False
-        if isinstance(why, apsw.Error):
-            raise failure(why, self._path) from why
+            self._is_changing = self._is_deferred = False
+        if self._loss is not None and isinstance(cause, NoSpace):  # to try again would leave a gap
+            raise self._loss from why
+        if cause is not why:
+            raise cause from why
 
     @property
     def is_changing(self) -> bool:
@@ -237,7 +271,7 @@ class SqliteState:
     def is_overdue(self) -> bool:
         """Whether the next batch has to `settle` first. That keeps the loop waiting for the disk, so a thread should do
         it, and nothing be applied meanwhile."""
-        return self._logged_pages > self._log_pages_max and not self._is_changing
+        return self._logged_pages > self._log_pages_max and not (self._is_changing or self._is_deferred)
 
     def settle(self) -> None:
         """Make durable, without the group's log, what was applied until now; `durable` says how far that went. For
@@ -259,6 +293,8 @@ class SqliteState:
     def rest(self) -> None:
         """Close the file. Whatever needs it opens it again, in some milliseconds (rule C4)."""
         assert not self._is_changing, "a transaction is under way"
+        if self._is_deferred:
+            self.flush()
         if self._connection is not None:
             self._connection.close()
             self._connection = None

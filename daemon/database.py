@@ -103,6 +103,7 @@ class Database:
         self._ledger = ledger
         self._store = store
         self._secrets = secrets
+        self._commits = store.deferred_commits()
         self._limits = limits
         self._note = note
         self._program = tuple(program)
@@ -114,6 +115,11 @@ class Database:
 
     async def run(self) -> None:
         """Until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._commits.run)
+            await self._live_when_wanted()
+
+    async def _live_when_wanted(self) -> None:
         wait_s = FIRST_WAIT_S
         while True:
             await self._wait_wanted()
@@ -191,6 +197,7 @@ class Database:
         def tell(until: float) -> None:
             mesh = state.mesh
             counts = mesh is not None and mesh.feature_level >= PROMISING and state.is_whole and self._path() == path
+            self._commits.show_until(until)
             lease.give(until if counts else -inf, trio.current_time)
 
         self._ledger.read_indexes.on_lease = tell
@@ -240,7 +247,7 @@ class Database:
         )
 
     async def _listen(self, line: Line, nursery: trio.Nursery, is_current: Callable[[], bool]) -> None:
-        calls = SessionCalls(line, self._ledger, is_current, nursery)
+        calls = SessionCalls(line, self._ledger, is_current, self._commits.show, nursery)
 
         def take(message: Message) -> None:
             if isinstance(message, Propose | ReadBarrier | Age):

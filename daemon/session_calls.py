@@ -27,13 +27,22 @@ class SessionCalls:
         ledger: Of this node.
         is_current: Whether the process reads the present tables. If not, an answer would have it read old rows as the
             newest: it gets none.
+        show: Has the process see all that was applied.
         nursery: For what takes a while; it ends with the process.
     """
 
-    def __init__(self, line: Line, ledger: Ledger, is_current: Callable[[], bool], nursery: trio.Nursery) -> None:
+    def __init__(
+        self,
+        line: Line,
+        ledger: Ledger,
+        is_current: Callable[[], bool],
+        show: Callable[[], None],
+        nursery: trio.Nursery,
+    ) -> None:
         self._line = line
         self._ledger = ledger
         self._is_current = is_current
+        self._show = show
         self._nursery = nursery
         self._now = reader()
         self.under_way = 0
@@ -58,7 +67,7 @@ class SessionCalls:
             if isinstance(told, FreecloudError):
                 self._answer(failure_of(call.number, told))
             elif self._ledger.state.applied >= told.index:
-                self._answer(Answer(call.number, told.detail))
+                self._answer(Answer(call.number, told.detail), is_blind=call.is_blind)
             else:
                 self._nursery.start_soon(self._answer_later, Answer(call.number, told.detail), told.index, deadline)
 
@@ -80,7 +89,9 @@ class SessionCalls:
         except FreecloudError as error:
             self._answer(failure_of(call.number, error))
 
-    def _answer(self, told: Answer | Failure) -> None:
+    def _answer(self, told: Answer | Failure, *, is_blind: bool = False) -> None:
         self.under_way -= 1
+        if not is_blind:
+            self._show()
         if isinstance(told, Failure) or self._is_current():
             self._line.say(told)

@@ -36,11 +36,14 @@ class Access(Protocol):
     async def age(self, *, deadline: float) -> float:
         """How many seconds ago this node's tables were last known to be a live leader's; inf: it cannot tell."""
 
-    def propose_soon(self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None]) -> bool:
+    def propose_soon(
+        self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None], is_blind: bool = False
+    ) -> bool:
         """The same as `propose`, for an entry that takes no longer than others, and for whoever has no task.
 
         Args:
             tell: Called later, with what `propose` would return or raise.
+            is_blind: It has read no row and has no lock, so nobody has to see it who does not ask for what is new.
 
         Returns:
             False: There is too much under way, and nothing was proposed.

@@ -48,6 +48,7 @@ class Propose:
     seconds: float
     entry: bytes
     level: int  # that the mesh has to have for it (rule T6)
+    is_blind: bool = False  # see `Access.propose_soon`
 
 
 @CHANNEL.message("read-barrier")

@@ -65,6 +65,7 @@ class _Waiting:
     entry: bytes = b""  # that is proposed
     told: Answer | Failure | None = None
     has_left: bool = False
+    is_blind: bool = False
 
     async def wait(self) -> Answer | Failure | None:
         """The answer; None: none came in time."""
@@ -84,10 +85,13 @@ class _Waiting:
 class _Called:
     """Somebody who has no task to be woken."""
 
-    __slots__ = ("_tell", "deadline", "entry")
+    __slots__ = ("_tell", "deadline", "entry", "is_blind")
 
-    def __init__(self, deadline: float, entry: bytes, tell: Callable[[str | FreecloudError], None]) -> None:
+    def __init__(
+        self, deadline: float, entry: bytes, tell: Callable[[str | FreecloudError], None], is_blind: bool
+    ) -> None:
         self.deadline = deadline
+        self.is_blind = is_blind
         self.entry = entry
         self._tell: Callable[[str | FreecloudError], None] | None = tell
 
@@ -191,11 +195,13 @@ class NodeAccess:
             raise _unknown()
         return _check(told)
 
-    def propose_soon(self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None]) -> bool:
+    def propose_soon(
+        self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None], is_blind: bool = False
+    ) -> bool:
         """See `Access`."""
         if self._is_full():
             return False
-        self._gather(_Called(deadline, entry, tell))
+        self._gather(_Called(deadline, entry, tell, is_blind))
         return True
 
     def _is_full(self) -> bool:
@@ -299,7 +305,8 @@ class NodeAccess:
         """Returns the call's number."""
         number = self._next_number()
         deadline = asking[0].deadline if len(asking) == 1 else max([waiting.deadline for waiting in asking])
-        self._call(Propose(number, deadline - self._now(), entry, level), asking)
+        is_blind = len(asking) == 1 and asking[0].is_blind  # those that go together share their commit anyway
+        self._call(Propose(number, deadline - self._now(), entry, level, is_blind), asking)
         return number
 
     def _begin_barrier(self) -> None:

@@ -134,7 +134,8 @@ class PromptTransaction(Transaction):
             return None if tables is None else False
         reads = self._tables_read() if is_newest else (*self._tables_read(), TableRead(CATALOG, self.stored.version))
         entry = SQL.encode(Commit((), tables, reads))
-        is_proposed = self.tools.access.propose_soon(entry, deadline=trio.current_time() + COMMIT_S, tell=tell)
+        deadline = trio.current_time() + COMMIT_S
+        is_proposed = self.tools.access.propose_soon(entry, deadline=deadline, tell=tell, is_blind=not is_newest)
         return True if is_proposed else None
 
     def waits_for(self, taken: RowsTaken, go_on: Callable[[], None]) -> bool:

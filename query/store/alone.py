@@ -59,7 +59,9 @@ class Alone:
         await trio.lowlevel.checkpoint()
         return self.apply(entry)
 
-    def propose_soon(self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None]) -> bool:
+    def propose_soon(
+        self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None], is_blind: bool = False
+    ) -> bool:
         trio.lowlevel.current_trio_token().run_sync_soon(self._apply_and_tell, entry, tell)
         return True
 

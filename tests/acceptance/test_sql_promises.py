@@ -316,3 +316,17 @@ def test_a_role_has_what_it_is_granted_by_wire_api_and_command(mesh: Cluster, cl
         list(node.client.lines("POST", "/v1/db/query", body={"sql": "TABLE v", "role": "web"}))
     refused = node.run("db", "query", "TABLE v", "--role", "web")
     assert refused.status != 0 and "permission denied" in refused.err
+
+
+@pytest.mark.parametrize("level", ["strong", "local"])
+def test_the_last_of_a_stream_of_inserts_is_seen_by_the_next_query(mesh: Cluster, level: str) -> None:
+    """A stream outlasts the leader's lease, so that commits are deferred (decisions/deferred-commits.md)."""
+    for node in mesh.nodes:
+        table = f"stream_{level}_{node.name}"
+        with psycopg.connect(node.run("db", "url").out.strip(), autocommit=True, prepare_threshold=0) as connection:
+            connection.execute(f"SET freecloud.read_level = {level}".encode())
+            connection.execute(f"CREATE TABLE {table} (id int PRIMARY KEY)".encode())
+            for number in range(203):
+                connection.execute(f"INSERT INTO {table} VALUES (%s)".encode(), [number])
+                if number >= 200:
+                    assert connection.execute(f"SELECT max(id) FROM {table}".encode()).fetchone() == (number,)

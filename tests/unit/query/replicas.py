@@ -84,7 +84,9 @@ class Replica:
             raise result
         return result
 
-    def propose_soon(self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None]) -> bool:
+    def propose_soon(
+        self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None], is_blind: bool = False
+    ) -> bool:
         async def propose() -> None:
             try:
                 tell(await self.propose(entry, deadline=deadline))

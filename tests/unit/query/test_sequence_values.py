@@ -35,7 +35,9 @@ class Counter:
     async def age(self, *, deadline: float) -> float:
         raise AssertionError("nobody reads here")
 
-    def propose_soon(self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None]) -> bool:
+    def propose_soon(
+        self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None], is_blind: bool = False
+    ) -> bool:
         self.soon.append((entry, tell))
         return True
 

@@ -80,7 +80,7 @@ class SqliteState:
         self._log_pages = 0
         self._log_pages_max = LOG_PAGES_MAX
         self._last_writes: list[Callable[[], None]] = []
-        self._on_opened: list[Callable[[apsw.Connection], None]] = []
+        self._on_opened: list[Callable[[apsw.Connection], None]] = [tables.provide]
         self._on_rest: list[Callable[[], None]] = []
         self.applied = 0
         """The last entry of the log that is in the tables; 0: none."""
@@ -128,7 +128,7 @@ class SqliteState:
         the log grows."""
         self.flush()
         self._opened()
-        return StateView(self._path, self._key)
+        return StateView(self._path, self._key, self._tables)
 
     # --- changing ---------------------------------------------------------------------------------------------
 
@@ -324,6 +324,7 @@ class SqliteState:
         try:
             with told(received.path), closing(connect(received.path, received.key)) as connection:
                 head = read_head(connection)
+                self._tables.provide(connection)
                 copy_into(connection, str(self.folder / PREPARED), self._key)
             self._finish(PREPARED)
         except BaseException:

@@ -22,7 +22,7 @@ import msgpack
 
 from consensus.disk import Disk
 from consensus.sealed_sqlite import KEY_BYTES, OLD_CIPHER, connect, copy_into, damaged, told
-from consensus.state_head import HEAD_TABLE, Head, read_head
+from consensus.state_head import HEAD_TABLE, Head, Tables, read_head
 from mesh.dataclass import dataclass
 from mesh.errors import UpgradeNeeded
 
@@ -55,10 +55,11 @@ class StateView:
     While it is open, what is written meanwhile stays in the write-ahead log.
     """
 
-    def __init__(self, path: str, key: bytes) -> None:
+    def __init__(self, path: str, key: bytes, tables: Tables) -> None:
         self._path = path
         with told(path):
             self._connection = connect(path, key)
+            tables.provide(self._connection)
             self._connection.execute("BEGIN")
             self.head: Head = read_head(self._connection)
 

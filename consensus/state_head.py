@@ -6,7 +6,7 @@ crash.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import field
 
 import apsw
@@ -33,11 +33,13 @@ class Tables:
         version: Raised with every change of `create`.
         create: The statements that make them, empty. Each table has a primary key: digests follow its order.
         upgrades: For each older version, the statements that turn its tables into the next version's.
+        provide: Gives a connection that writes or copies them the functions that their indexes are on.
     """
 
     version: int
     create: tuple[str, ...]
     upgrades: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
+    provide: Callable[[apsw.Connection], None] = field(default=lambda connection: None)
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,8 @@ PostgreSQL's language, names resolved, and are understood anew when they are use
 
 from __future__ import annotations
 
+from typing import Any
+
 from mesh.dataclass import dataclass
 from mesh.versioned import Codec, Limits
 
@@ -76,6 +78,7 @@ class Column:
     dropped: bool = False  # it has no name any more, and its values are NULL
     comment: str = ""
     hidden: bool = False  # it has what a unique index on an expression is made of, and the expression for a name
+    canonical: bool = True  # keys go by `store.equal_values`; not if it has had its type since before that
 
     @property
     def is_visible(self) -> bool:
@@ -120,7 +123,11 @@ class Check:
     comment: str = ""
 
 
-@CATALOG.message("catalog.table")
+def _table_of_version_2(fields: list[Any]) -> list[Any]:
+    return [*fields[:4], [[*column, False] for column in fields[4]], *fields[5:], []]
+
+
+@CATALOG.message("catalog.table", version=2, upgrades={1: _table_of_version_2})
 @dataclass(frozen=True, slots=True)
 class Table:
     oid: int
@@ -133,6 +140,7 @@ class Table:
     checks: tuple[Check, ...] = ()
     grants: tuple[Grant, ...] = ()
     comment: str = ""
+    not_valid: tuple[int, ...] = ()  # checks and foreign keys that rows from before them may break
 
 
 @dataclass(frozen=True, slots=True)

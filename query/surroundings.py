@@ -60,6 +60,9 @@ class Surroundings(Protocol):
     def set_parameter(self, name: str, value: str | None, *, local: bool) -> str:
         """As SET; returns what SHOW would say then."""
 
+    def for_privileges(self) -> Catalog:
+        """The catalog with what is granted by now, whatever snapshot the transaction has."""
+
     def usable_sequences(self, role: str) -> set[int]:
         """Those that this role was found to be allowed to use, by the present catalog; for the caller to add to."""
 

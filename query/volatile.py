@@ -7,7 +7,7 @@ Source: PostgreSQL 15, section 38.7, "Function Volatility Categories".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from query.bound import (
@@ -80,6 +80,24 @@ def once(make: Callable[..., Bound], *values: Bound) -> Bound:
     for name, value in zip(reversed(names), reversed(values), strict=True):
         if name is not value:
             found = _with_aside(found, name, value)
+    return found
+
+
+def shared(row: Mapping[int, Bound], make: Callable[[Mapping[int, Bound]], dict[int, Bound]]) -> dict[int, Bound]:
+    """A row, by the numbers of its columns, with those that `make` computes from the others.
+
+    Columns are computed in their order, so the first one that is concerned puts aside what the others want again.
+    """
+    places = {number: Constant(INT4, -number) for number, value in row.items() if is_volatile(value)}
+    names = {at: Apply(row[at].type, "value_aside", (place,), row[at].typmod) for at, place in places.items()}
+    made = make({**row, **names})
+    found = {**row, **made}
+    for number, name in sorted(names.items(), reverse=True):
+        if users := [user for user, value in made.items() if name in all_parts(value)]:
+            found[number] = name
+            body = found[first := min(number, *users)]
+            put = Apply(BOOL, "put_aside", (places[number], row[number]))
+            found[first] = Choice(body.type, ((put, body),), None, body.typmod)
     return found
 
 

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
+from query.bind.arbiters import arbiters
 from query.bind.coercions import located
 from query.bind.scope import Clause, Common, Namespace, Scope
 from query.bind.through_views import Changed, ThroughViews, refuse_computed
@@ -35,13 +37,13 @@ from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.rewriting import nodes
 from query.parse.statement import parse_expression
-from query.parse.written_queries import written as as_text
 from query.resolution.casts import Context as Occasion
 from query.resolution.types import format_type
 from query.types import BOOL, INT8, OID, REGCLASS, TEXT, TID
-from query.volatile import draws_rows
+from query.volatile import draws_rows, shared
 
 EXCLUDED = "excluded"
+ALWAYS = "an identity column defined as GENERATED ALWAYS"
 
 
 class ChangeBinder(ThroughViews):
@@ -155,7 +157,7 @@ class ChangeBinder(ThroughViews):
         body = written.source.body if written.source is not None else None
         for place, column in enumerate(columns):
             value = given.get(column.number)
-            if value is None or value == self.default(table, column):
+            if value is None:
                 continue
             if isinstance(body, tree.Values) and all(isinstance(row[place], tree.Default) for row in body.rows):
                 continue
@@ -165,7 +167,7 @@ class ChangeBinder(ThroughViews):
             if column.identity and written.overriding == "user":
                 given[column.number] = self.default(table, column)
             elif column.identity == "a" and written.overriding != "system":
-                detail = f'Column "{column.name}" is an identity column defined as GENERATED ALWAYS.'
+                detail = f'Column "{column.name}" is {ALWAYS}.'
                 hint = "Use OVERRIDING SYSTEM VALUE to override."
                 what = f'cannot insert a non-DEFAULT value into column "{column.name}"'
                 raise SqlError("428C9", what, detail=detail, hint=hint)
@@ -200,12 +202,19 @@ class ChangeBinder(ThroughViews):
     def _generated(self, table: Table, source: int, new: dict[int, Bound]) -> dict[int, Bound]:
         """GENERATED ALWAYS AS (…) STORED: computed from the other new values."""
         scope = Scope(self._new_row(table, source, ""), clause=Clause("generation expressions"))
-        known = {(source, number): value for number, value in new.items()}
-        for column in _live(table):
-            if column.generated:
-                value = self.assigned(self.bind(parse_expression(column.generated), scope), column, 0)
-                new[column.number] = with_columns(value, known)
-        return new
+        generated = {
+            column.number: self.assigned(self.bind(parse_expression(column.generated), scope), column, 0)
+            for column in _live(table)
+            if column.generated
+        }
+
+        def computed(row: Mapping[int, Bound]) -> dict[int, Bound]:
+            known = {(source, number): value for number, value in row.items()}
+            for number, value in generated.items():  # that of an index may be made of a generated one
+                known[source, number] = with_columns(value, known)
+            return {number: known[source, number] for number in generated}
+
+        return shared(new, computed) if generated else new
 
     def _new_row(self, table: Table, source: int, alias: str) -> Namespace:
         """The changed table's columns, under its name."""
@@ -229,7 +238,10 @@ class ChangeBinder(ThroughViews):
         changed, source, rows, where = self._changed_rows(written, relation, scope)
         table = changed.table
         scope.clause = Clause("UPDATE")
-        given = self._assignments(written.assignments, self.into or changed.named, scope)
+        named = self.into or changed.named
+        if isinstance(relation, View):  # DEFAULT is the view's own here, and not the table's as in an INSERT
+            named = replace(named, columns=tuple(replace(column, default="") for column in named.columns))
+        given = self._assignments(written.assignments, named, scope)
         own = {column.number: ColumnOf(column.type, source, column.number, column.typmod) for column in _live(table)}
         new = {**own, **given} if self.into else self._generated(table, source, {**own, **given})
         values = tuple((number, value) for number, value in new.items() if value != own[number])
@@ -277,8 +289,9 @@ class ChangeBinder(ThroughViews):
                 if column.number in found:
                     what = f'multiple assignments to same column "{column.name}"'
                     raise SqlError("42601", what, position=each.at + 1)
-                if column.generated and value != self.default(table, column):
-                    detail = f'Column "{column.name}" is a generated column.'
+                if (column.generated or column.identity == "a") and not _is_default(each, columns.index(column)):
+                    kind = "a generated column" if column.generated else ALWAYS
+                    detail = f'Column "{column.name}" is {kind}.'
                     raise SqlError("428C9", f'column "{column.name}" can only be updated to DEFAULT', detail=detail)
                 found[column.number] = value
         return found
@@ -338,7 +351,8 @@ class ChangeBinder(ThroughViews):
         )
 
     def _conflict(self, written: tree.Conflict, table: Table, source: int, own: Namespace, around: Scope) -> OnConflict:
-        keys = self._arbiters(written, table)
+        bind = partial(self.bind, scope=Scope(own, clause=Clause("index expressions")))
+        keys = arbiters(written, table, self.context.catalog, bind)
         excluded = self.context.new_source()
         if written.assignments is None:
             return OnConflict(keys, excluded, None)
@@ -353,41 +367,6 @@ class ChangeBinder(ThroughViews):
         changed = tuple((number, value) for number, value in generated.items() if value != new[number])
         return OnConflict(keys, excluded, changed, where)
 
-    def _arbiters(self, written: tree.Conflict, table: Table) -> tuple[int, ...]:
-        """The keys and unique indexes that ON CONFLICT speaks of."""
-        if written.constraint:
-            found = [key.oid for key in table.keys if key.name == written.constraint]
-            if not found:
-                raise SqlError("42704", f'constraint "{written.constraint}" for table "{table.name}" does not exist')
-            return self._immediate(table, found)
-        if not written.columns:
-            self._immediate(table, [key.oid for key in table.keys])
-            return ()
-        wanted = {each.parts[-1] if isinstance(each, tree.Name) else as_text(each) for each in written.columns}
-        names = {column.number: column.name for column in table.columns}  # each index has its own for an expression
-        for each in written.columns:
-            if isinstance(each, tree.Name) and not any(column.name == each.parts[-1] for column in _visible(table)):
-                raise SqlError("42703", f'column "{each.parts[-1]}" does not exist', position=written.columns_at + 1)
-        found = [key.oid for key in table.keys if {names[number] for number in key.columns} == wanted]
-        condition = "" if written.where is None else as_text(written.where)
-        for index in self.context.catalog.indexes(table.oid):
-            is_meant = not index.where or as_text(parse_expression(index.where)) == condition
-            if index.unique and is_meant and {names.get(part.column) for part in index.parts} == wanted:
-                found.append(index.oid)
-        if not found:
-            what = "there is no unique or exclusion constraint matching the ON CONFLICT specification"
-            raise SqlError("42P10", what)
-        return self._immediate(table, found)
-
-    def _immediate(self, table: Table, found: Sequence[int]) -> tuple[int, ...]:
-        """The same keys, none of which may be broken for a while."""
-        for key in table.keys:
-            if key.oid in found and key.deferrable:
-                what = "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters"
-                schema = self.context.catalog.schema_of(table).name
-                raise SqlError("55000", what, fields={"s": schema, "t": table.name, "n": key.name})
-        return tuple(found)
-
 
 def _to_insert(written: tree.Insert) -> str:
     """The privileges that it takes: who is told of rows reads them, and who meets others may change them."""
@@ -396,6 +375,11 @@ def _to_insert(written: tree.Insert) -> str:
     looks = updates or (conflict is not None and bool(conflict.columns or conflict.constraint))
     reads = looks or any(isinstance(node, tree.Name) for node in nodes(written.returning))
     return "a" + "w" * updates + "r" * reads
+
+
+def _is_default(written: tree.Assignment, place: int) -> bool:
+    items = written.value.items if isinstance(written.value, tree.Row) else (written.value,)
+    return place < len(items) and isinstance(items[place], tree.Default)
 
 
 def _visible(table: Table) -> tuple[Column, ...]:

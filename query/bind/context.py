@@ -119,4 +119,6 @@ class Context:
         found = self._relation(parts)
         if found is None:
             raise SqlError("42P01", f'relation "{text}" does not exist')
+        if not self.owner and not may_look_into(self.catalog, self.role, schema := self.catalog.schema_of(found)):
+            raise SqlError("42501", f"permission denied for schema {schema.name}")
         return found.oid

@@ -21,7 +21,7 @@ from mesh.sleep import Sleep
 from query.channel.lease import Lease
 from query.channel.line import Line
 from query.channel.messages import Age, Answer, Call, Failure, Propose, ReadBarrier
-from query.store.entries import BEHIND, FEATURE_LEVEL, REFUSED, SQL, TOGETHER_LEVEL, Together
+from query.store.entries import BEHIND, FEATURE_LEVEL, REFUSED, SQL, TOGETHER_LEVEL, Together, level_of
 from query.store.refusals import sql_error
 
 CALLS_MAX = 10_000
@@ -187,7 +187,7 @@ class NodeAccess:
             raise ExhaustedError("too much waits for this node", why=f"the limit is {CALLS_MAX}", code="limit.calls")
         waiting = _Waiting(trio.lowlevel.current_task(), deadline, entry=entry)
         if takes_long or len(entry) > TOGETHER_BYTES_MAX:
-            self._propose(entry, [waiting])
+            self._propose(entry, [waiting], level_of(entry) if takes_long else FEATURE_LEVEL)
         else:
             self._gather(waiting)
         told = await waiting.wait()

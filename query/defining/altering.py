@@ -43,7 +43,7 @@ from query.parse.action_tree import (
     ValidateConstraint,
 )
 from query.parse.definition_tree import Alter
-from query.parse.table_tree import RoleName
+from query.parse.table_tree import KeyClause, RoleName
 from query.parse.tree import Update
 
 
@@ -85,11 +85,17 @@ def _pass(action: Action) -> int:
     match action:
         case DropColumn() | DropConstraint() | DropExpression() | DropIdentity() | SetDefault(default=None):
             return 0
+        case SetNotNull(not_null=False):
+            return 0
         case SetType():
             return 1
-        case AddConstraint():
+        case AddColumn():
+            return 2
+        case SetNotNull() | AddConstraint(constraint=KeyClause()):
             return 3
-    return 2
+        case ValidateConstraint() | AlterConstraint():
+            return 5
+    return 4
 
 
 def _found(draft: Draft, statement: Alter) -> Object | None:
@@ -207,7 +213,8 @@ def _fill_together(draft: Draft, fill: Fill) -> None:
     assert isinstance(fill.statement, Update), "the rows are there"
     for place, step in enumerate(draft.steps):
         if isinstance(step, Fill) and isinstance(first := step.statement, Update):
-            draft.steps[place] = Fill(replace(first, assignments=first.assignments + fill.statement.assignments))
+            both = first.assignments + fill.statement.assignments
+            draft.steps[place] = Fill(fill.table, replace(first, assignments=both))
             return
     draft.steps.append(fill)
 
@@ -310,4 +317,9 @@ def _act_on_constraint(draft: Draft, table: Table, action: Action) -> None:
             )
             draft.put(replace(table, foreign_keys=tuple(changed)))
         case ValidateConstraint():
+            if isinstance(found, Key):
+                what = f'constraint "{found.name}" of relation "{table.name}" is not a foreign key or check constraint'
+                raise SqlError("42809", what)
+            if found.oid in table.not_valid:
+                draft.put(replace(table, not_valid=tuple(oid for oid in table.not_valid if oid != found.oid)))
             draft.steps += verify(draft, table, found)

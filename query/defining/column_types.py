@@ -7,18 +7,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
-from query.bound import Bound
-from query.catalog import Catalog
 from query.defining.columns import check_storable, column_named, type_named, with_column
-from query.defining.constraints import check_comparable, no_nulls, verify
+from query.defining.constraints import check_comparable, check_ordered, no_nulls, verify
 from query.defining.dependencies import views_on
 from query.defining.draft import Draft
 from query.defining.expressions import bind, uses
+from query.defining.indexes import is_unique, written_for
+from query.defining.pinned_types import pinned
 from query.defining.planned import Convert
 from query.defining.queries import speaks_of_column
 from query.defining.sequences import sequences_of, with_options
-from query.defining.stored_expressions import stored_key, stored_where
 from query.definitions import Column, Table
 from query.errors import SqlError, unsupported
 from query.parse import tree
@@ -37,22 +37,27 @@ def set_types(draft: Draft, table: Table, actions: Sequence[SetType]) -> None:
     assignments = []
     for action in actions:
         column = column_named(table, action.column)
-        _check_unused(draft, table, column)
+        if sum(other.column == action.column for other in actions) > 1:
+            raise SqlError("0A000", f'cannot alter type of column "{column.name}" twice')
         type_, typmod = type_named(action.type)
         check_storable(column.name, type_)
-        value = _value(draft, table, column, action, type_)
-        _check_default(column, type_)
-        changed = with_column(changed, replace(column, type=type_, typmod=typmod))
+        value = _value(draft, draft.before.table(table.oid), column, action, type_)
+        _check_default(draft, table, column, type_)
+        _check_unused(draft, table, column)
+        changed = with_column(changed, replace(column, type=type_, typmod=typmod, canonical=True))
         assignments.append(tree.Assignment((column.name,), value, 0))  # a CAST would cut texts that are too long
         for sequence in sequences_of(draft, table, column.number) if column.identity else ():
             draft.put(with_options(draft, sequence, [SequenceOption("as", action.type, 0)]))
+    others = {was.name for was, now in zip(table.columns, changed.columns, strict=True) if was.type != now.type}
+    pin = partial(pinned, draft, table, columns=others)
+    changed = replace(changed, checks=tuple(replace(each, expression=pin(each.expression)) for each in table.checks))
     draft.put(changed)
     name = (draft.catalog.schema_of(table).name, table.name)
     draft.steps.append(Convert(table.oid, tree.Update(name, "", tuple(assignments), (), None, (), 0)))
     names = {action.column for action in actions}
     draft.steps += (no_nulls(draft, changed, each) for each in changed.columns if each.not_null and each.name in names)
     _check_again(draft, changed, names)
-    _index_again(draft, changed, names)
+    _index_again(draft, changed, names, pin)
     _refer_again(draft, changed, {column_named(changed, name).number for name in names})
 
 
@@ -77,6 +82,9 @@ def _value(draft: Draft, table: Table, column: Column, action: SetType, type_: i
             hint = f'You might need to specify "USING {column.name}::{format_type(type_)}".'
             raise SqlError("42804", what, hint=hint)
         return tree.Name((column.name,), 0)
+    if column.generated:
+        detail = f'Column "{column.name}" is a generated column.'
+        raise SqlError("42611", "cannot specify USING when altering type of generated column", detail=detail)
     found = bind(draft, action.using, table, "transform expressions")
     if found.type not in (type_, UNKNOWN) and find_cast(found.type, type_, Occasion.ASSIGNMENT) is None:
         what = f'result of USING clause for column "{column.name}" cannot be cast automatically'
@@ -85,10 +93,13 @@ def _value(draft: Draft, table: Table, column: Column, action: SetType, type_: i
     return action.using
 
 
-def _check_default(column: Column, type_: int) -> None:
-    if column.default and find_cast(column.type, type_, Occasion.ASSIGNMENT) is None and column.type != type_:
-        what = f'default for column "{column.name}" cannot be cast automatically to type {format_type(type_)}'
-        raise SqlError("42804", what)
+def _check_default(draft: Draft, table: Table, column: Column, type_: int) -> None:
+    if not (text := column.default or column.generated):
+        return
+    given = bind(draft, parse_expression(text), table, "DEFAULT expressions").type
+    if given != type_ and find_cast(given, type_, Occasion.ASSIGNMENT) is None:
+        what = f'{"default" if column.default else "generation expression"} for column "{column.name}"'
+        raise SqlError("42804", f"{what} cannot be cast automatically to type {format_type(type_)}")
 
 
 def _check_again(draft: Draft, table: Table, names: set[str]) -> None:
@@ -96,24 +107,29 @@ def _check_again(draft: Draft, table: Table, names: set[str]) -> None:
     for check in table.checks:
         if any(uses(check.expression, name) for name in names):
             bind(draft, parse_expression(check.expression), table, "check constraints")
-            draft.steps += verify(draft, table, check)
+            draft.steps += [] if check.oid in table.not_valid else verify(draft, table, check)
 
 
-def _index_again(draft: Draft, table: Table, names: set[str]) -> None:
-    """What SQLite is told of an index goes by the stored forms of its columns."""
-
-    def anew(text: str, old: str, write: Callable[[Catalog, Table, Bound], str]) -> str:
-        if not text or not any(uses(text, name) for name in names):
-            return old
-        return write(draft.catalog, table, bind(draft, parse_expression(text), table, "index expressions"))
-
+def _index_again(draft: Draft, table: Table, names: set[str], pin: Callable[[str], str]) -> None:
+    """Likewise keys and indexes: values that were different may be equal now."""
+    numbers = {column_named(table, name).number for name in names}
+    indexed = {number for key in table.keys for number in key.columns}
+    for key in table.keys:
+        if not numbers.isdisjoint(key.columns):
+            draft.steps += verify(draft, table, key)
     for index in draft.catalog.indexes(table.oid):
-        parts = tuple(replace(part, stored=anew(part.expression, part.stored, stored_key)) for part in index.parts)
-        now = replace(index, parts=parts, stored_where=anew(index.where, index.stored_where, stored_where))
-        if now.unique and now.where and not now.stored_where:
-            raise unsupported("a unique index where SQLite can't tell the rows")
-        if now != index:
-            draft.put(now)
+        own = {part.column for part in index.parts}
+        texts = [text for text in (index.where, *(part.expression for part in index.parts)) if text]
+        indexed |= own
+        if own & numbers or any(uses(text, name) for text in texts for name in names):
+            parts = tuple(replace(part, expression=pin(part.expression)) for part in index.parts)
+            now = written_for(draft, table, replace(index, parts=parts, where=pin(index.where)))
+            if now != index:
+                draft.put(now)
+            if now.unique:
+                draft.steps.append(is_unique(draft, table, now))
+    for number in indexed & numbers:
+        check_ordered(table.columns[number - 1].type)
 
 
 def _refer_again(draft: Draft, table: Table, numbers: set[int]) -> None:
@@ -125,4 +141,4 @@ def _refer_again(draft: Draft, table: Table, numbers: set[int]) -> None:
                 target = draft.catalog.table(key.target)
                 for number, theirs in zip(key.columns, key.target_columns, strict=True):
                     check_comparable(key.name, other.columns[number - 1], target.columns[theirs - 1])
-                draft.steps += verify(draft, other, key)
+                draft.steps += [] if key.oid in other.not_valid else verify(draft, other, key)

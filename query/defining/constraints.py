@@ -48,8 +48,10 @@ def add_constraint(draft: Draft, table: Table, clause: ConstraintClause, *, has_
             changed, made = _with_check(draft, table, clause)
         case ReferenceClause():
             changed, made = _with_reference(draft, table, clause)
+    if has_rows and getattr(clause, "not_valid", False):
+        changed = replace(changed, not_valid=(*changed.not_valid, made.oid))
     draft.put(changed)
-    if has_rows and not getattr(clause, "not_valid", False):
+    if has_rows and made.oid not in changed.not_valid:
         for before, column in zip(table.columns, changed.columns, strict=True):
             if column.not_null and not before.not_null:
                 draft.steps.append(no_nulls(draft, changed, column))
@@ -143,25 +145,16 @@ def _with_reference(draft: Draft, table: Table, clause: ReferenceClause) -> tupl
         if primary is None:
             raise SqlError("42704", f'there is no primary key for referenced table "{target.name}"')
         wanted = primary.columns
-    key = next(
-        (key for key in target.keys if set(key.columns) == set(wanted) and len(wanted) == len(key.columns)), None
-    )
-    if key is None:
-        if any(_is_key(index, wanted) for index in draft.catalog.indexes(target.oid)):
-            raise unsupported("a foreign key to columns with a unique index and no constraint")
-        what = f'there is no unique constraint matching given keys for referenced table "{target.name}"'
-        raise SqlError("42830", what)
+    _require_key(draft, target, wanted)
     if len(wanted) != len(own):
         raise SqlError("42830", "number of referencing and referenced columns for foreign key disagree")
-    if key.deferrable:
-        what = f'cannot use a deferrable unique constraint for referenced table "{target.name}"'
-        raise SqlError("55000", what)
     name = clause.name or first_free(
         table.name,
         joined(clause.columns),
         "fkey",
         lambda each: is_constraint(draft.catalog, table.schema, each),
     )
+    _check_actions(own, clause)
     theirs = [target.columns[number - 1] for number in wanted]
     for column, other in zip(own, theirs, strict=True):
         check_comparable(name, column, other)
@@ -178,6 +171,23 @@ def _with_reference(draft: Draft, table: Table, clause: ReferenceClause) -> tupl
         clause.deferred,
     )
     return replace(table, foreign_keys=(*table.foreign_keys, made)), made
+
+
+def _require_key(draft: Draft, target: Table, wanted: tuple[int, ...]) -> None:
+    fitting = [key for key in target.keys if sorted(key.columns) == sorted(wanted)]
+    if not all(key.deferrable for key in fitting):
+        return
+    if any(_is_key(index, wanted) for index in draft.catalog.indexes(target.oid)):
+        raise unsupported("a foreign key to columns with a unique index and no constraint")
+    if fitting:
+        raise SqlError("55000", f'cannot use a deferrable unique constraint for referenced table "{target.name}"')
+    raise SqlError("42830", f'there is no unique constraint matching given keys for referenced table "{target.name}"')
+
+
+def _check_actions(own: Sequence[Column], clause: ReferenceClause) -> None:
+    for event, sets in (("UPDATE", clause.on_update in "cnd"), ("DELETE", clause.on_delete in "nd")):
+        if sets and any(column.generated for column in own):
+            raise SqlError("42601", f"invalid ON {event} action for foreign key constraint containing generated column")
 
 
 def _is_key(index: Index, columns: tuple[int, ...]) -> bool:

@@ -168,7 +168,8 @@ def _owned_by(draft: Draft, table: Table, column: int = 0) -> list[Sequence]:
 
 def _on_constraint(draft: Draft, table: Table, oid: int) -> Iterator[Dependent]:
     key = next((key for key in table.keys if key.oid == oid), None)
-    if key is None or any(other.oid != oid and set(other.columns) == set(key.columns) for other in table.keys):
+    alike = (other for other in table.keys if key and set(other.columns) == set(key.columns) and not other.deferrable)
+    if key is None or next(alike, None) is not key:  # references go to the oldest
         return
     for other in tables(draft):
         for foreign in other.foreign_keys:
@@ -181,7 +182,7 @@ def _on_column(draft: Draft, table: Table, number: int) -> Iterator[Dependent]:
     for other in tables(draft):
         for foreign in other.foreign_keys:
             if foreign.target == table.oid and number in foreign.target_columns:
-                yield Thing(other.oid, constraint=foreign.oid), other.oid == table.oid
+                yield Thing(other.oid, constraint=foreign.oid), False
     for constraint in constraints_of(table):
         if number in constraint.columns:
             yield Thing(table.oid, constraint=constraint.oid), True
@@ -249,6 +250,7 @@ def _without(table: Table, gone: list[Thing]) -> Table:
         keys=tuple(key for key in table.keys if key.oid not in constraints),
         foreign_keys=tuple(foreign for foreign in table.foreign_keys if foreign.oid not in constraints),
         checks=tuple(check for check in table.checks if check.oid not in constraints),
+        not_valid=tuple(oid for oid in table.not_valid if oid not in constraints),
     )
 
 

@@ -26,7 +26,7 @@ from query.parse.written import string
 from query.parse.written_queries import QueryWriter, written
 from query.resolution.tables import table
 from query.resolution.types import format_type, read_type
-from query.types import DATE, INTERVAL, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, UNKNOWN
+from query.types import DATE, ELEMENT_OF, INTERVAL, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, UNKNOWN
 from query.types import REGCLASS as REGCLASS_OID
 
 OF_SEQUENCES = frozenset({"nextval", "currval", "setval"})
@@ -34,8 +34,8 @@ OF_SEQUENCES = frozenset({"nextval", "currval", "setval"})
 
 REGCLASS = tree.TypeName(("regclass",), (), 0, 0)
 
-WRITTEN_BY_SETTINGS = frozenset({DATE, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, INTERVAL, REGCLASS_OID})
-"""Types whose text depends on who reads it."""
+WRITTEN_BY_SETTINGS = frozenset({DATE, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, INTERVAL, REGCLASS_OID, *ELEMENT_OF})
+"""Types whose text depends on who reads it, as PostgreSQL has it; times are written alike for all."""
 
 _NUMBERED = re.compile(r"'(\d+)'::regclass")
 
@@ -162,7 +162,7 @@ def is_immutable(found: object) -> bool:
         elif type(node).__module__.startswith("query.bound"):
             if getattr(node, "function", "") in _changeable():
                 return False
-            if isinstance(node, Reread) and {node.type, node.operand.type} & WRITTEN_BY_SETTINGS:
+            if isinstance(node, Reread) and ({node.type} | {node.operand.type} - {TIME, TIMETZ}) & WRITTEN_BY_SETTINGS:
                 return False
             waiting.extend(getattr(node, field) for field in type(node).__slots__)  # type: ignore[attr-defined]
     return True

@@ -13,7 +13,7 @@ from query.defining.constraints import check_ordered, no_duplicates
 from query.defining.draft import Draft
 from query.defining.expressions import bind, is_immutable, stored
 from query.defining.names import first_free, is_relation, joined
-from query.defining.planned import Fill
+from query.defining.planned import Fill, Verify
 from query.defining.stored_expressions import stored_key, stored_where
 from query.definitions import Column, Index, IndexPart, Table
 from query.errors import SqlError, unsupported
@@ -52,8 +52,7 @@ def create_index(draft: Draft, statement: CreateIndex) -> str:
     index = Index(draft.context.new_number(), table.schema, name, table.oid, parts, statement.unique, where, stored)
     draft.put(index)
     if index.unique:
-        keys = [part.expression or quoted(table.columns[part.column - 1].name) for part in index.parts]
-        draft.steps.append(no_duplicates(draft, table, index.name, keys, index.where))
+        draft.steps.append(is_unique(draft, table, index))
         if any(part.expression for part in parts):
             draft.steps.append(_write_again(draft, table))
     return "CREATE INDEX"
@@ -83,7 +82,7 @@ def _write_again(draft: Draft, table: Table) -> Fill:
         raise unsupported("a unique index on expressions of a table without a plain column")
     assignment = tree.Assignment((column.name,), tree.Name((column.name,), 0), 0)
     schema = draft.catalog.schema_of(table).name
-    return Fill(tree.Update((schema, table.name), "", (assignment,), (), None, (), 0))
+    return Fill(table.oid, tree.Update((schema, table.name), "", (assignment,), (), None, (), 0))
 
 
 def copy_index(draft: Draft, index: Index, source: Table, table: Table) -> Table:
@@ -96,8 +95,27 @@ def copy_index(draft: Draft, index: Index, source: Table, table: Table) -> Table
     name = _free_name(draft, table, tuple(parts))
     copied = _computed(draft, table, tuple(parts)) if index.unique else tuple(parts)
     number = draft.context.new_number()
-    draft.put(replace(index, oid=number, schema=table.schema, name=name, table=table.oid, parts=copied))
+    made = replace(index, oid=number, schema=table.schema, name=name, table=table.oid, parts=copied)
+    draft.put(written_for(draft, table, made))
     return draft.catalog.table(table.oid)
+
+
+def written_for(draft: Draft, table: Table, index: Index) -> Index:
+    """What SQLite is told of an index goes by the numbers and the stored forms of its table's columns."""
+    parts = tuple(
+        part if part.column else replace(part, stored=_key(draft, table, parse_expression(part.expression)))
+        for part in index.parts
+    )
+    where = _where(draft, table, parse_expression(index.where))[1] if index.where else ""
+    if index.unique and index.where and not where:
+        raise unsupported("a unique index where SQLite can't tell the rows")
+    return replace(index, parts=parts, stored_where=where)
+
+
+def is_unique(draft: Draft, table: Table, index: Index) -> Verify:
+    """Looks at the rows that are there."""
+    keys = [part.expression or quoted(table.columns[part.column - 1].name) for part in index.parts]
+    return no_duplicates(draft, table, index.name, keys, index.where)
 
 
 def _part(draft: Draft, table: Table, key: IndexKey) -> IndexPart:
@@ -115,12 +133,16 @@ def _part(draft: Draft, table: Table, key: IndexKey) -> IndexPart:
             raise SqlError("42703", f'column "{expression.parts[0]}" does not exist', position=expression.at + 1)
         check_ordered(column.type)
         return IndexPart(column.number, descending=descending, nulls_first=nulls_first)
+    for_sqlite = _key(draft, table, expression)
+    return IndexPart(0, stored(draft, expression, table), for_sqlite, descending, nulls_first)
+
+
+def _key(draft: Draft, table: Table, expression: tree.Expression) -> str:
     found = bind(draft, expression, table, "index expressions")
     if not is_immutable(found):
         raise SqlError("42P17", "functions in index expression must be marked IMMUTABLE")
     check_ordered(found.type)
-    text = stored(draft, expression, table)
-    return IndexPart(0, text, stored_key(draft.catalog, table, found), descending, nulls_first)
+    return stored_key(draft.catalog, table, found)
 
 
 def _where(draft: Draft, table: Table, expression: tree.Expression) -> tuple[str, str]:

@@ -43,6 +43,7 @@ class Context:
 class Fill:
     """To be executed with the new definitions: it gives the rows of a table the values of a column."""
 
+    table: int
     statement: Update | Insert
 
 

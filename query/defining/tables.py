@@ -25,7 +25,7 @@ from query.defining.indexes import copy_index
 from query.defining.names import is_relation
 from query.defining.planned import Fill
 from query.defining.sequences import BOUNDS, sequence_for, sequences_of
-from query.definitions import Column, Table
+from query.definitions import Column, Table, View
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.definition_tree import CreateTable, CreateTableAs
@@ -41,6 +41,7 @@ PARAMETERS = frozenset(
 
 
 def create_table(draft: Draft, statement: CreateTable) -> str:
+    before = Draft(draft.catalog, draft.context)  # the new table may hide the one that it is like
     table = new_table(draft, statement)
     if table is None:
         return "CREATE TABLE"
@@ -58,7 +59,7 @@ def create_table(draft: Draft, statement: CreateTable) -> str:
                 table = add_column(draft, table, element)
                 clauses += element.constraints
             case LikeClause():
-                table = _like(draft, table, element)
+                table = _like(draft, table, _model(before, element), element)
             case _:
                 clauses.append(element)
     for column, expression in computed:
@@ -75,7 +76,9 @@ def _in_order(
     """Checks come first, then the primary key, then other keys, each once, and then what may refer to them."""
     found: dict[object, KeyClause | CheckClause | ReferenceClause] = {}
     for clause in clauses:
-        known = (clause.columns, clause.deferrable) if isinstance(clause, KeyClause) and not clause.name else clause
+        known: object = clause
+        if isinstance(clause, KeyClause) and not clause.name:
+            known = clause.columns, clause.deferrable, clause.deferred
         if known not in found or (isinstance(clause, KeyClause) and clause.primary):
             found[known] = clause
     order = {CheckClause: 0, KeyClause: 2, ReferenceClause: 3}
@@ -137,10 +140,20 @@ def check_identity(type_: int) -> None:
 # --- LIKE -----------------------------------------------------------------------------------------------------
 
 
-def _like(draft: Draft, table: Table, clause: LikeClause) -> Table:
+def _model(draft: Draft, clause: LikeClause) -> Table:
+    """What LIKE names; a view as a table of its columns."""
+    view = draft.find(clause.table)
+    found = view if isinstance(view, View) else draft.table(clause.table, clause.at)
+    require(draft.catalog, draft.context.role, found, "r")
+    if isinstance(found, Table):
+        return found
+    numbered = enumerate(found.columns, 1)
+    columns = (Column(number, each.name, each.type, each.typmod, comment=each.comment) for number, each in numbered)
+    return Table(found.oid, found.schema, found.name, found.owner, tuple(columns))
+
+
+def _like(draft: Draft, table: Table, source: Table, clause: LikeClause) -> Table:
     """The columns of another table, and what else was asked for."""
-    source = draft.table(clause.table, clause.at)
-    require(draft.catalog, draft.context.role, source, "r")
     including = clause.including
     for theirs in source.columns:
         if not theirs.is_visible:
@@ -202,7 +215,7 @@ def create_table_as(draft: Draft, statement: CreateTableAs) -> str:
     if statement.with_data:
         schema = draft.catalog.schema_of(table).name
         insert = tree.Insert((schema, table.name), "", (), statement.query, "", None, (), statement.at)
-        draft.steps.append(Fill(insert))
+        draft.steps.append(Fill(table.oid, insert))
     return "CREATE TABLE AS"
 
 
@@ -212,4 +225,4 @@ def fill_with_default(draft: Draft, table: Table, name: str) -> Fill:
     value = parse_expression(column.default) if column.default else tree.Default(0)  # the statement may set another
     assignment = tree.Assignment((column.name,), value, 0)
     schema = draft.catalog.schema_of(table).name
-    return Fill(tree.Update((schema, table.name), "", (assignment,), (), None, (), 0))
+    return Fill(table.oid, tree.Update((schema, table.name), "", (assignment,), (), None, (), 0))

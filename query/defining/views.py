@@ -45,8 +45,20 @@ def create_view(draft: Draft, statement: CreateView) -> str:
     if before is None:
         before = View(draft.context.new_number(), schema.oid, statement.name[-1], draft.context.role.oid, "", ())
     _check_columns(before.columns, columns)
+    if before.oid in _below(draft, needs):
+        raise unsupported("a view that is made of itself", position=statement.at + 1)
     draft.put(replace(before, query=text, columns=columns, needs=needs, seen=seen))
     return "CREATE VIEW"
+
+
+def _below(draft: Draft, needs: Sequence[int]) -> set[int]:
+    """These relations, and all that the views among them are made of."""
+    found, waiting = set(needs), list(needs)
+    while waiting:
+        if isinstance(view := draft.catalog.find(waiting.pop()), View):
+            waiting += set(view.needs) - found
+            found.update(view.needs)
+    return found
 
 
 def _columns(draft: Draft, statement: CreateView) -> tuple[ViewColumn, ...]:

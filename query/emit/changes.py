@@ -86,10 +86,11 @@ class ChangeEmitter(Emitter):
         table = self._catalog.table(change.table)
         live = [column for column in (change.into or table).columns if not column.dropped]
         common = self._common(change.common, common_uses(change)) if change.common else ""
+        of_common = self.inputs
         late = change.returning if _returns_late(change) else ()
+        self._note_whole_rows(change, change.rows)
         if late:
             change = replace(change, returning=tuple(Constant(value.type, None) for value in late))
-        self._note_whole_rows(change, change.rows)
         whole, wanted = guarded(change.rows, change.where)
         rows = "" if whole is None else f" FROM {self._source(whole)}"
         self._others = _sources_of(change.rows) - {change.source}
@@ -104,7 +105,7 @@ class ChangeEmitter(Emitter):
         inputs = self.inputs
         conflict = None if change.conflict is None else self._conflict(change, change.conflict, table, live, common)
         if late and conflict is not None:
-            conflict = replace(conflict, returning=self._returning(late, change.source))
+            conflict = replace(conflict, returning=self._returning(late, change.source, common, of_common))
         return WrittenChange(
             change.kind,
             change.table,
@@ -113,13 +114,22 @@ class ChangeEmitter(Emitter):
             inputs,
             frozenset(self.system),
             tuple(column.number for column in live),
-            frozenset(number for number, _ in change.values),
+            self._changed(change),
             len(change.returning),
             tuple(check.name for check in change.checks),
             isinstance(change.rows, Joined),
             conflict,
             change.conflict is not None or self._concerns_others(change, table),
         )
+
+    def _changed(self, change: BoundChange) -> frozenset[int]:
+        """With the columns of a unique index whose condition it touches: see `store.rows.RowTables.vacate`."""
+        found = {number for number, _ in change.values}
+        partial = [index for index in self._catalog.indexes(change.table) if index.unique and index.where]
+        for index in partial * len(partial):  # the columns of one may be in the condition of another
+            if any(number and int(number) in found for number in _COLUMN_OR_TEXT.findall(index.stored_where)):
+                found.update(part.column for part in index.parts)
+        return frozenset(found)
 
     def _concerns_others(self, change: BoundChange, table: Table) -> bool:
         if change.kind == "delete":
@@ -220,12 +230,15 @@ class ChangeEmitter(Emitter):
         updates = conflict.values is not None
         return WrittenConflict(tuple(lookups), updates, updates and any(scan.table == table.oid for scan in scans))
 
-    def _returning(self, values: Sequence[Bound], source: int) -> tuple[str, int]:
+    def _returning(self, values: Sequence[Bound], source: int, common: str, inputs: int) -> tuple[str, int]:
         """Of a row whose columns are parameters."""
         self._excluded, self.inputs = source, 0
         text = f"SELECT {', '.join(map(self.text, values))}"
         self._excluded = 0
-        return text, self.inputs
+        if not common or not within(tuple(values), CommonScan):
+            return text, self.inputs
+        self._refuse_anew(text, "ON CONFLICT")
+        return _with(common, text), max(inputs, self.inputs)
 
     def _same(self, column: Column, source: int) -> str:
         there, new = f"r{source}.c{column.number}", self._new_value(column.number)
@@ -248,10 +261,10 @@ class ChangeEmitter(Emitter):
 
 
 def _returns_late(change: BoundChange) -> bool:
-    """Whether RETURNING has to wait until conflicts are settled, and can: a query would see the new rows by then."""
-    if change.conflict is None or not any(map(may_fail, change.returning)) or within(change.returning, BoundQuery):
+    """Whether RETURNING has to wait until conflicts are settled: it may fail, or count, for a row that is left out."""
+    if change.conflict is None:
         return False
-    return all(column.column for column in within(change.returning, ColumnOf))
+    return any(map(may_fail, change.returning)) or bool(within(change.returning, BoundQuery))
 
 
 def _if_wanted(conflict: OnConflict) -> tuple[tuple[int, Bound], ...]:

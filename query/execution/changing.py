@@ -13,7 +13,7 @@ from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
 from query.execution.connection import Connection
-from query.execution.overlay import Overlay
+from query.execution.overlay import Overlay, tables_of
 from query.execution.shown_rows import failing_row
 from query.types import Value
 
@@ -76,8 +76,9 @@ class Changing:
         returned: list[Row] = []
         width = len(written.columns)
         touched: set[Value] = set()
+        version = self._overlay.version
         if written.conflict is not None:
-            found = self._settled(written, inputs, list(found), touched)
+            found = self._settled(written, table, inputs, list(found), touched)
         elif written.is_joined:
             found = _once(found)
         for row in found:
@@ -86,8 +87,7 @@ class Changing:
             if written.kind != "delete":
                 self._check(written, table, values, rest[width + written.returning :])
             if written.conflict is not None and written.conflict.returning is not None:
-                text, count = written.conflict.returning
-                returned += self._connection.execute(text, _with_columns(written, inputs, row)[:count])
+                returned.append(_with_columns(written, inputs, row))
             elif written.returning:
                 returned.append(tuple(rest[width : width + written.returning]))
             changed = ChangedRow(
@@ -98,6 +98,13 @@ class Changing:
             rows.append(changed)
             if written.conflict is not None:
                 touched.add(changed.number)
+                show(changed)
+        if (conflict := written.conflict) is not None and conflict.returning is not None:
+            text, count = conflict.returning
+            if reads_table := table.oid in tables_of(text):  # as it was before the statement
+                self._overlay.undo(version)
+            returned = [row for given in returned for row in self._connection.execute(text, given[:count])]
+            for changed in rows if reads_table else ():
                 show(changed)
         return Outcome(rows, returned, len(rows))
 
@@ -119,7 +126,7 @@ class Changing:
     # --- ON CONFLICT ------------------------------------------------------------------------------------------
 
     def _settled(
-        self, written: WrittenChange, inputs: Sequence[Value], found: Sequence[Row], touched: set[Value]
+        self, written: WrittenChange, table: Table, inputs: Sequence[Value], found: Sequence[Row], touched: set[Value]
     ) -> Iterator[Row]:
         """New rows, and those that were in their way as they become; the others are left out.
 
@@ -129,7 +136,9 @@ class Changing:
         conflict = written.conflict
         assert conflict is not None, "there is one to settle"
         before = [self._in_the_way(written, inputs, row) if conflict.reads_table else None for row in found]
+        end = 2 + len(written.columns)
         for row, old in zip(found, before, strict=True):
+            self._check(written, table, row[2:end], row[end + written.returning :])  # even if it is left out
             there = self._in_the_way(written, inputs, row) if old is None or old[0] in touched else old
             if there is None:
                 yield row

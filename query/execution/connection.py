@@ -18,6 +18,7 @@ from query.execution.row_functions import RowFunction
 from query.execution.system_tables import SystemTable, add_system_table
 from query.functions.library import Accumulator, Aggregate, Rows, Scalar
 from query.settings import Moment
+from query.store import equal_values
 from query.types import Value
 
 Row = tuple[Value, ...]
@@ -36,6 +37,7 @@ class Connection:
     def __init__(self, connection: apsw.Connection) -> None:
         self.sqlite = connection
         connection.pragma("case_sensitive_like", True)
+        equal_values.provide(connection)
         self._moment: Moment | None = Moment()
         self._make_moment: Callable[[], Moment] = Moment
         self.show: Callable[[str], None] = lambda text: None

@@ -48,7 +48,7 @@ class PromptTransaction(Transaction):
         tools, version = self.tools, self.tools.overlay.version
         if tools.locks.tables:
             return None
-        settling = self._settling()
+        settling = self.settling()
         self.locked.begin_statement()
         with suppress(SqlError, RowTaken, NoValueLeft, apsw.Error):  # whatever it is, `change` meets it again
             found = tools.runner.run_now(partial(self._checked, lambda: settling.change(written, inputs)))
@@ -169,7 +169,7 @@ class PromptTransaction(Transaction):
             raise SqlError("40001", "could not serialize access due to concurrent update")
 
         def take() -> None:
-            self._write(self.catalog.table(oid), rows)
+            self.write(self.catalog.table(oid), rows)
             self.tools.locks.spell_out(self.holder, {row.number for row in rows})
 
         if len(rows) <= FEW_ROWS:

@@ -2,14 +2,14 @@
 
 Within a transaction a statement is told at once that it breaks such a rule. Whatever is committed is checked by the
 store once more, against what others have done meanwhile. It never sees temporary tables: what is deferred of them is
-noted, and checked here before the commit.
+noted, and checked here before the commit. So it is with foreign keys that are NOT VALID (`store.references`).
 
 Source: PostgreSQL 15, section 5.4; `ri_triggers.c`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 
 from mesh.dataclass import dataclass
@@ -171,7 +171,7 @@ class Rules:
 
     def keys_before(self, table: Table, rows: Sequence[ChangedRow]) -> dict[int, Row]:
         """The columns of rows that are about to be changed, for `cascades`; to be asked before they are written."""
-        if not self._catalog.is_referred_to(table.oid):
+        if not self._catalog.is_referred_to(table.oid) and not table.not_valid:
             return {}
         columns = ", ".join(f"c{column.number}" for column in table.columns)
         text = f"SELECT {columns} FROM t{table.oid} WHERE _id = ?"  # numbers
@@ -198,13 +198,14 @@ class Rules:
         if not is_replaced and self._is_there(referred.table, key.columns, was):
             raise _still_referred(table, referred, was)
 
-    def check_targets(self, table: Table, rows: Sequence[ChangedRow]) -> None:
-        """Raise 23503 unless what the rows refer to is there."""
+    def check_targets(self, table: Table, rows: Sequence[ChangedRow], before: Mapping[int, Row]) -> None:
+        """Raise 23503 unless what the rows refer to is there; for `before` see `keys_before`."""
         for key in table.foreign_keys:
+            keys = _keys_of(table, key, _moved(table, key, rows, before) if key.oid in table.not_valid else rows)
             if self._timing.is_deferred(key):
-                self._put_off(table, key, _keys_of(table, key, rows))
+                self._put_off(table, key, keys)
                 continue
-            for values in _keys_of(table, key, rows):
+            for values in keys:
                 self._check_target(table, key, values)
 
     def _check_target(self, table: Table, key: ForeignKey, values: Row) -> None:
@@ -237,21 +238,22 @@ class Rules:
     # --- what is deferred of temporary tables -----------------------------------------------------------------
 
     def _put_off(self, table: Table, key: Key | ForeignKey, values: Iterable[Row], *, is_left: bool = False) -> None:
-        if self._catalog.schema_of(table).name == PG_TEMP:
+        if self._catalog.schema_of(table).name == PG_TEMP or key.oid in table.not_valid:
             self._timing.put_off.setdefault((key.oid, is_left), {}).update(dict.fromkeys(values))
 
     def check_put_off(self) -> None:
-        """The transaction is about to be committed. Rows and constraints that were noted may be gone by now.
+        """Look at what is deferred no longer. Rows and constraints that were noted may be gone by now.
 
         Raises:
             SqlError: 23503, 23505.
         """
-        self._timing.set(None, deferred=False)
         for (oid, is_left), noted in self._timing.put_off.items():
             if (table := self._catalog.owner_of(oid)) is None:
                 continue
             keys: list[Key | ForeignKey] = [*table.keys, *table.foreign_keys]
             key = next(each for each in keys if each.oid == oid)
+            if self._timing.is_deferred(key):
+                continue
             if len(noted) >= WORTH_AN_INDEX:
                 self._overlay.index(table, oid, key.columns)
             for values in noted:
@@ -285,6 +287,16 @@ def _keys_of(table: Table, key: Key | ForeignKey, rows: Sequence[ChangedRow]) ->
     for row in rows:
         if row.values is not None:
             yield tuple(row.values[places[number]] for number in key.columns)
+
+
+def _moved(table: Table, key: ForeignKey, rows: Sequence[ChangedRow], before: Mapping[int, Row]) -> list[ChangedRow]:
+    """Those that are new, or refer to something else than they did."""
+    places = places_of(table)
+
+    def stays(old: Row | None, new: Row | None) -> bool:
+        return old is not None and new is not None and all(old[each - 1] == new[places[each]] for each in key.columns)
+
+    return [row for row in rows if not stays(before.get(row.number), row.values)]
 
 
 def _match(columns: Sequence[Column], equals: str = "=") -> str:

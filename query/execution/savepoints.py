@@ -9,6 +9,7 @@ from query.catalog import Catalog
 from query.definitions import Object
 from query.errors import SqlError
 from query.execution.own_sequences import OwnSequences
+from query.execution.timing import SavedTiming
 from query.parameters import Parameters
 
 
@@ -24,6 +25,7 @@ class Savepoint:
     restarts: dict[int, OwnSequences]
     parameters: Parameters
     reads: dict[int, int]  # see `Transaction.lock`
+    timing: SavedTiming
 
 
 def place_of(name: str, savepoints: Sequence[Savepoint]) -> int:

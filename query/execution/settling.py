@@ -152,7 +152,7 @@ class Settling:
         if any(before):
             return self._follow(changes, before) + changes
         for each in changes:
-            self._rules.check_targets(each.table, each.outcome.rows)
+            self._rules.check_targets(each.table, each.outcome.rows, {})
         return changes
 
     def _follow(self, changes: Sequence[Changed], before: Sequence[dict[int, Row]]) -> list[Changed]:
@@ -163,11 +163,11 @@ class Settling:
         ]
         cascades = Cascades(self._connection, self._catalog, self._changing, self._rules, self._write)
         cascades.follow(waves)
-        for each in changes:
+        for each, keys in zip(changes, before, strict=True):
             again = cascades.latest.get(each.table.oid, {})
-            self._rules.check_targets(each.table, [row for row in each.outcome.rows if row.number not in again])
+            self._rules.check_targets(each.table, [row for row in each.outcome.rows if row.number not in again], keys)
         for oid, latest in cascades.latest.items():
-            self._rules.check_targets(self._catalog.table(oid), list(latest.values()))
+            self._rules.check_targets(self._catalog.table(oid), list(latest.values()), cascades.before.get(oid, {}))
         return [
             changed(written, self._catalog.table(written.table), Outcome(rows, [], len(rows)))
             for written, rows in cascades.done.values()

@@ -6,10 +6,12 @@ ends.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 
 from query.catalog import PG_TEMP, Catalog
-from query.definitions import Database, Object, Role, Schema, Table
+from query.definitions import Database, Index, Object, Role, Schema, Sequence, Table, View
+from query.errors import SqlError
 from query.execution.own_sequences import OwnSequences
 
 ON_COMMIT_DROP = "drop"
@@ -64,10 +66,26 @@ class Temporary:
                 del self._on_commit[oid]
                 self._forget(oid)
 
-    def _forget(self, table: int) -> None:
-        gone = [oid for oid, found in self._objects.items() if getattr(found, "table", oid) == table]
-        for oid in gone:
-            del self._objects[oid]
+    def _forget(self, relation: int) -> None:
+        """With all that depends on it, as by CASCADE."""
+        self._objects.pop(relation, None)
+        for oid in list(self._objects):
+            match self._objects.get(oid):
+                case Index(table=table) | Sequence(table=table) if table == relation:
+                    self._forget(oid)
+                case View(needs=needs) if relation in needs:
+                    self._forget(oid)
+                case Table() as found:
+                    self._objects[oid] = _without(found, relation)
+
+    def refuse_references(self, defined: Iterable[Object | None], catalog: Catalog) -> None:
+        """Raise 0A000 if one of these would keep rows that refer to those which a commit deletes."""
+        emptied = {oid for oid, what in self._on_commit.items() if what != ON_COMMIT_DROP}
+        for table in (each for each in defined if isinstance(each, Table) and each.oid not in emptied):
+            for key in (key for key in table.foreign_keys if key.target in emptied):
+                both = f'Table "{table.name}" references "{catalog.table(key.target).name}"'
+                detail = f"{both}, but they do not have the same ON COMMIT setting."
+                raise SqlError("0A000", "unsupported ON COMMIT and foreign key combination", detail=detail)
 
     def tables(self) -> dict[int, Table]:
         """By number."""
@@ -76,3 +94,10 @@ class Temporary:
     def emptied(self) -> list[int]:
         """The tables that lose their rows at each commit."""
         return list(self._on_commit)
+
+
+def _without(table: Table, gone: int) -> Table:
+    """Without foreign keys to a table, and defaults from a sequence."""
+    columns = (replace(each, default="") if f"'{gone}'::regclass" in each.default else each for each in table.columns)
+    keys = (key for key in table.foreign_keys if key.target != gone)
+    return replace(table, columns=tuple(columns), foreign_keys=tuple(keys))

@@ -10,6 +10,9 @@ from query.types import Value
 
 Reference = tuple[ForeignKey, tuple[Value, ...]]
 
+SavedTiming = tuple[bool | None, dict[int, bool], dict[tuple[int, bool], int]]
+"""What was set, and how many keys were put off."""
+
 
 class Timing:
     """As a transaction has set it; at its beginning as the constraints say themselves."""
@@ -20,9 +23,20 @@ class Timing:
         self.ahead: list[Reference] | None = None
         """During a COPY, which is many statements here: what its rows refer to in their table, and may still come."""
         self.put_off: dict[tuple[int, bool], dict[tuple[Value, ...], None]] = {}
-        """Keys in temporary tables that the commit looks at: by constraint, and whether they went rather than came."""
+        """Keys that the store does not look at in the end: by constraint, and whether they went rather than came."""
         self.found_free: set[str] = set()
         """Names of the unique keys that a statement with ON CONFLICT has looked at."""
+
+    def save(self) -> SavedTiming:
+        """SAVEPOINT."""
+        return self._all, dict(self._each), {which: len(keys) for which, keys in self.put_off.items()}
+
+    def roll_back_to(self, saved: SavedTiming) -> None:
+        """Be as it was then."""
+        self._all, self._each, counts = saved[0], dict(saved[1]), saved[2]
+        for which, keys in self.put_off.items():
+            while len(keys) > counts.get(which, 0):
+                keys.popitem()
 
     def as_race(self, refusal: SqlError) -> SqlError:
         """What to tell of a refused commit: if another node has taken such a key since, another try would see it."""

@@ -70,6 +70,8 @@ class Transaction:
     """It goes on seeing the tables as they were then."""
     stored: Catalog = field(init=False)
     """The catalog without this transaction's changes."""
+    granted: Catalog | None = None
+    """What privileges go by, if others have defined something since the snapshot."""
     savepoints: list[Savepoint] = field(default_factory=list)
     taken: list[Taken] = field(default_factory=list)
     """Values of sequences that the statement under way has taken."""
@@ -99,12 +101,13 @@ class Transaction:
         self.taken.clear()
         if self._direct is not None:  # it was thought to be the last one
             direct, self._direct = self._direct, None
-            self._write(direct.table, direct.outcome.rows)
+            self.write(direct.table, direct.outcome.rows)
         if self.isolation != READ_COMMITTED and not self.has_snapshot:
             self.tools.connection.sqlite.execute("BEGIN")
             self.has_snapshot = True
-        if self.has_snapshot:  # sequences are no part of it
-            self.tools.sequences.follow_all(self.tools.short_reads.newest_catalog())
+        if self.has_snapshot:  # sequences and privileges are no part of it
+            self.tools.sequences.follow_all(now := self.tools.short_reads.newest_catalog())
+            self.granted = None if now.version == newest.version else self._with_own(self.tools.temporary.over(now))
         self.know(newest)
 
     def know(self, newest: Catalog) -> None:
@@ -254,9 +257,10 @@ class Transaction:
         )
         return found[-1].outcome.count if plan.change else len(self.returned[0]), self.returned[0]
 
-    def _settling(self) -> Settling:
+    def settling(self) -> Settling:
+        """Who carries out one of its statements."""
         newest = self.tools.short_reads if self.has_snapshot else None
-        return Settling(self.tools.connection, self.tools.overlay, self.catalog, self._write, self.timing, newest)
+        return Settling(self.tools.connection, self.tools.overlay, self.catalog, self.write, self.timing, newest)
 
     async def _changed(
         self, changes: Several[WrittenChange], job: Callable[[Settling], list[Changed]], *, is_last: bool
@@ -269,7 +273,7 @@ class Transaction:
         while True:
             for written in changes if self.tools.locks.tables else ():
                 await self.lock_table(written.table, WRITING)
-            settling = self._settling()
+            settling = self.settling()
             races.begin()
             try:
                 self.locked.begin_statement()
@@ -326,21 +330,10 @@ class Transaction:
         self.tools.overlay.undo(version)
         self.give_back()
 
-    def _write(self, table: Table, rows: Several[ChangedRow], touched: frozenset[int] | None = None) -> None:
+    def write(self, table: Table, rows: Several[ChangedRow], touched: frozenset[int] | None = None) -> None:
+        """See `Overlay.write`."""
         stored = self.stored.find(table.oid)
         self.tools.overlay.write(table, stored if isinstance(stored, Table) else None, rows, touched)
-
-    async def convert(self, written: WrittenChange, into: Table) -> Callable[[], None]:
-        """Rows of a table whose definition is about to change: computed now, written by what is returned."""
-        table = self.catalog.table(into.oid)  # its rules are looked at afterwards, by the new types
-        table = dataclasses.replace(table, columns=tuple(dataclasses.replace(c, not_null=False) for c in table.columns))
-        changing = Changing(self.tools.connection, self.tools.overlay)
-        job = partial(changing.find, written, table, (), lambda row: None)
-        while True:
-            try:
-                return partial(self._write, into, (await self.tools.runner.run(job, again=self.give_back)).rows)
-            except NoValueLeft as error:
-                await self.fetch_values(error.sequence, self.give_back())
 
     def empty(self, table: Table) -> None:
         """TRUNCATE."""
@@ -352,6 +345,7 @@ class Transaction:
     def define(self, changes: Several[tuple[int, Object | None]]) -> None:
         """Have other definitions from now on."""
         self.catalog = self.catalog.with_changes(changes)
+        self.granted = self.granted and self.granted.with_changes(changes)
         self._objects.update(changes)
         self._show(oid for oid, _ in changes)
 
@@ -367,7 +361,8 @@ class Transaction:
         """SAVEPOINT."""
         version, objects, restarts = self.tools.overlay.version, dict(self._objects), dict(self.restarts)
         locks, reads = self.holder.save(), dict(self._reads)
-        self.savepoints.append(Savepoint(name, version, locks, self.catalog, objects, restarts, parameters, reads))
+        made = Savepoint(name, version, locks, self.catalog, objects, restarts, parameters, reads, self.timing.save())
+        self.savepoints.append(made)
 
     def release(self, name: str) -> None:
         """RELEASE, with all behind it."""
@@ -380,6 +375,7 @@ class Transaction:
         found = self.savepoints[place]
         del self.savepoints[place + 1 :]
         self.tools.overlay.undo(found.version)
+        self.timing.roll_back_to(found.timing)
         self.tools.locks.release(self.holder, kept=found.locks)
         if self.isolation != SERIALIZABLE:  # there what was read stays read
             self._reads = dict(found.reads)
@@ -426,7 +422,7 @@ class Transaction:
 
     def end(self) -> None:
         """Nothing of it is left here, but for what it has committed to the session's own tables."""
-        if self.has_snapshot:
+        if self.has_snapshot and self.tools.connection.sqlite.in_transaction:
             self.tools.connection.sqlite.execute("COMMIT")  # of temporary tables alone
             self.has_snapshot = False
         self.tools.overlay.clear(self.tools.temporary.tables(), self._version)
@@ -434,8 +430,10 @@ class Transaction:
 
     def _rows(self) -> list[ChangedRows]:
         """All rows that others are to see."""
+        assert not self.has_snapshot or self.tools.connection.sqlite.in_transaction, "else rows have gone with it"
         if self.timing.put_off:
-            self._settling().check_put_off()
+            self.timing.set(None, deferred=False)
+            self.settling().check_put_off()
         if (direct := self._direct) is not None:
             found = [changed_rows(direct.written, direct.table, direct.outcome, self.catalog)]
         else:

@@ -130,7 +130,9 @@ class Altering(Creating):
     def _tuned(self) -> Tune | None:
         for words in (*OF_DISKS, *OF_LOGS):
             if self.take(*words):
-                if words[-1] in ("on", "tablespace", "method"):
+                if words[-1] == "method":
+                    self.table_method()
+                elif words[-1] in ("on", "tablespace"):
                     self.name()
                 return Tune(" ".join(words))
         if self.is_word("set") or self.is_word("reset"):
@@ -244,9 +246,9 @@ class Altering(Creating):
             return Drop(kind, tuple((role.name,) for role in self.role_names()), at, if_exists)
         name = self.name()
         self.take("with")
-        if self.is_mark("("):
+        if force := self.is_mark("("):
             self.in_brackets(lambda: self.listed(lambda: self.expect("force")))
-        return Drop(kind, ((name,),), at, if_exists)
+        return Drop(kind, ((name,),), at, if_exists, force=force)
 
     def truncate(self) -> Truncate:
         at = self.next.at

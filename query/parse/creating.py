@@ -114,13 +114,19 @@ class Creating(Roles):
             return True
         return self.ahead(2).text in (",", ")") and self.ahead().kind in (Kind.WORD, Kind.NAME)
 
+    def table_method(self) -> None:
+        """The name of a table's access method; PostgreSQL comes with one."""
+        at = self.next.at
+        if (method := self.name()) != "heap":
+            raise unsupported(f"a table of the access method {method}", position=at + 1)
+
     def _behind_table(self, at: int) -> tuple[Names, str]:
         if self.is_word("inherits"):
             raise unsupported("inheritance of tables", position=at + 1)
         if self.is_word("partition", "by"):
             raise unsupported("a partitioned table", position=at + 1)
         if self.take("using"):
-            self.name()
+            self.table_method()
         if not self.take("without", "oids"):
             parameters = self.storage_parameters()
         else:

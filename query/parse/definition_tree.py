@@ -152,6 +152,7 @@ class Drop:
     at: int
     if_exists: bool = False
     cascade: bool = False
+    force: bool = False  # sessions in the database are ended
 
 
 @dataclass(frozen=True, slots=True)

@@ -85,8 +85,12 @@ class Asked:
 
     # --- sequences --------------------------------------------------------------------------------------------
 
+    def for_privileges(self) -> Catalog:
+        transaction = self._state.transaction
+        return self._state.catalog if transaction is None else transaction.granted or transaction.catalog
+
     def usable_sequences(self, role: str) -> set[int]:
-        return self._state.calls.usable(self._state.catalog, role)
+        return self._state.calls.usable(self.for_privileges(), role)
 
     def next_value(self, sequence: int) -> int:
         transaction = self._state.transaction

@@ -2,28 +2,29 @@
 
 from __future__ import annotations
 
+import itertools
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
 
 from query.backend import Execution
-from query.catalog import Catalog
 from query.defining.ahead import ahead
 from query.defining.in_use import refuse_in_use
 from query.defining.plan import plan_definition
-from query.defining.planned import Context, Convert, Fill, Planned, Step, Verify
-from query.definitions import Index, Table
+from query.defining.planned import Context, Convert, Fill, Planned, Verify
+from query.definitions import Database, Index, Table
 from query.errors import SqlError
 from query.execution.plans import Place, make_plan
 from query.execution.portals import Said
 from query.execution.sequences import NoValueLeft
 from query.parse.definition_tree import Alter, CreateDatabase, CreateIndex, Definition, Drop
 from query.pgwire.scram import make_verifier, read_verifier
-from query.privileges import require_all
 from query.session.cursors import read_by_them
+from query.session.new_rows import converted, fill
 from query.session.roles import SESSION
 from query.session.standstill import relied_on, stop_writers
 from query.session.transactions import abandon, fail, finish, require_alone
@@ -32,6 +33,7 @@ from query.values.codecs import codec_of
 
 if TYPE_CHECKING:
     from query.execution.transaction import Transaction
+    from query.session.session import SqlSession
     from query.session.state import SessionState
 
 SALT_BYTES = 16
@@ -44,6 +46,12 @@ ELSEWHERE = 0.25
 """Other nodes fill their indexes by themselves, and may be slower."""
 
 GONE_S = 10.0
+
+LEAVING_S = 5.0
+"""As long as PostgreSQL waits for others to leave a database."""
+
+UNUSED = 2**31
+"""Numbers for the objects of a plan that is only made to see whether it is allowed."""
 
 TRIES_MAX = 5
 """Fewer than a statement has: each may compute a whole table anew, while others wait."""
@@ -101,6 +109,15 @@ async def _define(state: SessionState, statement: Definition) -> Execution:
     planned, _ = await _planned(state, transaction, statement)
     if transaction.is_read_only:
         raise SqlError("25006", f"cannot execute {planned.tag} in a read-only transaction")
+    if (newest := transaction.granted) is not None:
+        plan_definition(
+            newest,
+            statement,
+            replace(context_of(state, state.place(newest)), new_number=itertools.count(UNUSED).__next__),
+        )
+    for oid, _ in planned.changes:
+        if isinstance(statement, Drop) and isinstance(gone := transaction.catalog.find(oid), Database):
+            await _vacate(state, gone, force=statement.force)
     catalog, relied = transaction.catalog, list(relied_on(planned, transaction.stored))
     for table in (*relied, *filter(transaction.stored.find, planned.emptied)):
         await stop_writers(state, transaction, table)
@@ -113,7 +130,25 @@ async def _define(state: SessionState, statement: Definition) -> Execution:
     if planned.on_commit:
         made = next(oid for oid, now in planned.changes if isinstance(now, Table))
         state.tools.temporary.ends_with(made, planned.on_commit)
+    state.tools.temporary.refuse_references(dict(planned.changes).values(), transaction.catalog)
     return Said(tag)
+
+
+async def _vacate(state: SessionState, database: Database, *, force: bool) -> None:
+    """Until no session of this node is in a database that is to go; one whose client has just left takes a moment."""
+
+    def within() -> list[SqlSession]:
+        return [session for session in state.shared.known.values() if session.state.database == database.oid]
+
+    if force:
+        for session in within():
+            session.end()
+        return
+    deadline = trio.current_time() + LEAVING_S
+    while within():
+        if trio.current_time() >= deadline:
+            raise SqlError("55006", f'database "{database.name}" is being accessed by other users')
+        await state.tools.runner.wait(partial(trio.sleep, LOOK_S))
 
 
 # --- unique indexes on many rows ----------------------------------------------------------------------------------
@@ -179,46 +214,24 @@ def context_of(state: SessionState, place: Place) -> Context:
 
 
 async def _carry_out(state: SessionState, transaction: Transaction, planned: Planned, place: Place) -> str:
-    before = transaction.catalog
-    converted = [await _converted(transaction, before, planned, step, place) for step in planned.steps]
+    rows = {}
+    for step in planned.steps:
+        if isinstance(step, Convert) and isinstance(into := dict(planned.changes)[step.table], Table):
+            rows[step.table] = await converted(transaction, step, into, place)
     transaction.define(planned.changes)
     for oid in planned.emptied:
         transaction.empty(transaction.catalog.table(oid))
     transaction.restart(planned.restarted)
     tag = planned.tag
-    for step, write in zip(planned.steps, converted, strict=True):
-        if write is not None:
-            write()
+    for step in planned.steps:
+        if isinstance(step, Convert):
+            transaction.write(transaction.catalog.table(step.table), rows[step.table])
         elif isinstance(step, Fill):
-            count = await _fill(transaction, step, place)
+            count = await fill(state, transaction, step, place)
             tag = f"SELECT {count}" if tag == "CREATE TABLE AS" else tag
         elif isinstance(step, Verify):
             await verify(state, transaction, step, place)
     return tag
-
-
-async def _converted(
-    transaction: Transaction, before: Catalog, planned: Planned, step: Step, place: Place
-) -> Callable[[], None] | None:
-    """Rows under a definition that is still to come, computed from the old one."""
-    if not isinstance(step, Convert):
-        return None
-    into = next(now for oid, now in planned.changes if oid == step.table)
-    assert isinstance(into, Table), "only tables have rows"
-    plan = make_plan(step.statement, (), before, place, into=into)
-    assert plan.change is not None, "it is an UPDATE"
-    transaction.taken.clear()  # see `_fill`
-    return await transaction.convert(plan.change, into)
-
-
-async def _fill(transaction: Transaction, step: Fill, place: Place) -> int:
-    plan = make_plan(step.statement, (), transaction.catalog, place)
-    assert plan.change is not None, "it changes rows"
-    others = [need for need in plan.privileges if need[0] != plan.change.table]  # that one is being defined
-    require_all(transaction.catalog, place.role, others)
-    transaction.taken.clear()  # those of the steps before stay taken if this one begins anew
-    outcome = await transaction.change(plan.change, (), is_last=False)
-    return outcome.count
 
 
 async def verify(state: SessionState, transaction: Transaction, step: Verify, place: Place) -> None:

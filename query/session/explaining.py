@@ -20,7 +20,6 @@ from query.parse import tree
 from query.parse.statement import Statement, parse
 from query.parse.written_queries import written
 from query.plan_texts import FORMATS, Step, lines
-from query.privileges import require_all
 from query.session import statements
 from query.types import JSON, TEXT
 
@@ -76,7 +75,7 @@ def _steps(
 ) -> list[Step]:
     place = state.place(transaction.catalog)
     plan = make_plan(explained, types, transaction.catalog, place)
-    require_all(transaction.catalog, place.role, plan.privileges)
+    state.require(transaction, plan.privileges)
     found = plan.read or plan.change
     assert found is not None, "it reads or it changes"
     connection = state.tools.connection

@@ -315,7 +315,7 @@ class SqlSession:
         transaction.begin_statement(state.known_catalog())
         plan = await self._plan(prepared, transaction.catalog)
         state.connection.begin(partial(state.moment, state.statement_us))
-        require_all(transaction.catalog, state.place(transaction.catalog).role, plan.privileges)
+        state.require(transaction, plan.privileges)
         transaction.note_read([relation for relation, privilege, _ in plan.privileges if privilege[0] == "r"])
         if plan.read is None or plan.steps:
             done, returned = await transaction.carry_out(plan, tuple(parameters), is_last=is_last)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 from weakref import WeakMethod
@@ -29,6 +29,7 @@ from query.execution.transaction import Transaction
 from query.functions.chance import Chance
 from query.parameters import Parameters
 from query.parse.command_tree import Modes
+from query.privileges import Need, require_all
 from query.session.asked import Asked
 from query.session.bearings import bearings
 from query.session.read_levels import QUORUM
@@ -190,6 +191,13 @@ class SessionState:
             self._known_place = place
         self._place_in = catalog
         return self._known_place
+
+    def require(self, transaction: Transaction, needs: Collection[Need]) -> None:
+        """Raise 42501 unless a statement may do all this by now; what was dropped since keeps what was granted."""
+        seen, newest = transaction.catalog, transaction.granted or transaction.catalog
+        require_all(newest, self.place(newest).role, needs)
+        if newest is not seen:
+            require_all(seen, self.place(seen).role, [need for need in needs if newest.find(need[0]) is None])
 
     def fit_for_client(self, error: SqlError, catalog: Catalog) -> None:
         """Have an error say whose rule was broken, and show nothing that this session may not read."""

@@ -46,6 +46,8 @@ async def set_constraints(state: SessionState, statement: commands.SetConstraint
             if transaction.catalog.find(table.oid) is not None:
                 await _look_at(state, draft, transaction, table, set(named))
     transaction.timing.set(named or None, deferred=statement.deferred)
+    if transaction.timing.put_off:
+        await state.tools.runner.run(transaction.settling().check_put_off)
     return Said("SET CONSTRAINTS")
 
 
@@ -70,7 +72,7 @@ async def _look_at(
         for constraint in waiting:
             target = constraint.target if isinstance(constraint, ForeignKey) else 0
             concerns = changed.oid in (table.oid, target) and (not wanted or constraint.oid in wanted)
-            if concerns and transaction.timing.is_deferred(constraint):
+            if concerns and transaction.timing.is_deferred(constraint) and constraint.oid not in table.not_valid:
                 for step in verifying(draft, table, constraint):
                     found = _as_violated(step, constraint) if isinstance(constraint, Key) else step
                     await verify(state, transaction, found, state.place(transaction.catalog))

@@ -121,6 +121,7 @@ class Altering:
                 self._leaving.drop(f"t{old.oid}")
                 run("DELETE FROM changed WHERE oid = ?", (old.oid,))
             return
+        self._references.note_redefined(new)
         wanted = indexes_of(new)
         if old is None:
             run(create_table(new))
@@ -147,7 +148,7 @@ class Altering:
         self._last += [
             _NewIndex(name, statement, new) for name, statement in wanted.items() if known.get(name) != statement
         ]
-        before = {foreign.oid for foreign in old.foreign_keys}
+        before = {foreign.oid for foreign in old.foreign_keys} - set(old.not_valid)
         for foreign in new.foreign_keys:
             if foreign.oid not in before:
                 self._references.note_new(new, foreign)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from query import types
 from query.definitions import Column, Table
+from query.store import equal_values
 from query.store.numerics import SCALE_SIGNS, scale_of
 
 _NUMBERS = (types.BOOL, types.INT2, types.INT4, types.INT8, types.OID, types.REGPROC, types.REGCLASS, types.REGTYPE)
@@ -40,6 +41,8 @@ def compared(column: Column, text: str) -> str:
         return f"substr({text}, 1, 16)"
     if column.type == types.NUMERIC and scale_of(column.typmod) is None:
         return f"rtrim({text}, '{SCALE_SIGNS}')"
+    if column.type in equal_values.TYPES and column.canonical:
+        return f"{equal_values.FUNCTION}({column.type}, {text})"
     return text
 
 

@@ -17,6 +17,9 @@ FEATURE_LEVEL = 7
 TOGETHER_LEVEL = 8
 """One that knows them stops at the first `Together`."""
 
+DEFINITIONS_LEVEL = 10
+"""Before it, nobody can read a table's definition as it is written now."""
+
 BEHIND = "feature.behind"
 """The code of the error that says so."""
 
@@ -120,3 +123,10 @@ class SetSequence:
     sequence: int
     value: int
     is_called: bool  # the next value is the one behind it
+
+
+def level_of(payload: bytes) -> int:
+    """The feature level that an entry needs which goes alone."""
+    head, no_objects, _ = SQL.encode(Commit((), ())).partition(b"\x90")  # msgpack's empty list; the rest may be large
+    defines = payload.startswith(head) and not payload.startswith(head + no_objects)
+    return DEFINITIONS_LEVEL if defines else FEATURE_LEVEL

@@ -95,4 +95,5 @@ def _index(kind: str, name: str, table: Table, numbers: tuple[int, ...]) -> str:
 
 
 def _is_other(was: Column, now: Column) -> bool:
-    return not now.dropped and stored_type(was) != stored_type(now)
+    is_compared_otherwise = now.canonical and compared(was, "") != compared(now, "")  # older entries stay as applied
+    return not now.dropped and (stored_type(was) != stored_type(now) or is_compared_otherwise)

@@ -2,6 +2,9 @@
 
 Rows that come must find what they refer to. Of rows that go, or change what others refer to, the keys are noted: in the
 end each of them is there again, or nobody refers to it.
+
+Of a key that is NOT VALID a row may keep the values that it had. An entry that redefines one of its two tables does not
+say which rows came before that, so there the proposer's own look has to do, until VALIDATE CONSTRAINT looks at all.
 """
 
 from __future__ import annotations
@@ -39,6 +42,23 @@ class References:
         self._catalog = catalog
         self._coming: dict[tuple[int, int], tuple[Table, ForeignKey, Runs]] = {}
         self._leaving: dict[tuple[int, int, str], tuple[Table, ForeignKey, Keys]] = {}
+        self._redefined: tuple[int, ...] = ()
+        self._before: dict[tuple[int, Value], tuple[Value, ...]] = {}  # by a key that is not valid, and row
+
+    def note_redefined(self, table: Table) -> None:
+        """It has another definition."""
+        self._redefined += (table.oid,)
+
+    def _is_passed_over(self, table: Table, foreign: ForeignKey) -> bool:
+        return foreign.oid in table.not_valid and (table.oid in self._redefined or foreign.target in self._redefined)
+
+    def _note_before(self, table: Table, rows: Runs, changed: Sequence[int]) -> None:
+        for foreign in table.foreign_keys:
+            if foreign.oid in table.not_valid and not set(foreign.columns).isdisjoint(changed):
+                listed = ", ".join(f"c{number}" for number in foreign.columns)
+                text = f"SELECT _id, {listed} FROM t{table.oid} WHERE _id BETWEEN ? AND ?"
+                for row in (row for run in rows for row in self._state.rows(text, run)):
+                    self._before.setdefault((foreign.oid, row[0]), row[1:])
 
     def note_new(self, table: Table, foreign: ForeignKey) -> None:
         """A table that has rows gets a foreign key."""
@@ -60,6 +80,8 @@ class References:
 
     def note_leaving(self, table: Table, rows: Runs, changed: Sequence[int] | None = None) -> None:
         """These are about to go, or to change in these columns."""
+        if table.not_valid and changed:
+            self._note_before(table, rows, changed)
         for other, foreign in self._catalog.referring(table.oid):
             if changed is not None and set(foreign.target_columns).isdisjoint(changed):
                 continue
@@ -78,17 +100,24 @@ class References:
             NotApplied: One does not.
         """
         for table, foreign, rows in self._coming.values():
+            if self._is_passed_over(table, foreign):
+                continue
             target = self._catalog.table(foreign.target)
             lost = self._catalog.texts.get((table.oid, foreign.oid))
             if lost is None:
                 lost = self._catalog.texts[table.oid, foreign.oid] = _lost(table, foreign, target)
-            for run in self._in_steps(table, rows):
-                key = self._state.row(lost, run)
-                if key is not None:
-                    _check_mixed(table, foreign, key)
-                    raise _not_present(table, foreign, target, key)
+            for first, last in self._in_steps(table, rows):
+                while (row := self._state.row(lost, (first, last))) is not None:
+                    number, key = row[0], row[1:]
+                    if self._before.get((foreign.oid, number)) != key:
+                        _check_mixed(table, foreign, key)
+                        raise _not_present(table, foreign, target, key)
+                    assert isinstance(number, int), "it is a row's"
+                    first = number + 1
                 yield
         for (_, _, action), (table, foreign, keys) in self._leaving.items():
+            if self._is_passed_over(table, foreign):
+                continue
             target = self._catalog.table(foreign.target)
             there, here = _with_key(target, foreign.target_columns), _with_key(table, foreign.columns)
             for number, key in enumerate(keys, 1):
@@ -125,11 +154,11 @@ def runs(rows: Iterable[int]) -> Runs:
 
 
 def _lost(table: Table, foreign: ForeignKey, target: Table) -> str:
-    """The statement that finds, in a run of rows, the key of one that refers to nothing."""
+    """The statement that finds, in a run of rows, number and key of the first that refers to nothing."""
     own = named(table, foreign.columns)
     listed = ", ".join(f"t.c{column.number}" for column in own)
     same = " AND ".join(
-        f"{compared(column, f'o.c{column.number}')} = {compared(mine, f't.c{mine.number}')}"
+        f"{compared(column, f'o.c{column.number}')} = {compared(column, f't.c{mine.number}')}"
         for column, mine in zip(named(target, foreign.target_columns), own, strict=True)
     )
     some = " AND ".join(f"t.c{column.number} IS NOT NULL" for column in own)
@@ -137,7 +166,7 @@ def _lost(table: Table, foreign: ForeignKey, target: Table) -> str:
     if foreign.match == "f":
         none = " AND ".join(f"t.c{column.number} IS NULL" for column in own)
         lost = f"({lost}) OR NOT ({some} OR {none})"
-    return f"SELECT {listed} FROM t{table.oid} t WHERE t._id BETWEEN ? AND ? AND ({lost}) LIMIT 1"
+    return f"SELECT t._id, {listed} FROM t{table.oid} t WHERE t._id BETWEEN ? AND ? AND ({lost}) ORDER BY 1 LIMIT 1"
 
 
 def _with_key(table: Table, numbers: tuple[int, ...]) -> str:

@@ -112,8 +112,7 @@ class RowTables:
     def vacate(self, table: Table, changes: TableChanges, references: References, at_once: int) -> Iterator[None]:
         """Take the keys from rows that will have others, before `apply`: one of another step may get them.
 
-        An index of an expression that makes a value of NULL can still find two of them equal; then the transaction is
-        refused, which PostgreSQL would not have done.
+        NULL may bring a row into a partial index: so whoever changes what its condition speaks of sends its keys, too.
         """
         keyed = self._keyed_columns(table) & set(changes.columns)
         for rows in _cut(changes.updated if keyed else b"", at_once):

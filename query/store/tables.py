@@ -37,6 +37,7 @@ from query.store.entries import (
     TableRead,
     Together,
 )
+from query.store.equal_values import provide
 from query.store.filling import Filling
 from query.store.last_changes import LastChanges
 from query.store.leaving import Leaving
@@ -46,7 +47,7 @@ from query.store.rows import RowTables
 from query.store.sequences import CREATE_SEQUENCES, Sequences
 from query.store.staging import CREATE_STAGED, Staging
 
-STORE_TABLES = Tables(1, (*ANSWER_TABLES, *first_rows(), *CREATE_SEQUENCES, *CREATE_STAGED))
+STORE_TABLES = Tables(1, (*ANSWER_TABLES, *first_rows(), *CREATE_SEQUENCES, *CREATE_STAGED), provide=provide)
 
 LONG_BYTES = 64 * 1024
 """Of a commit; two thousand rows, perhaps."""

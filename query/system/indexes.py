@@ -125,7 +125,7 @@ def _constraint(table: Table, part: Key | ForeignKey | Check) -> Record:
         "conname": part.name,
         "connamespace": table.schema,
         "conrelid": table.oid,
-        "convalidated": 1,
+        "convalidated": int(part.oid not in table.not_valid),
         "conislocal": 1,
         "connoinherit": int(not isinstance(part, Check)),
         "conkey": listed(part.columns),

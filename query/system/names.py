@@ -13,6 +13,7 @@ from query.definitions import FIRST_OID, Index, Table, View
 from query.definitions import Sequence as SequenceOf
 from query.errors import SqlError
 from query.parse.written import quoted
+from query.privileges import may_look_into, usable_path
 from query.resolution.system_rows import system_relation_with
 from query.resolution.system_tables import INFORMATION_SCHEMA, system_table_named
 from query.resolution.types import format_type, read_type
@@ -60,7 +61,10 @@ def find_relation(seen: Seen, parts: Sequence[str]) -> int | None:
     system = system_table_named(parts, seen.moment.search_path)
     if system is not None:
         return system.oid
-    schemas = parts[-2:-1] or seen.moment.search_path
+    schemas = parts[-2:-1] or usable_path(seen.catalog, seen.role, seen.database.oid, seen.moment.search_path)
+    named = seen.catalog.schema(seen.database.oid, parts[-2]) if parts[1:] else None
+    if named is not None and not may_look_into(seen.catalog, seen.role, named):
+        raise SqlError("42501", f"permission denied for schema {named.name}")
     numbers = (_find_in(seen, schema, parts[-1]) for schema in schemas)
     return next((number for number in numbers if number is not None), None)
 

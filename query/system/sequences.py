@@ -31,7 +31,9 @@ def sequence_of(moment: Moment, number: int, letters: str) -> Sequence:
         if name is None:
             raise SqlError("42P01", f"could not open relation with OID {number}")
         raise SqlError("42809", f'"{name[1]}" is not a sequence')
-    if not any(holds(seen.catalog, seen.role, found, letter) for letter in letters):
+    granted = seen.session.for_privileges()
+    role, now = granted.role(moment.user), granted.find(number)
+    if role is None or not isinstance(now, Sequence) or not any(holds(granted, role, now, each) for each in letters):
         raise SqlError("42501", f"permission denied for sequence {found.name}")
     return found
 

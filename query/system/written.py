@@ -115,15 +115,16 @@ def constraint(seen: Seen, number: int, *, is_pretty: bool = False) -> str | Non
     if table is None:
         return None
     found = next(part for part in constraints_of(table) if part.oid == number)
+    validity = " NOT VALID" * (number in table.not_valid)
     match found:
         case Check():
             text = expression(seen, found.expression, is_pretty=is_pretty)
-            return f"CHECK ({text})" if is_pretty else f"CHECK ({_in_brackets(text)})"
+            return f"CHECK ({text if is_pretty else _in_brackets(text)}){validity}"
         case Key():
             kind = "PRIMARY KEY" if found.primary else "UNIQUE"
             return f"{kind} ({_columns(table, found.columns)}){_when(found)}"
         case ForeignKey():
-            return _foreign_key(seen, table, found, is_pretty=is_pretty)
+            return _foreign_key(seen, table, found, is_pretty=is_pretty) + validity
 
 
 def _foreign_key(seen: Seen, table: Table, foreign: ForeignKey, *, is_pretty: bool) -> str:

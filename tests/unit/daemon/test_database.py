@@ -31,8 +31,7 @@ from query.channel.messages import Propose
 from query.pgwire.framing import FatalError
 from query.pgwire.login import Client
 from query.store.catalog import FIRST_OBJECTS
-from query.store.entries import SQL, Reserve
-from query.store.proposing import FEATURE_LEVEL
+from query.store.entries import DEFINITIONS_LEVEL, SQL, Reserve
 from query.store.tables import StoreTables, open_store
 from tests.e2e.cluster import wait_until
 from tests.unit.consensus.test_ledger import mesh_of, soon
@@ -89,8 +88,8 @@ async def served(
         async with mesh_of(tmp_path, 1, voters=1, state=state) as mesh, trio.open_nursery() as nursery:
             ledger = mesh.members[0].ledger
             me = mesh.members[0].node.id
-            newer = ChangeMember(me, None, None, None, None, None, None, None, feature_level=FEATURE_LEVEL)
-            for entry in (newer, RaiseFeatureLevel(FEATURE_LEVEL)):
+            newer = ChangeMember(me, None, None, None, None, None, None, None, feature_level=DEFINITIONS_LEVEL)
+            for entry in (newer, RaiseFeatureLevel(DEFINITIONS_LEVEL)):
                 await ledger.propose(entry, deadline=soon())
             store = ledger.state.part("sql")
             assert isinstance(store, SqlitePart)
@@ -125,7 +124,7 @@ async def test_what_is_agreed_on_when_the_process_is_gone_is_told_to_nobody(tmp_
         calls.end()
         line.close()
         its.close()
-        calls.begin(Propose(1, 60.0, SQL.encode(Reserve(0, 1)), FEATURE_LEVEL))  # as if it had been under way
+        calls.begin(Propose(1, 60.0, SQL.encode(Reserve(0, 1)), DEFINITIONS_LEVEL))  # as if it had been under way
         assert await node.ask("numbers") == "16385 16385"
 
 

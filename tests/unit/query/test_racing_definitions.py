@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
 import trio.testing
 
+from query.session.new_rows import fill
 from query.session.session import SqlSession
 from tests.unit.query.clients import refusal, say, sessions_at
 
@@ -141,3 +143,37 @@ async def test_the_lock_of_a_table_goes_with_its_savepoint(tmp_path: Path) -> No
             await waits(other)
             await say(one, "ROLLBACK TO a")
     await run(one, "INSERT INTO t VALUES (3, 3); COMMIT")
+
+
+async def test_a_column_is_filled_though_others_define_something_meanwhile(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    here, there = await sessions_at(tmp_path, 1, 1)
+    await run(here, f"{SETUP}; BEGIN")
+
+    async def overtaken(*arguments: Any) -> int:
+        await say(there, "CREATE TABLE unrelated ()")
+        return await fill(*arguments)
+
+    monkeypatch.setattr("query.session.definitions.fill", overtaken)
+    await run(here, "ALTER TABLE t ADD d int DEFAULT 5; COMMIT")
+    assert await say(there, "TABLE t") == [(1, 1, 5)]
+
+
+async def test_a_key_that_is_not_valid_holds_against_another_node(tmp_path: Path) -> None:
+    here, there = await sessions_at(tmp_path, 1, 1)
+    await run(here, f"{SETUP}; CREATE TABLE p (i int PRIMARY KEY); INSERT INTO p VALUES (2)")
+    await run(here, "ALTER TABLE t ADD FOREIGN KEY (j) REFERENCES p NOT VALID; BEGIN; UPDATE t SET j = 2")
+    await say(there, "DELETE FROM p")
+    assert await refusal(here, "COMMIT") == "23503"
+
+
+async def test_a_database_in_use_is_only_dropped_by_force(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("query.session.definitions.LEAVING_S", 0)
+    (owner,), ended = await sessions_at(tmp_path, 1), trio.Event()
+    await say(owner, "CREATE DATABASE d")
+    guest = await owner.state.shared.begin("freecloud", "d", {})
+    guest.end_by(ended.set)
+    assert await refusal(owner, "DROP DATABASE d") == "55006"
+    await say(owner, "DROP DATABASE d WITH (FORCE)")
+    assert ended.is_set()

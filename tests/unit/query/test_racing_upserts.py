@@ -31,3 +31,13 @@ async def test_a_statement_by_itself_is_tried_again(tmp_path: Path) -> None:
             for session in sessions:
                 nursery.start_soon(say, session, UPSERT.format(key))
     assert await say(sessions[0], "SELECT n FROM t") == [(3,)] * 10
+
+
+async def test_so_it_is_with_a_unique_index_on_an_expression(tmp_path: Path) -> None:
+    here, there = await sessions_at(tmp_path, 1, 1)
+    upsert = "INSERT INTO t VALUES ({}, 1) ON CONFLICT (abs(i)) DO NOTHING"
+    for text in (TABLE, "CREATE UNIQUE INDEX ON t (abs(i))", "BEGIN", upsert.format(1)):
+        await say(here, text)
+    await say(there, upsert.format(-1))
+    with pytest.raises(SqlError, match="could not serialize"):
+        await say(here, "COMMIT")

@@ -25,6 +25,13 @@ SCRIPTS = {
         table s.u -> 42501; delete from s.u -> 42501; truncate s.u -> 42501; copy s.u to stdout -> 42501
         create view ann.w as select * from s.u -> 42501; create table ann.w as select * from s.u -> 42501
         set search_path = s; table u -> 42P01; reset role; grant usage on schema s to ann; set role ann; table u""",
+    "usage for a name in a text": """create schema s; create sequence s.q; grant all on s.q to ann
+        create view v as select nextval('s.q'); grant all on v to ann; set role ann; table v
+        select nextval('s.q') -> 42501; select 's.q'::regclass -> 42501; select nextval('s.' || 'q') -> 42501
+        create table ann.x (a int default nextval('s.q')) -> 42501
+        set search_path = s; select nextval('q') -> 42P01""",
+    "access methods": """create table u () using heap; create table w () using columnar -> 0A000
+        alter table u set access method columnar -> 0A000""",
     "temporary": """grant create on database freecloud to public; set role ann; create temp table x (a int)
         reset role; revoke temp on database freecloud from public; set role ann
         create temp table y (a int) -> 42501""",
@@ -74,3 +81,14 @@ async def test_a_view_whose_owner_is_gone_reads_nothing(tmp_path: Path) -> None:
     await say(one, "reset role")
     await say(other, "drop role ann")
     assert await refusal(one, "table v") == "42501"
+
+
+@pytest.mark.parametrize("text", ["table t", "delete from t", "truncate t", "select nextval('t_a_seq')"])
+async def test_a_snapshot_keeps_no_privilege(tmp_path: Path, text: str) -> None:
+    owner, ann = await sessions_at(tmp_path, 1, 1)
+    for step in ("create user ann", "create table t (a serial)", "grant all on t, t_a_seq to ann"):
+        await say(owner, step)
+    for step in ("set role ann", "begin isolation level repeatable read", "table t", "select nextval('t_a_seq')"):
+        await say(ann, step)
+    await say(owner, "revoke all on t, t_a_seq from ann")
+    assert await refusal(ann, text) == "42501"

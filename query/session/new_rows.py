@@ -1,0 +1,69 @@
+"""The rows of a table under a new definition: with other types, and with values in new columns."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from itertools import count
+from typing import TYPE_CHECKING
+
+from query.defining.planned import Convert, Fill
+from query.definitions import Table
+from query.execution.changed_rows import ChangedRow
+from query.execution.changing import Changing
+from query.execution.plans import OldPlan, Place, make_plan
+from query.execution.sequences import NoValueLeft
+from query.parse.tree import Insert
+
+if TYPE_CHECKING:
+    from query.execution.transaction import Transaction
+    from query.session.state import SessionState
+
+TRIES_MAX = 20
+"""While others define things that have nothing to do with the table."""
+
+
+async def converted(transaction: Transaction, step: Convert, into: Table, place: Place) -> list[ChangedRow]:
+    """Rows under a definition that is still to come, computed from the old one; its rules are looked at afterwards."""
+    old, tools = transaction.catalog.table(step.table), transaction.tools
+    columns = (
+        replace(was, type=now.type, typmod=now.typmod, not_null=False, generated="", identity="")
+        for was, now in zip(old.columns, into.columns, strict=False)
+    )
+    retyped = replace(old, columns=tuple(columns))  # the same statement may add columns, and drop some
+    written = make_plan(step.statement, (), transaction.catalog, place, into=retyped).change
+    assert written is not None, "it is an UPDATE"
+    find = partial(Changing(tools.connection, tools.overlay).find, written, retyped, (), lambda row: None)
+    known, wanted = written.columns, tuple(column.number for column in into.columns if not column.dropped)
+
+    def fitted(row: ChangedRow) -> ChangedRow:
+        return replace(row, values=tuple(map(dict(zip(known, row.values or (), strict=True)).get, wanted)))
+
+    def rows() -> list[ChangedRow]:
+        return find().rows if known == wanted else list(map(fitted, find().rows))
+
+    transaction.taken.clear()  # see `fill`
+    while True:
+        try:
+            return await tools.runner.run(rows, again=transaction.give_back)
+        except NoValueLeft as error:
+            await transaction.fetch_values(error.sequence, transaction.give_back())
+
+
+async def fill(state: SessionState, transaction: Transaction, step: Fill, place: Place) -> int:
+    """Returns how many rows. New constraints have steps of their own, and old rows may break those NOT VALID."""
+    transaction.taken.clear()  # those of the steps before stay taken if this one begins anew
+    for attempt in count(1):
+        table, statement = replace(transaction.catalog.table(step.table), checks=()), step.statement
+        if isinstance(statement, Insert):  # its query may read another table of that name
+            table, statement = replace(table, name=""), replace(statement, table=(*statement.table[:-1], ""))
+        plan = make_plan(statement, (), transaction.catalog.with_changes([(table.oid, table)]), place)
+        assert plan.change is not None, "it changes rows"
+        state.require(transaction, [need for need in plan.privileges if need[0] != step.table])
+        try:
+            return (await transaction.change(replace(plan.change, concerns_others=False), (), is_last=False)).count
+        except OldPlan:
+            if attempt == TRIES_MAX:
+                raise
+            transaction.know(state.stored_catalog())
+    raise AssertionError("the last attempt raises")

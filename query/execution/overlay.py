@@ -14,7 +14,7 @@ else in a short transaction, so they stay for the next ones, empty, unless state
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 
 import apsw
@@ -25,6 +25,7 @@ from query.definitions import Table
 from query.execution.changed_rows import ChangedRow, LiveColumns, Unseen, for_the_store
 from query.execution.own_rows import FEW_ROWS, Changed
 from query.execution.pieces import ChangedRows
+from query.execution.whole_writes import WholeWrites
 from query.store.columns import compared, stored_type
 
 UNSEEN_MAX = 1000
@@ -52,10 +53,12 @@ class Overlay:
 
     Args:
         connection: Whose temporary tables they are.
+        has_to_stop: See `WholeWrites`.
     """
 
-    def __init__(self, connection: apsw.Connection) -> None:
+    def __init__(self, connection: apsw.Connection, has_to_stop: Callable[[], bool] = lambda: False) -> None:
         self._sqlite = connection
+        self._writes = WholeWrites(connection, has_to_stop)
         self._unseen: dict[int, Unseen] = {}
         self._touched: dict[int, frozenset[int] | None] = {}
         self._shown: dict[int, Shown] = {}
@@ -139,6 +142,8 @@ class Overlay:
 
     def _show(self, table: Table, base: Table | None) -> None:
         self._is_changed = True
+        if self._unused.get(table.oid, 0) > IN_VAIN_MAX:
+            self._drop(table.oid)
         self._unused.pop(table.oid, None)
         known = self._shown.get(table.oid)
         if known is not None and (known.table is table or known.table == table):
@@ -160,17 +165,17 @@ class Overlay:
         mixed = {}
         for column, wanted in _types_of(table).items():
             if column not in types:
-                run(f"ALTER TABLE temp.{name} ADD COLUMN {column} {wanted}")
+                self._writes.run(f"ALTER TABLE temp.{name} ADD COLUMN {column} {wanted}")
                 types[column] = wanted
             elif types[column] not in (wanted, "ANY"):
                 mixed[column] = "ANY"
         if mixed:
             rows = run(f"SELECT * FROM temp.{name}").fetchall()
             with self._sqlite:
-                run(f"DROP TABLE temp.{name}")
+                self._writes.run(f"DROP TABLE temp.{name}")
                 self._create(table, types | mixed)
                 if rows:
-                    self._sqlite.executemany(f"INSERT INTO temp.{name} VALUES ({', '.join('?' * len(rows[0]))})", rows)
+                    self._writes.run_all(f"INSERT INTO temp.{name} VALUES ({', '.join('?' * len(rows[0]))})", rows)
 
     def _view(self, shown: Shown) -> None:
         oid = shown.table.oid
@@ -178,18 +183,18 @@ class Overlay:
         rows = f"SELECT {columns} FROM temp.x{oid} WHERE _over IS NULL AND NOT _gone"
         if shown.base is not None and not shown.emptied:
             rows = f"{_base_rows(shown.table, shown.base)} UNION ALL {rows}"
-        self._sqlite.execute(f"DROP VIEW IF EXISTS temp.t{oid}")
-        self._sqlite.execute(f"CREATE TEMP VIEW t{oid} AS {rows}")
+        self._writes.run(f"DROP VIEW IF EXISTS temp.t{oid}")
+        self._writes.run(f"CREATE TEMP VIEW t{oid} AS {rows}")
         self._shown[oid] = shown
 
     def _create(self, table: Table, types: Mapping[str, str]) -> None:
         """What a statement that began anew has left behind is used again."""
         columns = "".join(f", {column} {type_}" for column, type_ in types.items())
-        self._sqlite.execute(
+        self._writes.run(
             f"""CREATE TEMP TABLE IF NOT EXISTS x{table.oid} (_n INTEGER PRIMARY KEY, _id INTEGER, _stamp INTEGER,
                 _made INTEGER, _over INTEGER, _gone INTEGER{columns}) STRICT"""
         )
-        self._sqlite.execute(f"CREATE INDEX IF NOT EXISTS temp.x{table.oid}_id ON x{table.oid} (_id)")
+        self._writes.run(f"CREATE INDEX IF NOT EXISTS temp.x{table.oid}_id ON x{table.oid} (_id)")
         for key in table.keys:
             self._index(table, key.oid, key.columns)
 
@@ -202,11 +207,12 @@ class Overlay:
 
     def _index(self, table: Table, oid: int, columns: Sequence[int]) -> None:
         parts = ", ".join(compared(table.columns[number - 1], f"c{number}") for number in columns)
-        self._sqlite.execute(f"CREATE INDEX IF NOT EXISTS temp.x{table.oid}_{oid} ON x{table.oid} ({parts})")
+        run = self._writes.run if self._sqlite.in_transaction else self._sqlite.execute  # it may take long
+        run(f"CREATE INDEX IF NOT EXISTS temp.x{table.oid}_{oid} ON x{table.oid} ({parts})")
 
     def _drop(self, oid: int) -> None:
-        self._sqlite.execute(f"DROP VIEW temp.t{oid}")
-        self._sqlite.execute(f"DROP TABLE temp.x{oid}")
+        self._writes.run(f"DROP VIEW IF EXISTS temp.t{oid}")  # the last try may have been ended halfway
+        self._writes.run(f"DROP TABLE IF EXISTS temp.x{oid}")
         self._unused.pop(oid, None)
         del self._shown[oid]
 
@@ -248,11 +254,11 @@ class Overlay:
         nothing = (None,) * len(live)
         for version, rows in unseen.writes:
             if not is_first:
-                self._sqlite.executemany(
+                self._writes.run_in_time(
                     f"UPDATE temp.x{oid} SET _over = {version} WHERE _id = ? AND _over IS NULL",
                     [(row.number,) for row in rows],
                 )
-            self._sqlite.executemany(
+            self._writes.run_in_time(
                 f"INSERT INTO temp.x{oid} ({columns}) VALUES ({', '.join('?' * (len(live) + 4))})",
                 [(row.number, row.stamp, version, row.values is None, *(row.values or nothing)) for row in rows],
             )
@@ -262,7 +268,7 @@ class Overlay:
         """TRUNCATE: all rows are gone, whatever they are."""
         self.show(table, base)
         self._versions += 1
-        self._sqlite.execute(f"UPDATE temp.x{table.oid} SET _over = ? WHERE _over IS NULL", (self._versions,))
+        self._writes.run(f"UPDATE temp.x{table.oid} SET _over = ? WHERE _over IS NULL", (self._versions,))
         self._view(Shown(table, base, self._shown[table.oid].emptied or self._versions))
 
     def undo(self, version: int) -> None:
@@ -280,8 +286,8 @@ class Overlay:
                     self._view(Shown(shown.table, shown.base))
 
     def _undo(self, oid: int, version: int) -> None:
-        self._sqlite.execute(f"DELETE FROM temp.x{oid} WHERE _made > ?", (version,))
-        self._sqlite.execute(f"UPDATE temp.x{oid} SET _over = NULL WHERE _over > ?", (version,))
+        self._writes.run(f"DELETE FROM temp.x{oid} WHERE _made > ?", (version,))
+        self._writes.run(f"UPDATE temp.x{oid} SET _over = NULL WHERE _over > ?", (version,))
 
     def let_go(self, oid: int) -> bool:
         """Have a table seen as it is stored, if nothing of it has changed; returns whether that is so."""
@@ -338,12 +344,12 @@ class Overlay:
         self._touched.clear()
         for oid, shown in list(self._shown.items()) if self._is_changed else ():
             if oid in kept:
-                self._sqlite.execute(f"DELETE FROM temp.x{oid} WHERE _over IS NOT NULL OR _gone")
+                self._writes.run(f"DELETE FROM temp.x{oid} WHERE _over IS NOT NULL OR _gone")
                 if shown != (now := Shown(kept[oid], None)):
                     self._view(now)
             elif oid not in self._unused:
                 if shown.table is shown.base and not shown.emptied and oid not in self._altered:
-                    self._sqlite.execute(f"DELETE FROM temp.x{oid}")
+                    self._writes.run(f"DELETE FROM temp.x{oid}")
                     self._unused[oid] = 0
                 else:
                     self._drop(oid)

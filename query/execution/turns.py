@@ -19,6 +19,8 @@ from typing import TypeVar
 
 import apsw
 
+from query.store import equal_values
+
 T = TypeVar("T")
 
 AGAIN_S = 0.02
@@ -85,12 +87,19 @@ class Turns:
         return result
 
     def _end(self, _signal: int, frame: FrameType | None) -> None:
+        if _is_within_index(frame):
+            return
         if self._is_taken and frame is not None and frame.f_code is not TAKE:  # else it has ended in this very moment
             self._is_over = True
             raise apsw.InterruptError("its turn is over")
 
 
 TAKE = Turns.take.__code__
+
+
+def _is_within_index(frame: FrameType | None) -> bool:
+    """There it may be a write that is ended: see `whole_writes`."""
+    return frame is not None and frame.f_globals is vars(equal_values)
 
 
 class Aside:

@@ -95,7 +95,7 @@ class SessionState:
         self.cursors: dict[str, Cursor] = {}
         self.random = Chance()
         runner = Runner(connection.sqlite, shared.threads, shared.turns)
-        overlay = Overlay(connection.sqlite)
+        overlay = Overlay(connection.sqlite, runner.has_to_stop)
         connection.show, connection.has_to_stop = overlay.see, runner.has_to_stop
         values = self._sequence_values()
         self.tools = Tools(shared.access, connection, overlay, runner, shared.locks, values, shared.short_reads)

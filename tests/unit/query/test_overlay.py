@@ -6,6 +6,7 @@ import random
 from dataclasses import replace
 from pathlib import Path
 
+import apsw
 import pytest
 
 from query.catalog import Catalog
@@ -122,3 +123,19 @@ def test_the_temporary_table_goes_when_the_table_is_another_one(tmp_path: Path) 
     wider: Object = replace(TABLE, columns=(*TABLE.columns, Column(3, "more", TEXT)))
     world.overlay.follow(Catalog({TABLE.oid: (5, wider)}, 5))
     assert not temporary(world)
+
+
+def test_a_statement_that_is_ended_takes_neither_the_snapshot_with_it_nor_earlier_rows(tmp_path: Path) -> None:
+    world, is_over = World(tmp_path), False
+    world.sqlite.set_progress_handler(lambda: is_over, 100)
+    world.overlay = overlay = Overlay(world.sqlite, lambda: is_over)
+    world.sqlite.execute("BEGIN")
+    world.write(1, (1, "changed"))
+    world.seen()
+    version, is_over = overlay.version, True
+    with pytest.raises(apsw.InterruptError):
+        overlay.write(TABLE, TABLE, [ChangedRow(overlay.new_row(), 0, (each, "")) for each in range(10, 2000)])
+    overlay.undo(version)
+    is_over = False
+    assert world.sqlite.in_transaction
+    assert world.seen() == world.told() == world.rows

@@ -87,6 +87,7 @@ def sql_answers(smoke: bool) -> tuple[Part, ...]:
     sizes = {
         "sqllogictest": ("--queries", "5", "evidence") if smoke else ("--keep", ".soak/sqllogictest"),
         "generated": ("--count", "100") if smoke else ("--count", "1000000", "--keep", ".soak/generated"),
+        "generated_sessions": ("--count", "2" if smoke else "5000"),
         "regression_statements": ("select_having",) if smoke else (),
         "function_calls": ("--each", "1" if smoke else "1000"),
         "listed": ("--each", "1" if smoke else "100"),
@@ -94,6 +95,7 @@ def sql_answers(smoke: bool) -> tuple[Part, ...]:
     about = {
         "sqllogictest": "All queries of SQLite's sqllogictest that PostgreSQL answers, answered as it does.",
         "generated": "A million generated queries: PostgreSQL's answers, or a refusal by name.",
+        "generated_sessions": "Whole sessions of definitions, changes and savepoints: PostgreSQL's answers and rows.",
         "regression_statements": "Every statement of PostgreSQL's own regression files, sent to both servers.",
         "function_calls": "Every function, called with what is interesting for it.",
         "listed": "Each function that sql.md lists, and each operator, in a hundred statements to both servers.",

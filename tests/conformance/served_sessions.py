@@ -33,7 +33,34 @@ class Trusting:
 @asynccontextmanager
 async def serving_sessions(folder: Path) -> AsyncIterator[str]:
     """A server with an empty database, on a socket in this folder; gives what psql and libpq need to find it."""
-    store = Alone(folder / "store")
+    async with _serving(Alone(folder / "store"), folder) as conninfo:
+        yield conninfo
+
+
+class Twin(Alone):
+    """One of two stores that apply the same entries."""
+
+    other: Alone
+
+    def apply(self, entry: bytes, time_ms: int = 0) -> str:
+        try:
+            Alone.apply(self.other, entry, time_ms)
+        finally:  # one that is refused has its place in the ledger, too
+            told = super().apply(entry, time_ms)
+        return told
+
+
+@asynccontextmanager
+async def serving_twins(folder: Path) -> AsyncIterator[tuple[str, str]]:
+    """Two servers of one database which share nothing but its entries, as two nodes do."""
+    one, other = Twin(folder / "1" / "store"), Twin(folder / "2" / "store")
+    one.other, other.other = other, one
+    async with _serving(one, folder / "1") as first, _serving(other, folder / "2") as second:
+        yield first, second
+
+
+@asynccontextmanager
+async def _serving(store: Alone, folder: Path) -> AsyncIterator[str]:
     server = PgServer(Sessions(store).begin, Trusting(), server_salt=b"of this server")
     unix = trio.socket.socket(trio.socket.AF_UNIX)
     await unix.bind(str(folder / f".s.PGSQL.{PORT}"))

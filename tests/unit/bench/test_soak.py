@@ -29,7 +29,8 @@ def test_every_claim_and_every_run_of_the_simulator_is_a_part() -> None:
     names = [part.name for part in parts(smoke=False)]
     simulated = ["sim.run", "sim.files", "sim.tables", "sim.hunt", "sim.effects", "sim.branches"]
     simulated += ["sim.cut_graphs", "sim.collecting"]
-    answers = ["sql.sqllogictest", "sql.generated", "sql.regression_statements", "sql.function_calls", "sql.listed"]
+    answers = ["sql.sqllogictest", "sql.generated", "sql.generated_sessions", "sql.regression_statements"]
+    answers += ["sql.function_calls", "sql.listed"]
     assert names == [*simulated, "sim.upgrading", "fuzz", *answers, *CLAIMS]
     assert [part.name for part in parts(smoke=True)] == names
 

@@ -22,7 +22,9 @@ URL_EXAMPLE = 'psql "$(freecloud db url)"'
 MIGRATE_EXAMPLE = "freecloud db migrate ./migrations"
 
 TABLES = """\
-SELECT table_schema AS schema, table_name AS name, lower(table_type) AS type FROM information_schema.tables
+WITH placed AS MATERIALIZED (SELECT * FROM pg_catalog.freecloud_tables)
+SELECT table_schema AS schema, table_name AS name, lower(table_type) AS type, strategy, slot_map
+FROM information_schema.tables LEFT JOIN placed USING (table_schema, table_name)
 WHERE table_schema NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2"""
 
 

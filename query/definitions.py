@@ -123,11 +123,34 @@ class Check:
     comment: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class Distribution:
+    """Where the rows of a table lie: the strategy gives each row a slot, and the slot map gives each slot a group."""
+
+    strategy: str  # whole: all rows are in one slot
+    slot_map: tuple[int, ...]
+
+    @property
+    def groups(self) -> list[int]:
+        """Those that have some of the rows."""
+        return sorted(set(self.slot_map))
+
+
+HOME_GROUP = 0
+"""Of every database: the ledger's."""
+
+AT_HOME = Distribution("whole", (HOME_GROUP,))
+
+
 def _table_of_version_2(fields: list[Any]) -> list[Any]:
     return [*fields[:4], [[*column, False] for column in fields[4]], *fields[5:], []]
 
 
-@CATALOG.message("catalog.table", version=2, upgrades={1: _table_of_version_2})
+def _table_of_version_3(fields: list[Any]) -> list[Any]:
+    return [*fields, [AT_HOME.strategy, list(AT_HOME.slot_map)]]
+
+
+@CATALOG.message("catalog.table", version=3, upgrades={1: _table_of_version_2, 2: _table_of_version_3})
 @dataclass(frozen=True, slots=True)
 class Table:
     oid: int
@@ -141,6 +164,7 @@ class Table:
     grants: tuple[Grant, ...] = ()
     comment: str = ""
     not_valid: tuple[int, ...] = ()  # checks and foreign keys that rows from before them may break
+    distribution: Distribution = AT_HOME
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from query.bound import BoundQuery, Output
 from query.bound_changes import BoundChange
 from query.catalog import Catalog
 from query.definitions import Role, Table
+from query.distribution import groups_of
 from query.emit.changes import ChangeEmitter, WrittenChange
 from query.emit.queries import Emitter, Written, write_query
 from query.errors import SqlError
@@ -76,6 +77,7 @@ class Plan:
     steps: tuple[Part, ...] = ()  # the queries of WITH that come before the statement, because one changes rows
     failure: SqlError | None = None  # it fails whenever it is executed, if there are rows or not
     notices: tuple[Notice, ...] = ()  # for whoever prepares it
+    groups: frozenset[int] = frozenset()  # that have the rows of its tables
 
     @property
     def parts(self) -> list[Part]:
@@ -209,15 +211,16 @@ def make_plan(
     context.refuse_undecided()
     known = tuple(context.parameters)
     privileges = by_columns(context.privileges, [bound, *(step.statement for step in binder.steps)], catalog)
+    groups = groups_of(catalog, {oid for oid, _, _ in context.privileges})  # no table is used without one
     steps = tuple(Part(step.number, _written(step.statement, catalog, len(known))) for step in binder.steps)
     if isinstance(bound, BoundQuery) and not steps:
         bound, context.failure = simplified(bound, context)
     written = _written(bound, catalog, len(known))
     if isinstance(written, Written):
         outputs = result_columns(bound.outputs)
-        return Plan(statement, known, outputs, written, None, privileges, steps, context.failure)
+        return Plan(statement, known, outputs, written, None, privileges, steps, context.failure, groups=groups)
     returned = result_columns(bound.outputs) if bound.outputs else None
-    return Plan(statement, known, returned, None, written, privileges, steps)
+    return Plan(statement, known, returned, None, written, privileges, steps, groups=groups)
 
 
 def _written(bound: BoundQuery | BoundChange, catalog: Catalog, parameters: int) -> Written | WrittenChange:

@@ -62,6 +62,12 @@ class SystemRelation:
         return _columns(self.described)
 
 
+OWN = SystemRelation(
+    "pg_catalog", "freecloud_tables", 16000, "v", "table_schema name,table_name name,strategy text,slot_map _int4"
+)
+"""PostgreSQL has no such view. It is found by its name and its number, but not listed among the others."""
+
+
 @lru_cache(maxsize=16)
 def _columns(described: str) -> tuple[SystemColumn, ...]:
     types = all_types().by_name
@@ -83,12 +89,12 @@ def _relations() -> dict[tuple[str, str], SystemRelation]:
 
 @lru_cache
 def _by_number() -> dict[int, SystemRelation]:
-    return {relation.oid: relation for relation in _relations().values()}
+    return {relation.oid: relation for relation in (*_relations().values(), OWN)}
 
 
 def system_relation(schema: str, name: str) -> SystemRelation | None:
     """The relation of this name; None: there is none."""
-    return _relations().get((schema, name))
+    return OWN if (schema, name) == (OWN.schema, OWN.name) else _relations().get((schema, name))
 
 
 def system_relation_with(number: int) -> SystemRelation | None:

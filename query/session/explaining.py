@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from query.backend import Execution, ResultColumn, Row
 from query.catalog import constraints_of
 from query.definitions import Table
 from query.errors import SqlError, unsupported
-from query.execution.plans import make_plan
+from query.execution.plans import Plan, make_plan
 from query.execution.portals import Given
 from query.execution.sqlite_errors import translated
 from query.execution.transaction import Transaction
@@ -26,6 +25,8 @@ from query.types import JSON, TEXT
 if TYPE_CHECKING:
     from query.session.session import SqlSession
     from query.session.state import Arguments, SessionState
+
+ON = ("on", "true", "1")
 
 _NUMBERED = re.compile(r"\b[tkif](\d+)\b")
 
@@ -52,9 +53,14 @@ async def explain(session: SqlSession, statement: commands.Explain, given: Argum
         raise unsupported(f"EXPLAIN of {type(explained).__name__}", position=statement.at + 1)
     run = statement.statement
     transaction = state.begun()
-    steps = _steps(state, transaction, explained, types)
+    place = state.place(transaction.catalog)
+    plan = make_plan(explained, types, transaction.catalog, place)
+    state.require(transaction, plan.privileges)
+    steps = _steps(state, transaction, plan)
     results: list[tuple[str, str]] = []
-    if options.get("analyze", "off").lower() in ("on", "true", "1"):
+    if plan.groups and options.get("verbose", "off").lower() in ON:
+        results.append(("Groups", ", ".join(map(str, sorted(plan.groups)))))
+    if options.get("analyze", "off").lower() in ON:
         began = time.perf_counter()
         if isinstance(run, commands.Execute):
             execution = await statements.execute(session, run)
@@ -62,20 +68,12 @@ async def explain(session: SqlSession, statement: commands.Explain, given: Argum
             execution = await session.execute(await session.prepare(written(explained), types), given.values)
         while execution.columns is not None and await execution.fetch(1000):
             pass
-        results = [("Result", execution.tag), ("Execution Time", f"{(time.perf_counter() - began) * 1000:.3f} ms")]
+        results += [("Result", execution.tag), ("Execution Time", f"{(time.perf_counter() - began) * 1000:.3f} ms")]
     rows: list[Row] = [(line,) for line in lines(steps, results, form)]
     return Given(explained_columns(statement), rows, "EXPLAIN")
 
 
-def _steps(
-    state: SessionState,
-    transaction: Transaction,
-    explained: tree.Query | tree.Insert | tree.Update | tree.Delete,
-    types: Sequence[int],
-) -> list[Step]:
-    place = state.place(transaction.catalog)
-    plan = make_plan(explained, types, transaction.catalog, place)
-    state.require(transaction, plan.privileges)
+def _steps(state: SessionState, transaction: Transaction, plan: Plan) -> list[Step]:
     found = plan.read or plan.change
     assert found is not None, "it reads or it changes"
     connection = state.tools.connection

@@ -13,6 +13,7 @@ from query.system import written
 from query.system.access_lists import holds
 from query.system.library import Record, Rows, Seen, SystemTables
 from query.system.relations import has_triggers
+from query.values.array_form import listed
 
 TABLES = SystemTables()
 
@@ -25,6 +26,14 @@ def _all(seen: Seen) -> Iterator[tuple[str, Table | View | Index | Sequence]]:
     """All relations with their schemas' names."""
     for schema in seen.catalog.schemas(seen.database.oid):
         yield from ((schema.name, relation) for relation in seen.catalog.relations(schema.oid))
+
+
+@TABLES.table("freecloud_tables")
+def distributions(seen: Seen) -> Iterator[Record]:
+    for schema, table in _all(seen):
+        if isinstance(table, Table):
+            strategy, slot_map = table.distribution.strategy, listed(table.distribution.slot_map)
+            yield {"table_schema": schema, "table_name": table.name, "strategy": strategy, "slot_map": slot_map}
 
 
 @TABLES.table("pg_tables")

@@ -9,6 +9,7 @@ from query.bound import Constant, Input
 from query.catalog import PG_CATALOG, Catalog
 from query.definitions import Relation, Role, Schema
 from query.errors import SqlError
+from query.parse.dotted_names import parts_of
 from query.privileges import Need, may_look_into, usable_path
 from query.settings import DEFAULT_SETTINGS, Settings
 from query.types import UNKNOWN
@@ -115,8 +116,7 @@ class Context:
         """Of a name in a text: `'public.t'::regclass`; a number stands for itself, and needs no object."""
         if text.isascii() and text.isdigit():
             return int(text)
-        parts = [part.strip('"') if part.startswith('"') else part.lower() for part in text.split(".")]
-        found = self._relation(parts)
+        found = self._relation(parts_of(text))
         if found is None:
             raise SqlError("42P01", f'relation "{text}" does not exist')
         if not self.owner and not may_look_into(self.catalog, self.role, schema := self.catalog.schema_of(found)):

@@ -38,7 +38,7 @@ from query.resolution.casts import Context as Occasion
 from query.resolution.casts import cast_refusal, common_type, select_common_type
 from query.resolution.operators import find_operator
 from query.resolution.types import array_of, format_type, read_type, type_of
-from query.types import ARRAY_OF, BOOL, INT2, INT4, INT8, JSONB, NUMERIC, RECORD, TEXT, UNKNOWN, VARCHAR
+from query.types import ARRAY_OF, BOOL, CHAR, INT2, INT4, INT8, JSONB, NAME, NUMERIC, RECORD, TEXT, UNKNOWN, VARCHAR
 from query.values.array_form import DIMENSIONS_MAX
 from query.values.codecs import codec_of
 from query.volatile import once
@@ -392,7 +392,8 @@ class Expressions(Coercions):
         operand = self.bind(chain[0].operand, scope)
         if operand.type == JSONB:
             return self._member(operand, chain, scope)
-        element = type_of(operand.type).element
+        is_byte = operand.type == NAME and len(chain) == 1 and not chain[0].is_slice
+        element = CHAR if is_byte else type_of(operand.type).element
         if not element:
             what = f"cannot subscript type {format_type(operand.type)} because it does not support subscripting"
             raise SqlError("42804", what, position=found.at + 1)
@@ -410,7 +411,8 @@ class Expressions(Coercions):
             return value
 
         if not any(each.is_slice for each in chain):
-            return Apply(element, "array_get_element", (operand, *(place(each.lower) for each in chain)))
+            function = "name_get_element" if is_byte else "array_get_element"
+            return Apply(element, function, (operand, *(place(each.lower) for each in chain)))
         ends = []
         for each in chain:  # beside a slice, [3] means [1:3]
             both = [place(each.lower, -(2**31)), place(each.upper, 2**31 - 1)]

@@ -47,6 +47,7 @@ def create_view(draft: Draft, statement: CreateView) -> str:
     _check_columns(before.columns, columns)
     if before.oid in _below(draft, needs):
         raise unsupported("a view that is made of itself", position=statement.at + 1)
+    columns = (*before.columns, *columns[len(before.columns) :])  # with their comments
     draft.put(replace(before, query=text, columns=columns, needs=needs, seen=seen))
     return "CREATE VIEW"
 

@@ -27,6 +27,14 @@ def name_with_oid(name: str, oid: int) -> str:
     return kept + ending
 
 
+@LIBRARY.scalar("name_get_element")
+def byte_of_name(name: str, place: int) -> Value:
+    """`typname[0]`: a name is an array of "char", filled up with zeros."""
+    if not 0 <= place <= NAME_BYTES_MAX:
+        return None
+    return codec_of(types.CHAR).read_binary(name.encode()[place : place + 1] or b"\0", -1)
+
+
 _ESCAPE = re.compile(r"\\(?:(\\)|([0-9A-Fa-f]{4})|u([0-9A-Fa-f]{4})|\+([0-9A-Fa-f]{6})|U([0-9A-Fa-f]{8})|())")
 
 

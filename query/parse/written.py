@@ -79,7 +79,8 @@ class ExpressionWriter:
             case tree.SubQuery():
                 return f"{'EXISTS ' * found.exists}{self.inner_query(found.query)}"
             case tree.Subscript():
-                return f"{self._atom(found.operand)}[{self._subscript(found)}]"
+                write = self.expression if isinstance(found.operand, tree.Subscript) else self._atom
+                return f"{write(found.operand)}[{self._subscript(found)}]"
             case tree.Field():
                 name = "*" if found.name == "*" else quoted(found.name)
                 return f"({self.expression(found.operand)}).{name}"

@@ -50,7 +50,8 @@ async def copy(session: SqlSession, statement: commands.Copy) -> Execution:
                 raise unsupported("COPY FROM with WHERE", position=statement.at + 1)
             require(state.catalog, state.place(state.catalog).role, table, "a")  # before somebody sends rows
             require_changeable(state, "COPY FROM", table.oid)
-            into = f"INSERT INTO {qualified(statement.table)} ({listed}) OVERRIDING SYSTEM VALUE VALUES "
+            rest = f"({listed}) OVERRIDING SYSTEM VALUE VALUES " if targets else "DEFAULT VALUES"
+            into = f"INSERT INTO {qualified(statement.table)} {rest}"
             inserting = _Inserting(session, into, targets)
             return CopyingIn(FromClient(options, table.name, targets, state.settings, inserting))
         source = f"SELECT {listed} FROM ONLY {qualified(statement.table)}"
@@ -126,7 +127,7 @@ class _Inserting:
     async def _insert(self, rows: Sequence[Row]) -> int:
         at = 0
         width = len(self._types)
-        for size in INSERTED_TOGETHER:
+        for size in INSERTED_TOGETHER if width else (1,):
             while len(rows) - at >= size and size * width <= max(PARAMETERS_MAX, width):
                 values = [value for row in rows[at : at + size] for value in row]
                 await self._session.execute(await self._statement(size), values)
@@ -139,6 +140,6 @@ class _Inserting:
         if prepared is None:
             width = len(self._types)
             lists = (f"({', '.join(f'${row * width + place + 1}' for place in range(width))})" for row in range(size))
-            text = self._into + ", ".join(lists)
+            text = self._into + ", ".join(lists if width else ())
             prepared = self._known[size] = await self._session.prepare(text, self._types * size)
         return prepared

@@ -11,8 +11,9 @@ from query.system.library import Rows, RowsWith, SystemTables, system_records
 FAMILIES: dict[str, str] = {
     "query.system.relations": "pg_class pg_attribute pg_attrdef pg_sequence",
     "query.system.indexes": "pg_index pg_constraint",
-    "query.system.types": "pg_type pg_proc",
-    "query.system.databases": "pg_namespace pg_database pg_description pg_depend",
+    "query.system.types": "pg_type pg_proc pg_cast",
+    "query.system.databases": "pg_namespace pg_database pg_description pg_init_privs",
+    "query.system.dependencies": "pg_depend pg_rewrite",
     "query.system.roles": "pg_authid pg_auth_members pg_roles pg_shadow pg_user pg_group pg_db_role_setting",
     "query.system.activity": "pg_settings pg_stat_activity pg_prepared_statements pg_cursors pg_stat_database",
     "query.system.views": "pg_tables pg_views pg_indexes pg_sequences pg_stat_user_tables pg_stat_sys_tables "
@@ -29,10 +30,10 @@ FAMILIES: dict[str, str] = {
 EMPTY = frozenset(
     """
     pg_available_extension_versions pg_available_extensions pg_default_acl pg_enum pg_event_trigger pg_extension
-    pg_foreign_data_wrapper pg_foreign_server pg_foreign_table pg_inherits pg_init_privs pg_largeobject
+    pg_foreign_data_wrapper pg_foreign_server pg_foreign_table pg_inherits pg_largeobject
     pg_largeobject_metadata pg_locks pg_matviews pg_parameter_acl pg_partitioned_table pg_policies pg_policy
     pg_prepared_xacts pg_publication pg_publication_namespace pg_publication_rel pg_publication_tables
-    pg_replication_origin pg_replication_origin_status pg_replication_slots pg_rewrite pg_rules pg_seclabel
+    pg_replication_origin pg_replication_origin_status pg_replication_slots pg_rules pg_seclabel
     pg_seclabels pg_shdepend pg_shdescription pg_shseclabel pg_stat_gssapi pg_stat_progress_analyze
     pg_stat_progress_basebackup pg_stat_progress_cluster pg_stat_progress_copy pg_stat_progress_create_index
     pg_stat_progress_vacuum pg_stat_replication pg_stat_replication_slots pg_stat_ssl pg_stat_subscription

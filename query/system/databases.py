@@ -1,18 +1,18 @@
-"""Databases and schemas, descriptions, and what needs what: `pg_database`, `pg_namespace`, `pg_description` …
+"""Databases and schemas, and descriptions: `pg_database`, `pg_namespace`, `pg_description` …
 
-Source: PostgreSQL 15, sections 53.15, 53.18, 53.19 and 53.32.
+Source: PostgreSQL 15, sections 53.15, 53.19 and 53.32.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.catalog import constraints_of
+from query.catalog import PG_CATALOG, constraints_of
 from query.definitions import Column, Database, Index, Object, Schema, Sequence, Table, View, ViewColumn
 from query.resolution.system_tables import INFORMATION_SCHEMA
 from query.system.access_lists import access_list
 from query.system.library import Record, Seen, SystemTables, system_records
-from query.system.names import INFORMATION_SCHEMA_OID
+from query.system.names import INFORMATION_SCHEMA_OID, PG_CATALOG_OID, schema_number
 
 TABLES = SystemTables()
 
@@ -45,7 +45,8 @@ def databases(seen: Seen) -> Iterator[Record]:
 
 def _schema(seen: Seen, schema: Schema) -> Record:
     granted = access_list(seen.catalog, schema)
-    return {"oid": schema.oid, "nspname": schema.name, "nspowner": schema.owner, "nspacl": granted}
+    oid = schema_number(seen, schema.name)
+    return {"oid": oid, "nspname": schema.name, "nspowner": schema.owner, "nspacl": granted}
 
 
 def _information_schema(seen: Seen) -> Record:
@@ -60,11 +61,20 @@ def schemas(seen: Seen) -> Iterator[Record]:
 
 @TABLES.found_by("pg_namespace", "oid")
 def schema_with(seen: Seen, number: int) -> Iterator[Record]:
-    found = seen.catalog.find(number)
+    is_system = number == PG_CATALOG_OID
+    found = seen.catalog.schema(seen.database.oid, PG_CATALOG) if is_system else seen.catalog.find(number)
     if isinstance(found, Schema) and found.database == seen.database.oid:
         yield _schema(seen, found)
     elif number == INFORMATION_SCHEMA_OID:
         yield _information_schema(seen)
+
+
+@TABLES.table("pg_init_privs")
+def first_grants(seen: Seen) -> Iterator[Record]:
+    """Those that `pg_dump` need not write."""
+    for schema in schema_with(seen, PG_CATALOG_OID):
+        if granted := schema["nspacl"]:
+            yield {"objoid": PG_CATALOG_OID, "classoid": PG_NAMESPACE, "privtype": "i", "initprivs": granted}
 
 
 def _comments(found: Object | None) -> Iterator[Record]:
@@ -100,16 +110,3 @@ def descriptions_of(seen: Seen, number: int) -> Iterator[Record]:
     yield from system_records("pg_description", number)
     found = seen.catalog.find(number) or seen.catalog.owner_of(number)
     yield from (record for record in _comments(found) if record["objoid"] == number)
-
-
-@TABLES.table("pg_depend")
-def dependencies(seen: Seen) -> Iterator[Record]:
-    """Which column a sequence belongs to, and which schema a relation: what clients look for."""
-    for relation in seen.catalog.everything(seen.database.oid):
-        found: Record = {"classid": PG_CLASS, "objid": relation.oid}
-        yield found | {"refclassid": PG_NAMESPACE, "refobjid": relation.schema, "deptype": "n"}
-        if isinstance(relation, Sequence) and relation.table:
-            column = seen.catalog.table(relation.table).columns[relation.column - 1]
-            kind = "i" if column.identity else "a"
-            owner: Record = {"refclassid": PG_CLASS, "refobjid": relation.table, "refobjsubid": relation.column}
-            yield found | owner | {"deptype": kind}

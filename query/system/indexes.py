@@ -13,14 +13,12 @@ from query.resolution.types import type_of
 from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.relations import BTREE
 from query.system.types import type_facts
-from query.types import TEXT, VARCHAR
+from query.types import ANYARRAY, TEXT, VARCHAR
 from query.values.array_form import listed
 
 TABLES = SystemTables()
 
 DESCENDING, NULLS_FIRST = 1, 2
-
-ANYARRAY = 2277
 
 
 # --- pg_index -------------------------------------------------------------------------------------------------

@@ -5,19 +5,22 @@ Source: PostgreSQL 15, section 8.19; `regproc.c`.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 
-from query.catalog import PG_TEMP
+from query.catalog import PG_CATALOG, PG_TEMP
 from query.definitions import FIRST_OID, Index, Table, View
 from query.definitions import Sequence as SequenceOf
 from query.errors import SqlError
+from query.parse.dotted_names import parts_of
 from query.parse.written import quoted
 from query.privileges import may_look_into, usable_path
 from query.resolution.system_rows import system_relation_with
 from query.resolution.system_tables import INFORMATION_SCHEMA, system_table_named
 from query.resolution.types import format_type, read_type
 from query.system.library import Seen
+
+PG_CATALOG_OID = 11
+"""As it is shown in every database, for that is where types and functions say they are."""
 
 INFORMATION_SCHEMA_OID = 13207
 """As `initdb` has it."""
@@ -27,28 +30,6 @@ ROW_TYPE = 0x8000_0000
 
 ROW_ARRAY = 0xC000_0000
 """The same for arrays of them."""
-
-
-_PART = re.compile(r'\s*(?:"((?:[^"]|"")+)"|([^\s".]+))\s*(\.|\Z)')
-
-
-def parts_of(text: str) -> list[str]:
-    """A name with its schema, as people write it: `public."My table"`.
-
-    Raises:
-        SqlError: 42602, it is none.
-    """
-    parts = []
-    at = 0
-    while True:
-        found = _PART.match(text, at)
-        if found is None:
-            raise SqlError("42602", "invalid name syntax")
-        in_quotes, plain, dot = found.groups()
-        parts.append(plain.lower() if in_quotes is None else in_quotes.replace('""', '"'))
-        if not dot:
-            return parts
-        at = found.end()
 
 
 # --- relations ------------------------------------------------------------------------------------------------
@@ -113,6 +94,8 @@ def schema_name(seen: Seen, number: int) -> str | None:
 
 def schema_number(seen: Seen, name: str) -> int | None:
     """The number of the schema of this name."""
+    if name == PG_CATALOG:
+        return PG_CATALOG_OID
     if name == INFORMATION_SCHEMA:
         return INFORMATION_SCHEMA_OID
     found = seen.catalog.schema(seen.database.oid, name)

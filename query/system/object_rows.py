@@ -8,12 +8,14 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from query.definitions import PUBLIC, Grant
 from query.errors import SqlError
 from query.functions.library import Library, Rows
 from query.settings import Moment
+from query.system.access_lists import written
 from query.system.library import seen_at
 from query.types import Value
-from query.values.array_form import unpack
+from query.values.array_form import listed, unpack
 
 LIBRARY = Library()
 
@@ -30,8 +32,16 @@ PRIVILEGES = {
     "C": "CREATE",
     "c": "CONNECT",
     "T": "TEMPORARY",
+    "s": "SET",
+    "A": "ALTER SYSTEM",
 }
 """By the letters of an `aclitem`."""
+
+USUAL = {
+    "c": ("", ""), "r": ("", "arwdDxt"), "s": ("", "rwU"), "d": ("Tc", "CTc"), "f": ("X", "X"), "l": ("U", "U"),
+    "L": ("", "rw"), "n": ("", "UC"), "p": ("", "sA"), "t": ("", "C"), "F": ("", "U"), "S": ("", "U"), "T": ("U", "U"),
+}  # fmt: skip
+"""What everybody and the owner may, by the letters that `acldefault` has for kinds of objects."""
 
 _ITEM = re.compile(r'("(?:[^"]|"")*"|[^=]*)=([a-zA-Z*]*)/(.*)', re.DOTALL)
 
@@ -46,6 +56,15 @@ def grants(moment: Moment, items: bytes) -> Iterator[tuple[Value, ...]]:
         grantee, grantor = (getattr(catalog.role(name), "oid", 0) for name in names)
         for letter, star in re.findall(r"([a-zA-Z])(\*?)", match[2]):
             yield grantor, grantee, PRIVILEGES[letter], int(star == "*")
+
+
+@LIBRARY.scalar("acldefault_sql", momentary=True)
+def usual_grants(moment: Moment, kind: str, owner: int) -> Value:
+    """What an access list means that is NULL."""
+    if kind not in USUAL:
+        raise SqlError("XX000", f"unrecognized objtype abbreviation: {kind}")
+    catalog, usual = seen_at(moment).catalog, zip((PUBLIC, owner), USUAL[kind], strict=True)
+    return listed([written(catalog, Grant(role, letters, "", owner)) for role, letters in usual if letters])
 
 
 def options(items: bytes) -> Iterator[tuple[Value, ...]]:

@@ -11,6 +11,7 @@ from mesh.dataclass import dataclass
 from query import types
 from query.definitions import Role
 from query.errors import SqlError
+from query.parse.dotted_names import parts_of
 from query.parse.written import quoted
 from query.resolution.tables import table
 from query.resolution.types import format_type
@@ -19,7 +20,6 @@ from query.system.library import Seen, seen_at, system_records
 from query.system.names import (
     find_relation,
     find_type,
-    parts_of,
     schema_name,
     schema_number,
     shown_relation,

@@ -14,7 +14,7 @@ from query.resolution.system_tables import INFORMATION_SCHEMA, OF_A_SEQUENCE
 from query.resolution.types import type_of
 from query.system.access_lists import access_list, access_list_of_column
 from query.system.library import Record, Seen, SystemTables
-from query.system.names import INFORMATION_SCHEMA_OID, ROW_TYPE
+from query.system.names import INFORMATION_SCHEMA_OID, PG_CATALOG_OID, ROW_TYPE
 from query.system.types import type_facts
 from query.types import TEXT
 
@@ -22,8 +22,6 @@ TABLES = SystemTables()
 
 HEAP, BTREE = 2, 403
 """How rows are found, by the numbers of `pg_am`."""
-
-PG_CATALOG_OID = 11
 
 USUAL: Record = {"relpersistence": "p", "relispopulated": 1, "relreplident": "n", "reltuples": -1.0}
 OF_INDEXES: Record = {"relpages": 1, "reltuples": 0.0}
@@ -35,6 +33,11 @@ USUAL_ATTRIBUTE: Record = {"attstattarget": -1, "attcacheoff": -1, "attislocal":
 def default_number(table: Table, column: Column) -> int:
     """Of a default in `pg_attrdef`: nobody else has a number for it."""
     return (table.oid * 2048 + column.number) % 2**32
+
+
+def tables_of_default(seen: Seen, number: int) -> range:
+    """The numbers of those tables of which a default could have this one."""
+    return range(number // 2048, max(seen.catalog.objects) + 1, 2**32 // 2048)
 
 
 def has_triggers(seen: Seen, table: Table) -> int:

@@ -1,4 +1,4 @@
-"""`pg_type` and `pg_proc`: those that every database has, and the types of tables' rows.
+"""`pg_type`, `pg_proc` and `pg_cast`: those that every database has, and the types of tables' rows.
 
 Source: PostgreSQL 15, sections 53.39 and 53.64.
 """
@@ -100,3 +100,19 @@ def functions(seen: Seen) -> Iterator[Record]:
 @TABLES.found_by("pg_proc", "oid")
 def function_with(seen: Seen, number: int) -> Iterator[Record]:
     return system_records("pg_proc", number)
+
+
+@TABLES.table("pg_cast")
+def casts(seen: Seen) -> Iterator[Record]:
+    return system_records("pg_cast")
+
+
+@lru_cache(maxsize=1)
+def _cast_functions() -> frozenset[Value]:
+    return frozenset(cast["castfunc"] for cast in system_records("pg_cast"))
+
+
+@TABLES.found_by("pg_cast", "castfunc")
+def casts_by(seen: Seen, number: int) -> Iterator[Record]:
+    """`pg_dump` asks for each function."""
+    return (cast for cast in (casts(seen) if number in _cast_functions() else ()) if cast["castfunc"] == number)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from query.catalog import PG_TEMP
 from query.errors import SqlError
+from query.parse.dotted_names import parts_of
 from query.system.library import Seen, system_records
-from query.system.names import find_relation, parts_of, relation_name, schema_number
+from query.system.names import find_relation, relation_name, schema_number
 from query.system.relations import attributes_of
 
 

@@ -8,13 +8,18 @@ Source: PostgreSQL 15, `ruleutils.c`.
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 
+from query.bind.result_names import name_of
 from query.catalog import constraints_of
 from query.defining.expressions import with_names
+from query.defining.queries import query_of
 from query.definitions import Check, Column, ForeignKey, Index, IndexPart, Key, Table, View
 from query.errors import SqlError
+from query.parse import tree
 from query.parse.statement import parse_expression
 from query.parse.written import quoted
+from query.parse.written_queries import written
 from query.resolution.types import format_type
 from query.system.library import Record, Seen
 from query.system.names import qualified, relation_name, shown_relation
@@ -154,8 +159,28 @@ def default(seen: Seen, column: Column) -> str | None:
 
 
 def query(view: View) -> str:
-    """What a view stands for, as a statement."""
-    return f" {view.query.strip()};"
+    """What a view stands for, as a statement whose columns have the view's names."""
+    found = query_of(view)
+    named = _with_names(found, tuple(column.name for column in view.columns))
+    return f" {(view.query if named is found else written(named)).strip()};"
+
+
+def _with_names(found: tree.Query, names: tuple[str, ...]) -> tree.Query:
+    first = body = found.body
+    while isinstance(first, tree.Combined):
+        first = first.left.body
+    if isinstance(first, tree.Select):
+        own = tuple(each.name or name_of(each.expression) or "?column?" for each in first.targets)
+    else:
+        own = tuple(f"column{place}" for place in range(1, len(names) + 1))
+    if own == names:
+        return found
+    if isinstance(body, tree.Select) and not (found.order or body.group_by or body.distinct):  # which may use the names
+        renamed = zip(body.targets, own, names, strict=True)
+        targets = tuple(each if old == new else replace(each, name=new) for each, old, new in renamed)
+        return replace(found, body=replace(body, targets=targets))
+    columns = tuple(tree.Target(tree.Name((name,), 0), "", 0) for name in names)
+    return tree.Query(tree.Select(columns, (tree.QuerySource(found, False, tree.Alias("named", names), 0),)), 0)
 
 
 def arguments(function: Record) -> str:

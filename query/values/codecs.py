@@ -70,6 +70,7 @@ FAMILIES: dict[str, tuple[int, ...]] = {
         types.INT2VECTOR,
         types.OIDVECTOR,
         types.NODE_TREE,
+        types.ANYARRAY,
         types.ACLITEM,
     ),
     "query.values.arrays": tuple(types.ELEMENT_OF),

@@ -69,7 +69,13 @@ def _read_nothing(*_: object) -> NoReturn:
     raise SqlError("0A000", "cannot accept a value of type pg_node_tree")
 
 
+def _no_array(*_: object) -> NoReturn:
+    """Columns of this type, such as `attmissingval`, are all NULL."""
+    raise SqlError("0A000", "cannot accept a value of type anyarray")
+
+
 CODECS = {
+    types.ANYARRAY: Codec(_no_array, _no_array, _no_array, _no_array),
     types.TID: Codec(_read_tid, _write_tid, _read_binary_tid, _write_binary_tid),
     types.XID: codec_of(types.OID),
     types.INT2VECTOR: _vector(types.INT2),

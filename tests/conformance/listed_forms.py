@@ -60,6 +60,7 @@ has_language_privilege  $(<{role}, >'sql<s>', {use})
 has_tablespace_privilege  $(<{role}, >'pg_default<s>', {use})
 has_type_privilege  $(<{role}, >{type}, {use})
 pg_has_role  $(<{role}, >{role}, {use})
+acldefault  cardinality($(substr('crsdflLnptFST', abs({number}) % 13 + 1, 1)::"char", 10))
 aclexplode  grantee::regrole, privilege_type from pg_class c, $(c.relacl) a where c.oid = {oid} order by 2, a.grantee
 col_description  $({oid}, {number})
 obj_description  $({oid}<, 'pg_class'>)

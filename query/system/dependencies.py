@@ -1,0 +1,116 @@
+"""What needs what: `pg_depend`, and `pg_rewrite`, for a view needs others through its rule. `pg_dump` sorts by them.
+
+Source: PostgreSQL 15, sections 53.18 and 53.45; `getDependencies` in `pg_dump.c`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from query.bind.context import Context
+from query.bind.queries import Binder
+from query.catalog import constraints_of
+from query.defining.expressions import relations_in
+from query.definitions import Index, Key, Relation, Sequence, Table, View
+from query.errors import SqlError
+from query.system.databases import PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE
+from query.system.indexes import index_referred_to
+from query.system.library import Record, Seen, SystemTables
+from query.system.relations import default_number, tables_of_default
+
+TABLES = SystemTables()
+
+PG_ATTRDEF, PG_REWRITE = 2604, 2618
+
+NORMAL, AUTOMATIC, INTERNAL = "n", "a", "i"
+
+Address = tuple[int, int]
+"""The system table that has an object, and its number there."""
+
+
+@TABLES.table("pg_rewrite")
+def rules(seen: Seen) -> Iterator[Record]:
+    """Each view has one, of the same number."""
+    usual: Record = {"rulename": "_RETURN", "ev_type": "1", "ev_enabled": "O", "is_instead": 1, "ev_qual": "<>"}
+    for view in seen.catalog.everything(seen.database.oid):
+        if isinstance(view, View):
+            yield usual | {"oid": view.oid, "ev_class": view.oid, "ev_action": view.query}
+
+
+@TABLES.table("pg_depend")
+def dependencies(seen: Seen) -> Iterator[Record]:
+    for relation in seen.catalog.everything(seen.database.oid):
+        yield from _of_relation(seen, relation)
+
+
+@TABLES.found_by("pg_depend", "objid")
+def dependencies_of(seen: Seen, number: int) -> Iterator[Record]:
+    owner = seen.catalog.owner_of(number)
+    for found in map(seen.catalog.find, {owner.oid if owner else number, *tables_of_default(seen, number)}):
+        if isinstance(found, Relation) and seen.catalog.schema_of(found).database == seen.database.oid:
+            yield from (row for row in _of_relation(seen, found) if row["objid"] == number)
+
+
+def _of_relation(seen: Seen, relation: Relation) -> Iterator[Record]:
+    own = PG_CLASS, relation.oid
+    yield _needs(own, (PG_NAMESPACE, relation.schema))
+    match relation:
+        case Sequence() if relation.table:
+            column = seen.catalog.table(relation.table).columns[relation.column - 1]
+            yield _needs(own, (PG_CLASS, relation.table), INTERNAL if column.identity else AUTOMATIC, column.number)
+        case Index():
+            yield _needs(own, (PG_CLASS, relation.table), AUTOMATIC)
+        case Table():
+            yield from _of_table(seen, relation)
+        case View():
+            yield from _of_view(seen, relation)
+
+
+def _needs(who: Address, what: Address, kind: str = NORMAL, column: int = 0) -> Record:
+    needed: Record = {"refclassid": what[0], "refobjid": what[1], "refobjsubid": column}
+    return needed | {"classid": who[0], "objid": who[1], "deptype": kind}
+
+
+def _named_in(who: Address, text: str) -> Iterator[Record]:
+    return (_needs(who, (PG_CLASS, oid)) for oid in sorted(set(relations_in(text))))
+
+
+def _of_table(seen: Seen, table: Table) -> Iterator[Record]:
+    own = PG_CLASS, table.oid
+    for column in table.columns:
+        if column.default:
+            default = PG_ATTRDEF, default_number(table, column)
+            yield _needs(default, own, AUTOMATIC, column.number)
+            yield from _named_in(default, column.default)
+    for each in constraints_of(table):
+        yield from (_needs((PG_CONSTRAINT, each.oid), own, AUTOMATIC, number) for number in each.columns or (0,))
+    for check in table.checks:
+        yield from _named_in((PG_CONSTRAINT, check.oid), check.expression)
+    for foreign in table.foreign_keys:
+        key = PG_CONSTRAINT, foreign.oid
+        yield from (_needs(key, (PG_CLASS, foreign.target), NORMAL, number) for number in foreign.target_columns)
+        yield _needs(key, (PG_CLASS, index_referred_to(seen, foreign)))
+
+
+def _of_view(seen: Seen, view: View) -> Iterator[Record]:
+    rule = PG_REWRITE, view.oid
+    yield _needs(rule, (PG_CLASS, view.oid), INTERNAL)
+    yield from _named_in(rule, view.query)
+    for oid in view.needs:
+        yield _needs(rule, (PG_CLASS, oid))
+        if isinstance(table := seen.catalog.find(oid), Table) and (key := _key_grouped_by(seen, view, table)):
+            yield _needs(rule, (PG_CONSTRAINT, key.oid))
+
+
+def _key_grouped_by(seen: Seen, view: View, table: Table) -> Key | None:
+    """The primary key, if the view has columns that only this one allows beside GROUP BY: it is tried without."""
+    key = next((key for key in table.keys if key.primary), None)
+    if key is None or "GROUP BY" not in view.query:
+        return None
+    without = seen.catalog.with_changes([(table.oid, replace(table, keys=()))])
+    try:
+        Binder(Context(without, seen.database.oid, seen.role)).view_query(view)
+    except (SqlError, RecursionError):  # views that speak of each other cannot be tried
+        return key
+    return None

@@ -11,7 +11,7 @@ from query.bound import Apply, Bound, Choice, Constant, Failing, FirstKnown, Log
 from query.errors import SqlError
 from query.functions.all import find
 from query.functions.library import Inline, Scalar
-from query.types import BOOL, Value
+from query.types import BOOL, TEXT, Value
 from query.values.codecs import codec_of
 
 SIZE_MAX = 10_000
@@ -41,6 +41,9 @@ def folded(value: Bound, context: Context) -> Bound:
             except SqlError as error:
                 context.has_failing = True
                 return Failing(value.type, value, error)
+        case Apply(function="substring(text,text,text)"):  # as PostgreSQL has it: a wrong pattern fails beside NULL
+            pattern = applied(Apply(TEXT, "similar_to_escape_2", value.arguments[1:]), context)
+            return applied(Apply(TEXT, "textregexsubstr", (value.arguments[0], pattern)), context)
         case Apply():
             if misses_blanks(value):
                 first, *others = value.arguments
@@ -61,6 +64,8 @@ def applied(value: Apply, context: Context) -> Bound:
     if any(constant.value is None for constant in constants) and _is_strict(found):
         if context.has_failing and failure_of(value.arguments):
             return value
+        if all(id(constant) in context.stable for constant in constants if constant.value is None):
+            return value  # PostgreSQL's planner does not know of that NULL
         return Constant(value.type, None, value.typmod)  # it is never called, whatever the others are
     if len(constants) < len(value.arguments):
         return value

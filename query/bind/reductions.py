@@ -14,7 +14,7 @@ from typing import Any
 import msgpack
 
 from query.bind.context import Context
-from query.bind.folding import applied, failure_of, result_of
+from query.bind.folding import applied, failure_of, folded, result_of
 from query.bound import (
     Among,
     Apply,
@@ -74,6 +74,17 @@ ROUNDINGS = frozenset(("timestamp_scale", "timestamptz_scale", "time_scale", "ti
 
 PRECISION_MAX = 6
 
+COMMUTED = {
+    **{
+        f"interval_pl_{name}(interval,{name})": f"{name}_pl_interval"
+        for name in ("date", "time", "timetz", "timestamp", "timestamptz")
+    },
+    "integer_pl_date(int4,date)": "date_pli",
+    "timedate_pl(time,date)": "datetime_timestamp",
+    "timetzdate_pl(timetz,date)": "datetimetz_timestamptz",
+}
+"""These are `SELECT $2 + $1` in PostgreSQL, so the second argument is the first to fail."""
+
 
 def reduced(value: Bound, context: Context) -> Bound:
     """The same, or what is simpler; its parts are reduced already."""
@@ -82,6 +93,8 @@ def reduced(value: Bound, context: Context) -> Bound:
             return _call(value, context)
         case Relabel(operand=Constant(value=known)) | Reread(operand=Constant(value=None as known)):
             return Constant(value.type, known, value.typmod)
+        case Reread(operand=Constant() as number) if value.type == TEXT and number.type in (INT2, INT4, INT8, NUMERIC):
+            return value if id(number) in context.stable else folded(value, context)
         case Logic():
             return _logic(value, context)
         case Choice():
@@ -109,9 +122,8 @@ def _instead(value: Bound, part: Bound) -> Bound:
 
 
 def _call(value: Apply, context: Context) -> Bound:
-    if value.function == "substring(text,text,text)":  # as PostgreSQL has it: a wrong pattern fails beside NULL, too
-        pattern = applied(Apply(TEXT, "similar_to_escape_2", value.arguments[1:]), context)
-        return applied(Apply(TEXT, "textregexsubstr", (value.arguments[0], pattern)), context)
+    if value.function in COMMUTED:
+        value = replace(value, function=COMMUTED[value.function], arguments=value.arguments[::-1])
     if known := _values(value.arguments):
         does = find(value.function)
         native = NATIVE.get(does.text) if isinstance(does, Inline) and does.in_python is None else None
@@ -177,6 +189,8 @@ def _test(value: Bound, context: Context) -> Bound:
         case Among(operand=Constant()):
             tests = (_call(Apply(BOOL, value.equal, (value.operand, item)), context) for item in value.items)
             found = _logic(Logic("or", tuple(tests)), context)
+        case ComparedWithItems(Constant(value=None) as unknown, Constant(value=bytes(packed))):
+            return unknown if msgpack.unpackb(packed)[1] else value
         case ComparedWithItems(Apply(arguments=(Constant() as wanted, ColumnOf() as one)) as test, Constant() as array):
             items = [None] if array.value is None else msgpack.unpackb(array.value)[1]
             tests = (_call(replace(test, arguments=(wanted, Constant(one.type, item))), context) for item in items)

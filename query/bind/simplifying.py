@@ -25,6 +25,7 @@ from query.bound import (
     Choice,
     ColumnOf,
     CommonScan,
+    ComparedWith,
     Constant,
     Derived,
     Failing,
@@ -33,10 +34,10 @@ from query.bound import (
     Logic,
     Windowed,
 )
-from query.bound_parts import all_parts, common_uses, rewritten, within
+from query.bound_parts import common_uses, rewritten, within
 from query.errors import SqlError
+from query.plain_queries import plain_targets
 from query.types import BOOL
-from query.volatile import gives_volatile
 
 
 def simplified(query: BoundQuery, context: Context) -> tuple[BoundQuery, SqlError | None]:
@@ -146,7 +147,7 @@ class _Simplifier:
             self._learn(None if source.kind in ("left", "full") else source.right)
         elif isinstance(source, Derived | CommonScan):
             query = source.query if isinstance(source, Derived) else self._common.get(source.common)
-            for place, target in enumerate(() if query is None else _plain_targets(query), 1):
+            for place, target in enumerate(() if query is None else plain_targets(query), 1):
                 if isinstance(target, Constant):
                     self._known[source.source, place] = target
                 elif self._context.has_failing and (error := failure_of(target)):
@@ -157,6 +158,8 @@ def _never(condition: Bound | None, wanted: int = 1) -> bool:
     """Whether its constants keep it from being true; or false, if that is wanted."""
     if isinstance(condition, Among):  # several constants would be an array, which the planner does not look into
         return not wanted and [item.value for item in condition.items if isinstance(item, Constant)] == [None]
+    if isinstance(condition, ComparedWith):
+        return bool(wanted) and not condition.all and _never(condition.condition)
     if not isinstance(condition, Logic):
         return isinstance(condition, Constant) and condition.value != wanted
     if condition.operator == "not":
@@ -167,16 +170,6 @@ def _never(condition: Bound | None, wanted: int = 1) -> bool:
 
 def _sources(value: Bound) -> set[int]:
     return {column.source for column in within(value, ColumnOf)}
-
-
-def _plain_targets(query: BoundQuery) -> tuple[Bound, ...]:
-    """Those of a query that PostgreSQL makes one with the query around it; else none."""
-    body = query.body
-    if not isinstance(body, BoundSelect) or query.order or query.limit or query.offset or query.locked or query.common:
-        return ()
-    if body.is_grouped or body.distinct or body.distinct_on or body.rows or gives_volatile(query):
-        return ()
-    return () if any(isinstance(part, Windowed) for each in body.targets for part in all_parts(each)) else body.targets
 
 
 def _without_unread(whole: BoundQuery) -> BoundQuery:

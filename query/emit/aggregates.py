@@ -33,6 +33,7 @@ from query.emit.elements import make_array
 from query.emit.expressions import NATIVE_EQUALITY, Expressions
 from query.emit.functions import Needed, sql_name
 from query.emit.guards import fetched_first, may_fail
+from query.emit.late_errors import within_frames
 from query.emit.scaled import COMPUTED, POWER_MAX, SCALED, Whole, combined
 from query.errors import SqlError, unsupported
 from query.functions.aggregates import HIGH, LOW
@@ -60,6 +61,9 @@ WINDOW_FUNCTIONS = {
     "window_nth_value": "nth_value",
 }
 """SQLite's own do the same."""
+
+
+FEW_ITEMS = 50
 
 
 def _too_many() -> Value:
@@ -93,7 +97,8 @@ class Aggregates(Expressions):
     def composed(self, value: Bound) -> str:
         match value:
             case Aggregated():
-                return self._aggregate(value, "")
+                with self.catching(""):  # a group fails by its rows, whichever frames it is in
+                    return self._aggregate(value, "")
             case Windowed():
                 return self._window(value)
             case Grouped():
@@ -204,7 +209,7 @@ class Aggregates(Expressions):
         return f"{called}({', '.join(texts)}, {key} ORDER BY {order})"
 
     def _window(self, value: Windowed) -> str:
-        if (lazy := fetched_first(value)) is not None:
+        if (lazy := fetched_first(value) or within_frames(value)) is not None:
             return self.text(lazy)
         parts = []
         if value.partition:
@@ -290,12 +295,25 @@ class Aggregates(Expressions):
             self.functions.setdefault(called, Needed(called, Rows(_items_or_null, ("c1",), strict=False), arity=1))
             return f"({wanted} IN (SELECT c1 FROM {called}({self.text(value.array)})))"
         _refuse_volatile(value.condition)
+        if (each := _one_by_one(value)) is not None:
+            return self.text(each)
         called = sql_name("items of an array")
         self.functions.setdefault(called, Needed(called, Rows(_items, ("c1",)), arity=1))
         rows = f"{called}({self.text(value.array)}) AS r{value.source}"
         condition = f"SELECT {self.text(value.condition)} AS v FROM {rows}"
         found = _summed(condition, value.all)
         return f"(CASE WHEN {self.text(value.array)} IS NULL THEN NULL ELSE {found} END)"
+
+
+def _one_by_one(value: ComparedWithItems) -> Bound | None:
+    """With a few constants, as AND or OR: SQLite would put a query off behind the conditions that it is to guard."""
+    items = _items_or_null(value.array.value) if isinstance(value.array, Constant) else []
+    match value.condition:
+        case Apply(arguments=(ColumnOf() as wanted, ColumnOf() as one)) as test if 0 < len(items) <= FEW_ITEMS:
+            if one.source == value.source and not may_fail(test):
+                tests = (replace(test, arguments=(wanted, Constant(one.type, item))) for (item,) in items)
+                return Logic("and" if value.all else "or", tuple(tests))
+    return None
 
 
 def _refuse_volatile(value: Bound) -> None:

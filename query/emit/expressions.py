@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from hashlib import sha256
 
 from query import types
@@ -34,7 +36,7 @@ from query.bound import (
 from query.bound_parts import all_parts
 from query.catalog import Catalog
 from query.definitions import Column, Table
-from query.emit import columns
+from query.emit import columns, late_errors
 from query.emit.elements import each_element, make_array, reread
 from query.emit.functions import Functions, Needed, sql_name
 from query.emit.guards import may_fail
@@ -67,6 +69,7 @@ class Expressions:
         self._whole_rows: dict[int, int] = {}  # by source: the width of those whose rows are wanted as one value
         self._marked: set[int] = set()  # those of them that have one more column: `lifted.with_mark`
         self._stored: dict[int, Table] = {}  # by source: those whose columns lie in their own forms
+        self._catching = ""
 
     def composed(self, value: Bound) -> str:
         """Aggregates, windows, and what holds a query."""
@@ -202,12 +205,17 @@ class Expressions:
         items = [self.text(item) for item in value.items]
         if len(items) == 1:
             return items[0]
-        if all(map(_is_known, value.items)) and self.key_of("v", value.type) == "v":
+        key = self.key_of("v", value.type)
+        if all(map(_is_known, value.items)) and key == "v":
             return f"{'max' if value.greatest else 'min'}({', '.join(items)})"
-        if any(map(_has_to_stay, all_parts(value))):
+        # Beside a NULL, SQLite passes over an operand that has a query in it, and so over its errors.
+        if may_fail(value):
+            chosen = Scalar(partial(_extreme_of, value.type, value.greatest), strict=False)
+            return self.named(f"extreme {value.type} {value.greatest}", chosen, *items)
+        is_short = len(items) == 2 and all(map(self._is_plain, value.items))
+        if is_short or any(map(_has_to_stay, all_parts(value))):
             return self._extreme_in_place(value, items)
         rows = " UNION ALL ".join(f"SELECT {item} AS v" for item in items)
-        key = self.key_of("v", value.type)
         direction = " DESC" if value.greatest else ""
         return f"(SELECT v FROM ({rows}) WHERE v IS NOT NULL ORDER BY {key}{direction} LIMIT 1)"
 
@@ -231,6 +239,9 @@ class Expressions:
     def call(self, name: str, does: Scalar | Aggregate, arguments: Sequence[Bound]) -> str:
         """A call of a function of the library."""
         told = tuple(argument.type for argument in arguments) if does.typed else ()
+        if self._catching and isinstance(does, Scalar):
+            name = f"{name} {self._catching}"
+            does = late_errors.catching(does, keeps=self._catching == late_errors.ERROR_OF)
         called = sql_name(name, told)
         self.functions.setdefault(called, Needed(called, does, told))
         return f"{called}({', '.join(map(self.text, arguments))})"
@@ -242,7 +253,26 @@ class Expressions:
             raise unsupported(f"function {function}")
         return found
 
+    @contextmanager
+    def catching(self, function: str) -> Iterator[None]:
+        """What is written meanwhile stands within this function of `late_errors`; "": within none."""
+        around, self._catching = self._catching, function
+        try:
+            yield
+        finally:
+            self._catching = around
+
+    def _late(self, value: Apply) -> str:
+        if value.function == late_errors.RAISED:
+            return self.call(value.function, late_errors.RAISE, value.arguments)
+        with self.catching(value.function):
+            texts = list(map(self.text, value.arguments))
+        is_value = value.function == late_errors.OR_NULL
+        return texts[0] if is_value else self.named(value.function, late_errors.TAKE, *texts)
+
     def _apply(self, value: Apply) -> str:
+        if value.function in (late_errors.OR_NULL, late_errors.ERROR_OF, late_errors.RAISED):
+            return self._late(value)
         if (compared := self._compared_as_stored(value)) is not None:
             return compared
         found = self.implementation(value.function)
@@ -336,6 +366,11 @@ class Expressions:
 def stored_name(column: int) -> str:
     """What a table's column is called in SQLite, by its number; 0 is that of the row."""
     return f"c{column}" if column else "_id"
+
+
+def _extreme_of(type_: int, greatest: bool, *values: types.Value) -> types.Value:
+    known = [value for value in values if value is not None]
+    return (max if greatest else min)(known, key=key_of(type_), default=None)
 
 
 def _has_to_stay(part: Bound) -> bool:

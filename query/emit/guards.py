@@ -1,4 +1,7 @@
-"""Conditions that cannot fail are tested first, as PostgreSQL tests cheap ones first: `v::int > 0 AND k = 'age'`."""
+"""Conditions that cannot fail are tested first, as PostgreSQL tests cheap ones first: `v::int > 0 AND k = 'age'`.
+
+Source: PostgreSQL 15, `order_qual_clauses` in `createplan.c`, `cost_qual_eval` in `costsize.c`.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +9,7 @@ from dataclasses import replace
 
 from query.bound import (
     Aggregated,
+    Among,
     Apply,
     ArrayOfRows,
     Bound,
@@ -17,7 +21,9 @@ from query.bound import (
     ComparedWithItems,
     Constant,
     EachElement,
+    Extreme,
     HasRows,
+    IsSame,
     Joined,
     Logic,
     OnlyValue,
@@ -25,7 +31,7 @@ from query.bound import (
     RowOf,
     Windowed,
 )
-from query.bound_parts import all_parts, rewritten, within
+from query.bound_parts import all_parts, relations_of, rewritten, within
 from query.functions.all import find
 from query.functions.library import Inline
 from query.types import BOOL
@@ -35,16 +41,20 @@ OF_ANOTHER_ROW = ("window_lag", "window_lead", "window_first_value", "window_las
 """How the names of those functions begin whose first argument is computed for one row of the window."""
 
 
+HASHED_COST, QUERY_COST = 2, 1000
+
+
 def may_fail(value: Bound) -> bool:
     """Whether it can end in an error: all that SQLite does not do by itself."""
-    for part in all_parts(value):
-        if isinstance(part, Apply):
-            does = find(part.function)
-            if not isinstance(does, Inline) or does.otherwise is not None:
-                return True
-        elif isinstance(part, Reread | EachElement):
-            return True
-    return False
+    return any(map(fails_itself, all_parts(value)))
+
+
+def fails_itself(part: Bound) -> bool:
+    """The same, whatever its parts do."""
+    if isinstance(part, Apply):
+        does = find(part.function)
+        return not isinstance(does, Inline) or does.otherwise is not None
+    return isinstance(part, Reread | EachElement)
 
 
 def query_may_fail(query: BoundQuery) -> bool:
@@ -79,7 +89,17 @@ def guarded(source: BoundSource | None, where: Bound | None) -> tuple[BoundSourc
         return source, where
     terms: list[Bound] = []
     source = None if source is None else _without_conditions(source, terms)
-    return source, Logic("and", tuple(sorted([*terms, *_terms(where)], key=_comes_late)))
+    terms += _terms(where)
+    if len(terms) > 1:
+        own = {each.source for each in relations_of(source) if not isinstance(each, Joined)}
+        terms.sort(key=lambda term: _rank(term, own))
+    if len(terms) > 1 and not isinstance(source, Joined) and _looks_up_failing(terms[-1]):
+        # SQLite puts off the queries that speak of the row.
+        before = [term for term in terms[:-1] if _has_query(term) and not _may_lead(term)]
+        if before:
+            last = Choice(BOOL, ((Logic("and", tuple(before)), terms[-1]),), None)
+            terms = [*(term for term in terms[:-1] if term not in before), last]
+    return source, Logic("and", tuple(terms))
 
 
 def _without_conditions(source: BoundSource, terms: list[Bound]) -> BoundSource:
@@ -99,6 +119,47 @@ def _terms(condition: Bound) -> list[Bound]:
     return [condition]
 
 
-def _comes_late(term: Bound) -> bool:
-    queries = (HasRows, OnlyValue, ArrayOfRows, ComparedWith)
-    return may_fail(term) or any(isinstance(part, queries) for part in all_parts(term))
+def _rank(term: Bound, own: set[int]) -> tuple[int, float]:
+    """What cannot fail; what is the same for all rows; the others by their cost; what PostgreSQL makes a join of."""
+    if not may_fail(term) and not _has_query(term):
+        return 0, 0
+    if not is_volatile(term) and own.isdisjoint(column.source for column in within(term, ColumnOf)):
+        return 1, 0
+    match term:
+        case HasRows() | ComparedWith(all=False) | Logic("not", (HasRows(),)) if len(own) == 1:
+            return 3, 0
+    return 2, sum(map(_cost, all_parts(term)))
+
+
+def _cost(part: Bound) -> float:
+    """For each row, in calls of a function; without that of its parts."""
+    match part:
+        case Apply() | IsSame() | Extreme():
+            return any(isinstance(each, ColumnOf) for each in all_parts(part))  # else it is computed beforehand
+        case Reread():
+            return 2
+        case Among():
+            return min(len(part.items) / 2, HASHED_COST)
+        case HasRows() | ComparedWith(all=True):
+            return QUERY_COST
+    return 0
+
+
+def _has_query(term: Bound) -> bool:
+    return any(isinstance(part, HasRows | OnlyValue | ArrayOfRows | ComparedWith) for part in all_parts(term))
+
+
+def _may_lead(term: Bound) -> bool:
+    """Whether SQLite may find the rows by it."""
+    match term:
+        case ComparedWith(all=True) | Logic("not"):
+            return False
+    return True
+
+
+def _looks_up_failing(term: Bound) -> bool:
+    """`v::int IN (SELECT …)`, which no index helps with."""
+    match term:
+        case ComparedWith(Apply(arguments=(wanted, _))):
+            return may_fail(wanted)
+    return False

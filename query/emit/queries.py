@@ -32,6 +32,7 @@ from query.bound import (
     Zipped,
 )
 from query.bound_parts import all_parts, common_uses, relations_of, within
+from query.emit.first_error import in_order
 from query.emit.functions import Functions, calls_volatile, sql_name
 from query.emit.guards import guarded, query_may_fail
 from query.emit.lifted import compares, lifted, sorted_first, sources_of, with_keys_computed, with_mark, without_doubles
@@ -39,6 +40,7 @@ from query.emit.literals import literal
 from query.emit.rows_beside import RowsBeside
 from query.errors import SqlError, unsupported
 from query.functions.library import Scalar
+from query.plain_queries import pulled_up
 from query.resolution.system_tables import SEQUENCE
 from query.resolution.types import type_of
 from query.types import INT8, INTERVAL, JSON, JSONB, NUMERIC, RECORD, Value
@@ -60,7 +62,7 @@ class Written:
 
 def write_query(emitter: Emitter, query: BoundQuery) -> Written:
     """The whole statement."""
-    return Written(emitter.query(query), emitter.functions, emitter.inputs, frozenset(emitter.system))
+    return Written(emitter.statement(query), emitter.functions, emitter.inputs, frozenset(emitter.system))
 
 
 class Emitter(RowsBeside):
@@ -69,8 +71,14 @@ class Emitter(RowsBeside):
     def inner(self) -> Emitter:
         return Emitter(self._catalog, around=self)
 
+    def statement(self, query: BoundQuery) -> str:
+        """A query that stands in no other."""
+        return self.query(in_order(query, self._catalog, self._new_source()))
+
     def query(self, query: BoundQuery) -> str:
         """A query with all its clauses; it can stand in brackets."""
+        if (one := pulled_up(query)) is not None and query_may_fail(one):
+            query = one
         common = self._common(query.common, common_uses(query)) if query.common else ""
         if isinstance(query.body, BoundSelect):
             self._note_whole_rows(query, query.body.source)

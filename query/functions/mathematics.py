@@ -161,7 +161,7 @@ def _atanh(number: float) -> float:
 _add("dacosh", _acosh)
 _add("datanh", _atanh)
 
-LIBRARY.inline(repr(math.pi), "dpi")
+LIBRARY.inline(repr(math.pi), "dpi", same=lambda: math.pi)
 RADIANS_PER_DEGREE = 0.0174532925199432957692
 
 

@@ -7,18 +7,13 @@ from __future__ import annotations
 
 import re
 import subprocess
-import tempfile
-from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
 
 import psycopg
-import pytest
-import trio
 
-from tests.conformance.served_sessions import USER, serving_sessions
 from tests.conformance.test_backup import SHOP
-from tests.postgres import Postgres, programs, started
+from tests.postgres import programs
 
 DEFINITIONS = SHOP + Path(__file__).with_name("dumped.sql").read_text()
 ROLES = 'CREATE ROLE dump_reader; CREATE ROLE "dump Writer"'

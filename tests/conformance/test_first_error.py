@@ -1,0 +1,64 @@
+"""PostgreSQL judges whether a query fails that has a failing expression, and by which one if it has several."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+import psycopg
+import trio
+
+from tests.conformance.mirrored import Answer, answer_of
+from tests.conformance.served_sessions import serving_sessions
+from tests.postgres import Postgres
+
+TABLES = """
+create temporary table t (id int, k int, zero int, v text, nothing int);
+insert into t values (1, 1, 0, '1'), (2, 1, 0, '2'), (3, null, 0, 'x')
+"""
+
+STATEMENTS = """
+select sum(v::int) over (order by id rows between unbounded preceding and 1 preceding) from t
+select sum(v::int) over (order by id desc rows between 1 following and 2 following) from t
+select sum(v::int) over (order by id rows between 1 following and 2 following) from t
+select avg(v::int) over (partition by k rows between 1 preceding and 1 following exclude current row) from t
+select s from (select array_agg(6 / (3 - id)) over (order by id rows 1 preceding exclude group) s from t) q
+select sum(v::int) filter (where id < 3) over (order by id) / 2 from t
+select sum(sum(v::int)) over (order by id rows between 1 preceding and 1 preceding) from t group by id
+select sum(6 / sum(3 - id)) over (order by id rows between 1 preceding and 1 preceding) from t group by id
+select max(v::int) over (order by id) / zero from t
+select max(v::int) over w, max(1 / zero) over w from t window w as (partition by k)
+select coalesce(id, lead(v::int) over (order by id)) from t
+select count(distinct v::int), max(1 / zero) from t group by k
+select 1 / zero, (v || 'x')::numeric from t order by 1, 2
+select id from t where id <> all (array[3, 4]) and v::int > 0
+select id from t where v::int > 0 and v ~ '[0-9]'
+select id from t where v::int > 0 and 1 > all (select id from t)
+select id from (select * from t where v::int > 0) q where k = 1
+with q as (select * from t where v::int > 0) select id from q where k = 1
+select id from t where id < all (select max(id) from t) and v::int in (select id from t)
+select id from t where (null::int, v::int) in (select id, k from t)
+select (select sum(x / 1) from (select a.id as x from t) q) from t a
+select greatest(v::int, k) > nothing from t
+select greatest(id * 1.0, k, 2.00), least(v || '', null), greatest(k, nothing) from t
+select (v || 'x')::interval + make_date(zero, 1, 1) from t
+select to_char(timestamp '2001-01-01', '') || (1 / zero) from t
+select case when id > 9 then atanh(pi()) end from t
+select null::text = substring(v, '', '12') from t
+select case when null::int < any (array[1]) then sum(v::int) over () end from t
+""".strip().splitlines()
+
+
+def answers(conninfo: str) -> dict[str, Answer]:
+    with psycopg.connect(conninfo, autocommit=True) as connection:
+        connection.execute(TABLES.encode())
+        return {text: answer_of(connection.pgconn.exec_(text.encode())) for text in STATEMENTS}
+
+
+async def test_a_query_ends_as_it_does_in_postgresql(postgres: Postgres) -> None:
+    with tempfile.TemporaryDirectory(prefix="errors-") as folder:
+        async with serving_sessions(Path(folder)) as conninfo:
+            ours = await trio.to_thread.run_sync(answers, conninfo)
+    right = answers(postgres.conninfo())
+    wrong = [f"{text}: {how}" for text in STATEMENTS if (how := ours[text].difference(right[text]))]
+    assert not wrong, "\n".join(wrong)

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from query import types
 from query.bound import Apply, Bound, Constant, Relabel
 
+PADDED = (types.BPCHAR, types.ARRAY_OF[types.BPCHAR])
+
 CAREFUL = frozenset(
     [
         *("textlike", "textnlike", "texticlike", "texticnlike", "bpcharoctetlen"),
@@ -45,5 +47,5 @@ def as_written(function: str, arguments: Iterable[Bound]) -> list[Bound]:
 
 def width_of(result: int, arguments: Iterable[Bound]) -> int:
     """The modifier of what a function gives, as `max` does, that gives one of its arguments: with its blanks."""
-    widths = {argument.typmod for argument in arguments if argument.type == types.BPCHAR}
-    return widths.pop() if result == types.BPCHAR and len(widths) == 1 else -1
+    widths = {argument.typmod for argument in arguments if argument.type in PADDED}
+    return widths.pop() if result in PADDED and len(widths) == 1 else -1

@@ -6,6 +6,7 @@ Source: PostgreSQL 15, `parse_func.c`, `parse_agg.c`.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from math import isfinite
 from sys import float_info
 
@@ -196,7 +197,8 @@ class Calls(Expressions):
             raise unsupported("a function of rows within another one", position=at + 1)
         call = scope.rows.again if scope.clause.name == "GROUP BY" else scope.rows.add
         if len(function.columns) < 2:
-            return call(function.function, arguments, (function.result,), at)[0]
+            (column,) = call(function.function, arguments, (function.result,), at)
+            return replace(column, typmod=width_of(function.result, arguments))
         names, types = zip(*function.columns, strict=True)
         return RowOf(RECORD, call(function.function, arguments, types, at), names)
 

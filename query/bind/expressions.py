@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from query.bind.array_casts import with_cast_items
+from query.bind.blanks import width_of
 from query.bind.coercions import Coercions, common_typmod, located
 from query.bind.folding import folded
 from query.bind.guesses import missing_column, missing_relation
@@ -383,7 +384,7 @@ class Expressions(Coercions):
             common = common_type([item.type for item in items], "ARRAY")
         wanted = tuple(self.wanted(item, common, found.at) for item in items)
         is_nested = type_of(common).element != 0
-        return ArrayOfItems(common if is_nested else array_of(common), wanted, is_nested)
+        return ArrayOfItems(common if is_nested else array_of(common), wanted, is_nested, width_of(common, wanted))
 
     def _subscript(self, found: tree.Subscript, scope: Scope) -> Bound:
         chain = [found]
@@ -410,14 +411,15 @@ class Expressions(Coercions):
                 raise SqlError("42804", "array subscript must have type integer", position=written.at + 1)
             return value
 
+        width = width_of(element, [operand])
         if not any(each.is_slice for each in chain):
             function = "name_get_element" if is_byte else "array_get_element"
-            return Apply(element, function, (operand, *(place(each.lower) for each in chain)))
+            return Apply(element, function, (operand, *(place(each.lower) for each in chain)), width)
         ends = []
         for each in chain:  # beside a slice, [3] means [1:3]
             both = [place(each.lower, -(2**31)), place(each.upper, 2**31 - 1)]
             ends += both if each.is_slice else [Constant(INT4, 1), both[0]]
-        return Apply(operand.type, "array_get_slice", (operand, *ends))
+        return Apply(operand.type, "array_get_slice", (operand, *ends), width)
 
     def _member(self, document: Bound, chain: Sequence[tree.Subscript], scope: Scope) -> Bound:
         """`j['a'][0]` of jsonb."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from query.bind.blanks import width_of
 from query.bind.calls import Calls
 from query.bind.coercions import located
 from query.bind.scope import Clause, Namespace, Scope
@@ -95,7 +96,8 @@ class FunctionSources(Calls):
         given = self._given(function, arguments, scope, call.at, [each.at for each in call.arguments])
         name = alias.name if alias is not None and alias.name else call.name[-1]
         defined: tuple[tuple[str, int, int], ...] = ()
-        outputs = [Output(column, type_) for column, type_ in function.columns] or [Output(name, function.result)]
+        outputs = [Output(column, type_) for column, type_ in function.columns]
+        outputs = outputs or [Output(name, function.result, width_of(function.result, given))]
         if alias is not None and alias.types:
             types = [self.type_named(type_) for type_ in alias.types]
             outputs = [Output(column, *type_) for column, type_ in zip(alias.columns, types, strict=True)]

@@ -93,6 +93,7 @@ class Aggregates(Expressions):
         super().__init__(*arguments)  # type: ignore[arg-type]
         self.system: set[str] = set()
         """System tables that the statement reads."""
+        self._drawing: dict[int, tuple[int, Aggregated]] = {}  # volatile ones by identity, with a number each
 
     def composed(self, value: Bound) -> str:
         match value:
@@ -124,6 +125,9 @@ class Aggregates(Expressions):
         if not isinstance(found, Aggregate):
             raise unsupported(f"aggregate {value.function}")
         filtered = "" if value.filter is None else f" FILTER (WHERE {self.condition(value.filter)})"
+        if is_volatile(value):  # SQLite computes those once that look the same
+            number = self._drawing.setdefault(id(value), (len(self._drawing) + 1, value))[0]
+            filtered = f"{filtered[:-1]} AND {number} > 0)" if filtered else f" FILTER (WHERE {number} > 0)"
         if over and value.filter is not None and any(map(may_fail, value.arguments)) and not is_volatile(value.filter):
             guarded = (Choice(each.type, ((value.filter, each),), None, each.typmod) for each in value.arguments)
             value = replace(value, arguments=tuple(guarded))  # SQLite computes them for all rows

@@ -9,6 +9,7 @@ from functools import partial
 from hashlib import sha256
 
 from query import types
+from query.bind.blanks import padded
 from query.bound import (
     Aggregated,
     Among,
@@ -161,9 +162,8 @@ class Expressions:
 
     def _row(self, value: RowOf) -> str:
         names = value.names or tuple(f"f{place}" for place in range(1, len(value.items) + 1))
-        named = (
-            part for name, item in zip(names, value.items, strict=True) for part in (Constant(types.TEXT, name), item)
-        )
+        items = (Relabel(item.type, padded(item)) if item.type == types.BPCHAR else item for item in value.items)
+        named = (part for name, item in zip(names, items, strict=True) for part in (Constant(types.TEXT, name), item))
         construct = self.implementation("construct_record")
         assert isinstance(construct, Scalar), "the library has it so"
         made = self.call("construct_record", construct, tuple(named))

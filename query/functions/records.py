@@ -14,7 +14,7 @@ from query.errors import SqlError
 from query.functions.library import Library, Scalar
 from query.types import Value
 from query.values.keys import key_of
-from query.values.record_form import pack, unpack
+from query.values.record_form import pack, unpack_bare
 
 LIBRARY = Library()
 
@@ -26,12 +26,12 @@ def construct(kinds: Sequence[int], *values: Value) -> bytes:
 
 @LIBRARY.scalar("record_field")
 def field(record: bytes, place: int) -> Value:
-    return unpack(record)[1][place]
+    return unpack_bare(record)[1][place]
 
 
 def compare(first: bytes, second: bytes) -> int:
     """-1, 0 or 1; a NULL is above all values here, and equal to itself."""
-    (fields, values), (other_fields, others) = unpack(first), unpack(second)
+    (fields, values), (other_fields, others) = unpack_bare(first), unpack_bare(second)
     for place, ((_, type_), (_, other_type)) in enumerate(zip(fields, other_fields, strict=False), 1):
         if type_ != other_type:
             raise SqlError("42804", f"cannot compare dissimilar column types at record column {place}")

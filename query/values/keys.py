@@ -14,7 +14,7 @@ from query import types
 from query.types import ELEMENT_OF, Value
 from query.values.array_form import unpack
 from query.values.json_form import Json, parsed
-from query.values.record_form import unpack as unpack_record
+from query.values.record_form import unpack_bare as unpack_record
 
 Key = Callable[[Value], bytes]
 

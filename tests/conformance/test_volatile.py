@@ -48,6 +48,8 @@ select distinct @ % 2 from three order by 1
 select distinct @::numeric % 2 from three order by 1
 select distinct on (1) @ % 2, id from three order by 1, 2
 select sum(@) from three
+select sum(@), sum(@), max(@) filter (where id > 1), max(@) filter (where id > 1) from three
+select sum(@) from three group by id % 1 order by 1
 select avg(@::int) from three
 select count(*) filter (where @ > 1) from three
 select avg(id) filter (where @ > 1) from three

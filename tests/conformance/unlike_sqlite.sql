@@ -98,6 +98,10 @@ select id from a where t::int not in (null,g)
 select coalesce(1,id), case when 1>2 then 1/0 else g end, g, count(*) from a group by cube(1,2,3)
 select timezone('"12"', ts), timezone('a b3:30c d', ts) from a
 select count(*) from a where id = nextval('s')
+select q, row(c, 1)::text, to_json(q)::text, to_jsonb(q) from (select 'a'::char(3) c) q
+select a = b, a < b, (select count(distinct x) from (values (a), (b)) v (x)) from (select row('a'::char(3)) a, row('a'::char(5)) b) q
+select x, unnest(a), a[1], a[1:1], array[x] from (select '{a,bc}'::char(3)[] a) q, unnest(a) x
+select array_agg(c), unnest(array_agg(c)) from (values ('a'::char(3)), ('b'::char(3))) q (c)
 
 -- Refused by name
 with recursive r(n) as (select g from a union all select distinct n+1 from r where n<3) select * from r

@@ -264,7 +264,9 @@ class Emitter(RowsBeside):
         if len(body.rows) == 1:
             items = (f"{self.text(item)} AS c{place}" for place, item in enumerate(body.rows[0], 1))
             return f"SELECT {', '.join(items)}"
-        rows = ", ".join(f"({', '.join(map(self.text, row))})" for row in body.rows)
+        texts = [list(map(self.text, row)) for row in body.rows]
+        texts[0] = [f"+{text}" for text in texts[0]]  # a bare column there would lend its name
+        rows = ", ".join(f"({', '.join(row)})" for row in texts)
         columns = ", ".join(f"column{place} AS c{place}" for place in range(1, len(body.rows[0]) + 1))
         return f"SELECT {columns} FROM (VALUES {rows})"
 

@@ -7,19 +7,24 @@ from __future__ import annotations
 
 import re
 import subprocess
-from itertools import count
+import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import psycopg
+import pytest
+import trio
 
+from tests.conformance.served_sessions import USER, serving_sessions
 from tests.conformance.test_backup import SHOP
-from tests.postgres import programs
+from tests.postgres import Postgres, programs
 
-DEFINITIONS = SHOP + Path(__file__).with_name("dumped.sql").read_text()
+REFUSED = "CREATE OR REPLACE VIEW chicken AS SELECT a FROM egg;"
+DEFINITIONS = SHOP.replace(REFUSED, "") + Path(__file__).with_name("dumped.sql").read_text()
 ROLES = 'CREATE ROLE dump_reader; CREATE ROLE "dump Writer"'
 
 READABLE = """SELECT oid::regclass::text, relkind::text FROM pg_class
-WHERE oid >= 16384 AND relkind IN ('v', 'S') AND relname NOT IN ('chicken', 'egg', 'counter')"""
+WHERE oid >= 16384 AND relkind IN ('v', 'S') AND relname <> 'counter'"""
 
 PROGRAM_S_MAX = 60
 

@@ -300,7 +300,7 @@ class Aggregates(Expressions):
             return f"({wanted} IN (SELECT c1 FROM {called}({self.text(value.array)})))"
         _refuse_volatile(value.condition)
         if (each := _one_by_one(value)) is not None:
-            return self.text(each)
+            return f"(+{self.text(each)})"  # as one term: of `a = 1 AND a = 2` SQLite would compute no row
         called = sql_name("items of an array")
         self.functions.setdefault(called, Needed(called, Rows(_items, ("c1",)), arity=1))
         rows = f"{called}({self.text(value.array)}) AS r{value.source}"

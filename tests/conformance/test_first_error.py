@@ -44,6 +44,7 @@ select greatest(id * 1.0, k, 2.00), least(v || '', null), greatest(k, nothing) f
 select (v || 'x')::interval + make_date(zero, 1, 1) from t
 select to_char(timestamp '2001-01-01', '') || (1 / zero) from t
 select case when id > 9 then atanh(pi()) end from t
+select sum(v::int) from t having max(id) = all (array[1, 2])
 select null::text = substring(v, '', '12') from t
 select case when null::int < any (array[1]) then sum(v::int) over () end from t
 """.strip().splitlines()

@@ -145,6 +145,19 @@ def test_a_backup_makes_the_same_database_again(mesh: Cluster, shop: str, tmp_pa
     assert ask(node, "SELECT a, v FROM v1, joined", "--csv", "--database", form) == "a,v\n2,0\n"
 
 
+def test_pg_dump_reads_one_node_and_pg_restore_fills_another(mesh: Cluster, postgres: Postgres) -> None:
+    first, second = mesh.nodes
+    ask(first, "CREATE DATABASE dumped")
+    ask(first, "CREATE DATABASE filled")
+    ask(first, "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES", "--database", "dumped")
+    source, target = (node.run("db", "url").out.strip() for node in mesh.nodes)
+    dump = subprocess.check_output([postgres.programs / "pg_dump", "-Fc", f"{source}&dbname=dumped"], timeout=60)
+    restore = [str(postgres.programs / "pg_restore"), "-d", f"{target}&dbname=filled"]
+    subprocess.run(restore, input=dump, check=True, timeout=60)
+    assert ask(second, "TABLE t", "--csv", "--database", "filled") == "id\n1\n"
+    assert second.run("db", "tables", "--database", "filled").out.split()[-2:] == ["whole", "{0}"]
+
+
 def test_what_pg_dump_wrote_is_a_database_again(mesh: Cluster, postgres: Postgres) -> None:
     psql(postgres.conninfo("postgres"), "CREATE DATABASE moved")
     psql(postgres.conninfo("moved"), "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES")

@@ -19,6 +19,7 @@ from query.bound import (
     ColumnOf,
     Constant,
     Derived,
+    FirstKnown,
     IsWhat,
     TableScan,
     Windowed,
@@ -27,8 +28,11 @@ from query.bound_parts import all_parts, relations_of, rewritten
 from query.catalog import Catalog
 from query.emit.guards import fails_itself, fetched_first, may_fail
 from query.emit.late_errors import apart, behind
-from query.types import INT8, TEXT
+from query.types import BOOL, BPCHAR, DATE, INT2, INT4, INT8, TEXT, VARCHAR
 from query.volatile import gives_volatile
+
+BELOW_BYTES = frozenset((BOOL, INT2, INT4, INT8, DATE, TEXT, VARCHAR, BPCHAR))
+"""SQLite sorts these before any bytes; and by one key much faster than by two."""
 
 
 def in_order(query: BoundQuery, catalog: Catalog, source: int) -> BoundQuery:
@@ -61,11 +65,14 @@ def _nulls_last(keys: tuple[Bound, ...], body: BoundSelect, catalog: Catalog) ->
     tables = {each.source: each.table for each in relations_of(body.source) if isinstance(each, TableScan)}
     found: list[Bound] = []
     for key in keys:
-        if isinstance(key, ColumnOf):
-            if key.source not in tables or _is_indexed(catalog, tables[key.source], key.column):
-                return keys
-            found += () if key.not_null else (IsWhat(key, "null", negated=False),)
-        found.append(key)
+        if not isinstance(key, ColumnOf) or key.not_null:
+            found.append(key)
+        elif key.source not in tables or _is_indexed(catalog, tables[key.source], key.column):
+            return keys
+        elif key.type in BELOW_BYTES:
+            found.append(FirstKnown(key.type, (key, Constant(key.type, b""))))
+        else:
+            found += IsWhat(key, "null", negated=False), key
     return tuple(found)
 
 

@@ -3,8 +3,6 @@
 One daemon holds a table of 500,000 rows. A client reads one row after the other, alone and while others do harm
 (`bench.sql_hostile`): they change all rows, compute for ever, want all memory, say a megabyte of SQL, read nothing of
 what they asked for, guess passwords, or come by the thousand. Each has to be told what PostgreSQL would say.
-
-The claim about others does not hold for COPY, nor for a large change amid others of its transaction ("later").
 """
 
 from __future__ import annotations
@@ -36,9 +34,6 @@ BLOCKED_MS_MAX = 50.0
 ASK_EVERY_S = 0.005
 MEMORY_MIB_MAX = 1024
 """The limit that a node has by default (`sql_memory_mib`)."""
-
-BESIDE_THE_SESSIONS = ("later", "copy")
-"""What the worker cannot take (decisions/worker.md). Others wait longer than twice as long; it is told how long."""
 
 RESET_PEAK = "5"
 """See proc(5), `clear_refs`."""
@@ -92,7 +87,7 @@ def _measure_kind(
     memory_mib = _take_peak_mib(node)
     basis = f"{len(attacked.reads)} reads"
     quiet_ms, harmed_ms = (1000 * percentile(seen.reads, 0.99) for seen in (spared, attacked))
-    peer, target = Peer("without", quiet_ms), None if kind in BESIDE_THE_SESSIONS else TIMES_MAX * quiet_ms
+    peer, target = Peer("without", quiet_ms), TIMES_MAX * quiet_ms
     run.figure(Figure(f"{kind}: p99 of others", harmed_ms, "ms", basis, target, peer))
     longest_ms = 1000 * max(attacked.daemon)
     run.figure(Figure(f"{kind}: the daemon's longest answer", longest_ms, "ms", basis, BLOCKED_MS_MAX))

@@ -40,17 +40,24 @@ class FromClient:
     Args:
         table: As messages call it.
         targets: The columns that are sent.
+        together: So many rows are inserted at a time.
     """
 
     def __init__(
-        self, options: CopyOptions, table: str, targets: Sequence[Column], settings: Settings, insert: Insert
+        self,
+        options: CopyOptions,
+        table: str,
+        targets: Sequence[Column],
+        settings: Settings,
+        insert: Insert,
+        together: int = ROWS_IN,
     ) -> None:
         self.binary = options.format == "binary"
         self.columns = len(targets)
         self._table = table
         self._targets = targets
         self._settings = settings
-        self._insert = insert
+        self._insert, self._together = insert, together
         self._lines = LineReader(options, table, [column.name for column in targets])
         self._rows = BinaryReader(table, len(targets))
         self._codecs = [codec_of(column.type) for column in targets]
@@ -86,7 +93,7 @@ class FromClient:
 
     async def _take(self, rows: Sequence[Row], *, is_last: bool = False) -> None:
         self._waiting += rows
-        is_much = len(self._waiting) >= ROWS_IN or self._waiting_bytes >= BYTES_IN
+        is_much = len(self._waiting) >= self._together or self._waiting_bytes >= BYTES_IN
         if is_last or (self._waiting and is_much):
             waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
             whole = len(waiting) // ROWS_IN * ROWS_IN
@@ -184,7 +191,7 @@ class CopyingIn:
 
     columns: tuple[ResultColumn, ...] | None = None
 
-    def __init__(self, copy: FromClient) -> None:
+    def __init__(self, copy: CopyIn) -> None:
         self.copy: CopyIn = copy
         self.tag = ""
 

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 
 import apsw
+import msgpack
 
 from query.catalog import Catalog
 from query.definitions import Table
@@ -54,6 +55,15 @@ class LockedRows:
     def __bool__(self) -> bool:
         """Whether there are any."""
         return bool(self._stamps)
+
+    def packed(self) -> bytes:
+        """What they were like, for another process that goes on with the transaction."""
+        packed: bytes = msgpack.packb(self._stamps)
+        return packed
+
+    def take_over(self, packed: bytes) -> None:
+        """Go by what was `packed` there."""
+        self._stamps = msgpack.unpackb(packed, strict_map_key=False)
 
     def begin_statement(self) -> None:
         """It has found no row yet."""

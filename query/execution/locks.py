@@ -108,11 +108,6 @@ class RowLocks:
                 holders[holder] = strength
                 holder.noted.append(((table, number), before))
 
-    def spell_out(self, holder: Holder, numbers: set[int]) -> None:
-        """All the rows that it has, as `RowNumbers`, in a set that more can be added to in a moment."""
-        with self._lock:
-            holder.layers[-1] = dict.fromkeys(holder.layers[-1], numbers)
-
     @property
     def have_keys(self) -> bool:
         """Whether anybody may have to wait for more than rows that are there."""

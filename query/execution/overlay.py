@@ -23,6 +23,7 @@ from mesh.dataclass import dataclass
 from query.catalog import Catalog
 from query.definitions import Table
 from query.execution.changed_rows import ChangedRow, LiveColumns, Unseen, for_the_store
+from query.execution.moving import Extent, MovedRow
 from query.execution.own_rows import FEW_ROWS, Changed
 from query.execution.pieces import ChangedRows
 from query.execution.whole_writes import WholeWrites
@@ -70,6 +71,8 @@ class Overlay:
         self._new = 0
         self._count = 0  # of rows that were changed since the transaction began, as often as they were
         self._is_changed = False
+        self.lays_late = False
+        """Many rows stay in memory until `lay_many`, or until they are looked at: often the commit comes first."""
 
     @property
     def version(self) -> int:
@@ -238,7 +241,12 @@ class Overlay:
         self._versions += 1
         self._count += len(rows)
         unseen.add(self._versions, rows)
-        if unseen.count > UNSEEN_MAX:
+        if unseen.count > UNSEEN_MAX and not self.lays_late:
+            self._lay(oid)
+
+    def lay_many(self) -> None:
+        """Do what `lays_late` has put off."""
+        for oid in [oid for oid, unseen in self._unseen.items() if unseen.count > UNSEEN_MAX]:
             self._lay(oid)
 
     def _lay(self, oid: int) -> None:
@@ -358,6 +366,48 @@ class Overlay:
         self._count = 0
         if not kept:
             self._versions = self._new = 0
+
+    # --- to another process, and from there -------------------------------------------------------------------
+
+    @property
+    def has_only_rows(self) -> bool:
+        """Whether no table was made, altered or emptied."""
+        return not self._altered and all(each.table == each.base and not each.emptied for each in self._shown.values())
+
+    @property
+    def extent(self) -> Extent:
+        """For `reach`."""
+        touched = tuple((oid, None if columns is None else tuple(columns)) for oid, columns in self._touched.items())
+        return Extent(self._versions, self._new, self._count, touched)
+
+    def reach(self, extent: Extent) -> None:
+        """Count on from where the other overlay of this transaction is."""
+        self._versions, self._new, self._count = extent.version, extent.new, extent.count
+        self._touched = {oid: None if columns is None else frozenset(columns) for oid, columns in extent.touched}
+
+    def note_written(self, table: int) -> None:
+        """For `has_written`: a statement is at it in the other process."""
+        self._touched.setdefault(table, frozenset())
+
+    def rows_behind(self, version: int) -> list[MovedRow]:
+        """All that later versions have made, also what was laid over; those of a table in their order."""
+        for oid in [oid for oid, unseen in self._unseen.items() if unseen.is_shown_in_part]:
+            self._lay(oid)
+        found: list[MovedRow] = []
+        for oid, shown in self._shown.items():
+            values = "".join(f", c{column.number}" for column in shown.table.columns if not column.dropped)
+            statement = f"SELECT _made, _id, _stamp, _gone{values} FROM temp.x{oid} WHERE _made > ? ORDER BY _n"
+            for made, number, stamp, gone, *rest in self._sqlite.execute(statement, (version,)):
+                found.append((oid, made, number, stamp, None if gone else tuple(rest)))
+        for oid, unseen in self._unseen.items():
+            for made, rows in unseen.writes:
+                found += [(oid, made, row.number, row.stamp, row.values) for row in rows if made > version]
+        return found
+
+    def write_as(self, version: int, table: Table, rows: Sequence[ChangedRow]) -> None:
+        """`write` what this version has made in the other process; `reach` has to follow the last one."""
+        self._versions = version - 1
+        self.write(table, table, rows)
 
 
 @lru_cache(TEXTS_KEPT)

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from math import inf
+from itertools import groupby
+from operator import itemgetter
 
 import apsw
 import trio
@@ -22,6 +23,7 @@ from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Outcome
 from query.execution.locked_rows import RowTaken
 from query.execution.locks import Keys, RowsTaken
+from query.execution.moving import MovedRow, Terms
 from query.execution.own_rows import Changed as Own
 from query.execution.pieces import in_one
 from query.execution.proposing import COMMIT_S
@@ -29,7 +31,7 @@ from query.execution.sequences import NoValueLeft
 from query.execution.settling import Changed, strength_of
 from query.execution.short_reads import ShortRead
 from query.execution.small_changes import SmallChange
-from query.execution.transaction import FEW_ROWS, Transaction
+from query.execution.transaction import READ_COMMITTED, Transaction
 from query.settings import Moment
 from query.store.entries import CATALOG, SQL, Commit, TableRead
 from query.types import Value
@@ -155,33 +157,6 @@ class PromptTransaction(Transaction):
         self.holder.has_committed = is_committed
         self.end()
 
-    async def take_over(self, oid: int, entry: int, rows: Sequence[ChangedRow], newest: Catalog) -> None:
-        """Have rows that the worker has found for it, and whose locks it has.
-
-        Args:
-            oid, entry: Their table, and that its definition is from.
-
-        Raises:
-            SqlError: 40001, the table is another one by now; 57014, somebody has cancelled this.
-        """
-        self.know(newest)
-        if self.stored.entry_of(oid) != entry:
-            raise SqlError("40001", "could not serialize access due to concurrent update")
-
-        def take() -> None:
-            self.write(self.catalog.table(oid), rows)
-            self.tools.locks.spell_out(self.holder, {row.number for row in rows})
-
-        if len(rows) <= FEW_ROWS:
-            take()
-            return
-        runner = self.tools.runner
-        limit_s, runner.limit_s = runner.limit_s, inf  # it is not the time of the statement that follows
-        try:
-            await runner.run(take, is_long=True)
-        finally:
-            runner.limit_s = limit_s
-
     def rows_now(self, read: ShortRead, inputs: Sequence[Value]) -> Sequence[Row] | None:
         """All rows of a query, with what the transaction has changed. None: it takes longer, or fails."""
         tools, written = self.tools, read.written
@@ -195,3 +170,46 @@ class PromptTransaction(Transaction):
             self._check_plan(None)
             return found if tools.access.is_newest() else None
         return None
+
+    # --- to another process, and from there -------------------------------------------------------------------
+
+    @property
+    def can_move(self) -> bool:
+        """Whether it sees what all see, but for rows that it has changed; and is not amid a COPY."""
+        is_usual = self.isolation == READ_COMMITTED and not self._objects and self.timing.ahead is None
+        return is_usual and not self.timing.put_off and self.tools.overlay.has_only_rows
+
+    async def hand_over(self, version: int) -> tuple[list[MovedRow], Terms]:
+        """What somebody needs to go on with it who has its rows up to this version. Raises 57014 if cancelled."""
+        overlay, timing = self.tools.overlay, self.timing
+        find = partial(overlay.rows_behind, version)
+        rows = await self.tools.runner.run_between(find, is_long=not overlay.has_few_rows)
+        entries = tuple((table.oid, self.stored.entry_of(table.oid)) for table in overlay.tables)
+        reads, locked = tuple(self._reads.items()), self.locked.packed()
+        return rows, Terms(overlay.extent, entries, reads, locked, timing.said, tuple(timing.found_free))
+
+    async def take_over(self, version: int, rows: Sequence[MovedRow], terms: Terms, newest: Catalog) -> None:
+        """Go on with what `hand_over` has given in another process. If this fails it can be done again.
+
+        Raises:
+            SqlError: 40001, a table of the rows is another one by now; 57014, somebody has cancelled this.
+        """
+        self.know(newest)
+        overlay, entries = self.tools.overlay, dict(terms.entries)
+
+        def write() -> None:
+            overlay.undo(version)
+            for (oid, made), alike in groupby(rows, itemgetter(0, 1)):
+                if self.stored.entry_of(oid) != entries[oid]:
+                    raise SqlError("40001", "could not serialize access due to concurrent update")
+                overlay.write_as(made, self.stored.table(oid), [ChangedRow(*row[2:]) for row in alike])
+
+        try:
+            await self.tools.runner.run_between(write, is_long=True)
+        finally:
+            overlay.reach(terms.extent)
+        self._reads = dict(terms.reads)
+        self.locked.take_over(terms.locked)
+        for oid, deferred in terms.deferred:
+            self.timing.set([oid] if oid else None, deferred=deferred)
+        self.timing.found_free = set(terms.found_free)

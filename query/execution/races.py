@@ -63,7 +63,8 @@ class Races:
         Raises:
             SqlError: 57014, it was cancelled, or has taken too long.
         """
-        if self._lost == RACES_MAX or self._entries == self._last_entries():
+        has_cascaded = any(change.table.oid not in self._tables for change in changes)
+        if self._lost == RACES_MAX or (not has_cascaded and self._entries == self._last_entries()):
             return False
         if await self._tools.runner.run(lambda: all(map(self._is_as_found, changes)), is_long=True):
             return False

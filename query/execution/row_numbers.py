@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
-from typing import TypeVar
+from typing import TypeVar, cast
 
 S = TypeVar("S")
 
@@ -51,13 +51,15 @@ class RowNumbers(AbstractSet[int]):
         return sum(int.from_bytes(page, "little").bit_count() for page in self.pages.values())
 
     def __or__(self, other: AbstractSet[S]) -> AbstractSet[int | S]:
-        if not isinstance(other, RowNumbers):
-            return super().__or__(other)
+        """Bits again: to spell out a million for the sake of one more would keep everybody waiting."""
+        more = other if isinstance(other, RowNumbers) else RowNumbers.of(cast("AbstractSet[int]", other))
         pages = dict(self.pages)
-        for place, page in other.pages.items():
+        for place, page in more.pages.items():
             bits = int.from_bytes(page, "little") | int.from_bytes(pages.get(place, b""), "little")
             pages[place] = bits.to_bytes(PAGE // 8, "little")
         return RowNumbers(pages)
+
+    __ror__ = __or__
 
     def isdisjoint(self, other: Iterable[int]) -> bool:
         """Whether they have no number in common."""

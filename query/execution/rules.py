@@ -272,8 +272,8 @@ class Rules:
 
 
 def _referred_key(target: Table, reference: ForeignKey) -> int:
-    """The number of the key that a reference goes to; of its table, if it is an index."""
-    return next((key.oid for key in target.keys if key.columns == reference.target_columns), target.oid)
+    """The number of the key that a reference goes to; its own, if that is an index: a table's is for rows."""
+    return next((key.oid for key in target.keys if key.columns == reference.target_columns), reference.oid)
 
 
 def places_of(table: Table) -> dict[int, int]:

@@ -61,6 +61,8 @@ class Runner:
         self._aside = Aside()
         self._cancelled = trio.Event()
         self._threads = threads
+        self.turn_s = ON_THE_LOOP_S
+        """For a job on the loop."""
         self.limit_s = NEVER
         """For one job: `statement_timeout`."""
         self.lock_limit_s = NEVER
@@ -92,6 +94,11 @@ class Runner:
         self._is_cancelled = True
         self._pause.cancel()
         self._cancelled.set()
+
+    def refuse_cancelled(self) -> None:
+        """Raise 57014 if the statement was."""
+        if self._is_cancelled:
+            raise self._ended()
 
     def pause(self, seconds: float) -> None:
         """Have a job wait. On the loop nobody may: it begins anew in a thread."""
@@ -179,14 +186,14 @@ class Runner:
         self.was_aside = False
         if not is_long and (not self._statement or self._turns.gives(self._statement)):
             for _ in range(TURNS_MAX):
-                self._until, self._ends, began = time.monotonic() + ON_THE_LOOP_S, ends, time.thread_time()
+                self._until, self._ends, began = time.monotonic() + self.turn_s, ends, time.thread_time()
                 try:
-                    return self._turns.take(partial(translated, job), 2 * ON_THE_LOOP_S)
+                    return self._turns.take(partial(translated, job), 2 * self.turn_s)
                 except NoValueLeft:
                     self.may_leave = may_leave  # it begins anew, and may turn out to be long then
                     raise
                 except apsw.InterruptError:
-                    stood_still = time.monotonic() > self._until and time.thread_time() - began < ON_THE_LOOP_S / 2
+                    stood_still = time.monotonic() > self._until and time.thread_time() - began < self.turn_s / 2
                 finally:
                     self._until = self._ends = NEVER  # what is done between the jobs has no limit
                 if again is not None:
@@ -204,8 +211,17 @@ class Runner:
             raise self._ended() from error
         finally:
             self._ends = NEVER
-            if may_leave is not None and self._aside.used_s > ON_THE_LOOP_S:
+            if may_leave is not None and self._aside.used_s > self.turn_s:
                 self._turns.was_long(self._statement)
+
+    async def run_between(self, job: Callable[[], T], *, is_long: bool) -> T:
+        """`run` what is no part of the statement that follows: neither its time, nor a reason for it to leave."""
+        before = self.limit_s, self.may_leave, self._statement
+        self.limit_s, self.may_leave, self._statement = NEVER, None, 0
+        try:
+            return await self.run(job, is_long=is_long)
+        finally:
+            self.limit_s, self.may_leave, self._statement = before
 
     async def _in_thread(self, job: Callable[[], T]) -> T:
         self._aside.begin()

@@ -60,6 +60,7 @@ class Loan:
 
     sequence: int
     values: list[int]
+    behind: int  # so many have stayed here
 
 
 class SequenceValues:
@@ -103,19 +104,22 @@ class SequenceValues:
             self._entries[sequence] = entry
 
     async def lend(self, sequence: int, catalog: Catalog, taken: int) -> Loan:
-        """All that there are after `fetch`."""
+        """The next ones after `fetch`: the more, the more the statement has taken."""
         await self.fetch(sequence, catalog, taken)
-        loan = self._lent[sequence] = Loan(sequence, [])
-        with suppress(LookupError):
-            values = self._values[sequence]
-            while True:
-                loan.values.append(values.popleft())
+        values, lent = self._values.get(sequence, deque()), []
+        there = len(values)
+        with suppress(IndexError):
+            for _ in range(max(BUSY_MAX, 3 * taken)):
+                lent.append(values.popleft())  # noqa: PERF401 (those before the error count)
+        loan = self._lent[sequence] = Loan(sequence, lent, there - len(lent))
         return loan
 
     def take_back(self, loan: Loan, count: int) -> None:
         """So many of them were not needed. They stay unused if later ones may have been taken by now."""
         if self._lent.get(loan.sequence) is loan:
-            self.add(loan.sequence, loan.values[-count:] if count else ())
+            del self._lent[loan.sequence]
+            if count and len(values := self._values.setdefault(loan.sequence, deque())) == loan.behind:
+                values.extendleft(reversed(loan.values[-count:]))
 
     def forget(self, sequence: int) -> None:
         """`setval` was called, or it is gone."""

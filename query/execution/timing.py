@@ -51,6 +51,11 @@ class Timing:
         others = constraint.deferred if self._all is None else self._all
         return self._each.get(constraint.oid, others)
 
+    @property
+    def said(self) -> tuple[tuple[int, bool], ...]:
+        """Constraints, and whether they are deferred, in an order in which to `set` them; 0: all."""
+        return (*(() if self._all is None else [(0, self._all)]), *self._each.items())
+
     def set(self, constraints: Iterable[int] | None, *, deferred: bool) -> None:
         """SET CONSTRAINTS, of these or (None) of all."""
         if deferred:

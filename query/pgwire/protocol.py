@@ -30,6 +30,7 @@ REPEATED_BYTES_MAX = 100
 KNOWN_MAX = 50
 """A client says these again and again, and in the same words: to know them takes a third of the time to read them."""
 
+COPY_DATA = ord("d")
 COPYING = frozenset(b"dcf")
 SYNC, TERMINATE, FLUSH = b"SXH"
 
@@ -158,6 +159,8 @@ class ServerProtocol:
                     continue
                 if kind not in COPYING:
                     raise broken(f"unexpected message type 0x{kind:02X} during COPY from stdin")
+                if kind == COPY_DATA:
+                    body = self._with_following(body)
                 return read_message(kind, body)  # what began the COPY still counts as the last message
             if kind in COPYING:
                 continue  # the client was still sending when COPY failed
@@ -167,6 +170,13 @@ class ServerProtocol:
                 self._known[found] = message
             return message
         return None
+
+    def _with_following(self, payload: bytes) -> bytes:
+        """All data of a COPY that has come, as one: some clients send each row in a message of its own."""
+        payloads = [payload]
+        while self._reader.has_another(b"d") and (found := self._reader.next()) is not None:
+            payloads.append(found[1])
+        return b"".join(payloads)
 
     @property
     def is_at_rest(self) -> bool:

@@ -100,7 +100,7 @@ def done_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
     require_all(transaction.catalog, prepared.place.role, plan.privileges)
     state.tools.connection.begin(moment)
     outcome = transaction.change_now(plan.change, tuple(parameters))
-    state.has_own |= outcome is not None or any(transaction.holder.layers)  # else it may still go to the worker
+    state.has_own |= outcome is not None
     return None if outcome is None else plan.tag(outcome.count)
 
 

@@ -6,14 +6,18 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from query.backend import Execution, Standing
-from query.execution.plans import PLAN_TEXT_MAX, Plan, PreparedStatement
+from query.backend import CopyIn, Execution, Prepared, Standing
+from query.emit.changes import WrittenChange
+from query.execution.overlay import tables_of
+from query.execution.plans import PLAN_TEXT_MAX, OldPlan, Plan, PreparedStatement
 from query.execution.portals import FIRST_ROWS, carried_out
 from query.execution.prompt import PromptTransaction
+from query.execution.table_locks import WRITING
 from query.execution.transaction import READ_COMMITTED
 from query.types import Value
-from query.worker.holding import HeldChange
-from query.worker.leaving import may_be_held, may_leave
+from query.worker.feeding import Feeding
+from query.worker.holding import HeldRows
+from query.worker.leaving import may_leave
 from query.worker.lending import Lender
 from query.worker.messages import Asker, Execute, Found, Stays, Understand, Understood, packed
 from query.worker.reading import WorkerReading
@@ -22,8 +26,11 @@ if TYPE_CHECKING:
     from query.session.state import SessionState
     from query.worker.asking import Statement
 
-QUERIES = ("select", "with", "values", "table", "(", "update", "delete")
-"""How texts begin that the worker is asked about. For an INSERT see `_is_for_the_worker`."""
+QUERIES = ("select", "with", "values", "table", "(", "insert", "update", "delete")
+"""How texts begin that the worker is asked about."""
+
+FETCHED_ROWS = 1000
+"""A transaction with no more comes back for its next statement: short ones are quicker here."""
 
 
 def _has_nothing(state: SessionState) -> bool:
@@ -33,44 +40,36 @@ def _has_nothing(state: SessionState) -> bool:
 
 def _reads_as_others(state: SessionState) -> bool:
     """Whether its transaction sees what any other session would see at this moment."""
+    return state.transaction is not None and not state.has_own and state.transaction.isolation == READ_COMMITTED
+
+
+def _may_go_within(state: SessionState, *, only_reads: bool) -> bool:
+    """Whether the worker can execute a statement of the transaction under way."""
     transaction = state.transaction
-    if transaction is None or state.standing is not Standing.OPEN:
+    if not _has_nothing(state) or not isinstance(transaction, PromptTransaction) or state.standing is Standing.FAILED:
         return False
-    return not state.has_own and transaction.isolation == READ_COMMITTED
+    is_allowed = only_reads or not transaction.is_read_only
+    return is_allowed and transaction.can_move and state.came_back is not transaction.holder
 
 
-def _changes_as_others(state: SessionState) -> bool:
-    """Whether it is in a transaction block of the usual kind, as one is that the worker begins for this session."""
-    transaction, bearings = state.transaction, state.bearings
-    if transaction is None or state.standing is not Standing.OPEN:
-        return False
-    return transaction.isolation == bearings.isolation == READ_COMMITTED and not bearings.is_read_only
-
-
-def may_go(state: SessionState, prepared: PreparedStatement, *, is_alone: bool, had_own: bool) -> bool:
+def may_go(state: SessionState, prepared: PreparedStatement, *, is_alone: bool) -> bool:
     """Whether the worker can execute a statement that was understood here.
 
     Args:
         is_alone: It is a transaction by itself.
-        had_own: `SessionState.has_own` before it began.
     """
-    plan = prepared.plan
-    if prepared.stays or not _has_nothing(state):
+    if prepared.stays or not may_leave(prepared.plan):
         return False
-    is_held = not had_own and may_be_held(plan) and _changes_as_others(state)
-    if not (is_alone or is_held or (plan.only_reads and _reads_as_others(state))):
-        return False
-    if plan.change is not None and plan.change.concerns_others and state.tools.locks.have_keys:
-        return False
-    return may_leave(plan, prepared.catalog)
+    return _has_nothing(state) if is_alone else _may_go_within(state, only_reads=prepared.plan.only_reads)
 
 
 async def execute_text(
     state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value], *, is_alone: bool
 ) -> Execution | None:
     """Execute what the worker has understood. None: it was understood here by now, and is to be executed here."""
-    reads = prepared.reads_away and (is_alone or _reads_as_others(state))
-    if _has_nothing(state) and (reads or (is_alone and not state.tools.locks.have_keys)):  # it would wait for no key
+    if not is_alone:
+        state.own_transaction().has_begun = True
+    if _has_nothing(state) if is_alone else _may_go_within(state, only_reads=prepared.reads_away):
         given = await executed(state, prepared, inputs, has_looked=False)
         if given is not None:
             return given
@@ -82,20 +81,20 @@ async def execute_text(
     return None
 
 
-def _as_asker(state: SessionState, *, has_looked: bool) -> Asker:
+def _as_asker(state: SessionState, held: HeldRows | None, *, has_looked: bool = False) -> Asker:
     """This session, as far as a statement's meaning goes by it; see `Asker`."""
     texts = (state.parameters.at_start, state.parameters.session, state.parameters.local)
     at_start, session, local = (tuple(each.items()) for each in texts)
     began_us = 0 if state.transaction is None else state.began_us
-    return Asker(state.process_number, state.database, state.user, at_start, session, local, began_us, has_looked)
+    who = state.process_number, state.database, state.user
+    within = (0, 0) if held is None else (held.number, held.version)
+    return Asker(*who, at_start, session, local, began_us, has_looked, state.tools.locks.have_keys, *within)
 
 
 def _is_for_the_worker(state: SessionState, text: str) -> bool:
     """Whether it will probably execute this, too; else the text would be understood twice."""
     beginning = text[:100].lstrip().lower()
-    if beginning.startswith("insert"):
-        return state.transaction is None and not state.tools.locks.have_keys and "on conflict" not in text.lower()
-    return beginning.startswith(QUERIES) and (state.transaction is None or _reads_as_others(state))
+    return beginning.startswith(QUERIES) and (state.transaction is None or _may_go_within(state, only_reads=True))
 
 
 async def understood(state: SessionState, text: str, types: Sequence[int]) -> PreparedStatement | None:
@@ -104,9 +103,7 @@ async def understood(state: SessionState, text: str, types: Sequence[int]) -> Pr
         return None
     if (statement := _begin_away(state)) is None:
         return None
-    told = await statement.ask(
-        Understand(statement.number, _as_asker(state, has_looked=False), text.encode(), tuple(types))
-    )
+    told = await statement.ask(Understand(statement.number, _as_asker(state, None), text.encode(), tuple(types)))
     if not isinstance(told, Understood):
         return None
     state.notices += told.notices
@@ -119,7 +116,7 @@ async def understood(state: SessionState, text: str, types: Sequence[int]) -> Pr
 
 def _begin_away(state: SessionState, block: PromptTransaction | None = None) -> Statement | None:
     assert state.shared.worker is not None, "else nothing leaves"
-    state.away = state.shared.worker.statement(state.tools.runner, None if block is None else block.holder)
+    state.away = state.shared.worker.statement(state.tools.runner, block)
     return state.away
 
 
@@ -127,33 +124,122 @@ async def executed(
     state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value], *, has_looked: bool
 ) -> Execution | None:
     """A statement, executed by the worker; None: it has to be executed here."""
-    block = None if prepared.plan.change is None else state.transaction
-    assert block is None or isinstance(block, PromptTransaction), "sessions have no others"
-    if (statement := _begin_away(state, block)) is None:
+    only_reads = prepared.reads_away if prepared.is_away else prepared.plan.only_reads
+    is_apart = state.transaction is None or (only_reads and _reads_as_others(state))
+    if (statement := _begin_away(state) if is_apart else await _begin_within(state, prepared)) is None:
         return None
     statement.lender = Lender(state)
-    sent = packed([tuple(inputs)])
-    asker, text = _as_asker(state, has_looked=has_looked), prepared.text.encode()
-    types, columns = prepared.types, prepared.columns
-    question = Execute(statement.number, asker, text, types, columns, sent, FIRST_ROWS, is_held=block is not None)
-    found = await statement.ask(question)
+    asker, text = _as_asker(state, state.held, has_looked=has_looked), prepared.text.encode()
+    types, columns, sent = prepared.types, prepared.columns, packed([tuple(inputs)])
+    found = await statement.ask(Execute(statement.number, asker, text, types, columns, sent, FIRST_ROWS))
     if isinstance(found, Stays):
         return None
     assert isinstance(found, Found), "that is the answer"
     state.notices += found.notices
-    if found.is_held:
-        assert block is not None, "it was asked to"
-        state.held = HeldChange(statement, block)
+    if state.held is not None:
+        state.held.note(found)
     rows = WorkerReading(state.tools.runner, statement, found)
-    if found.tag.startswith("SELECT") or not found.tag:
+    if only_reads:
         state.reading = rows
         return rows
     await rows.keep()
     return carried_out(found.tag, found.columns, await rows.fetch(sys.maxsize))
 
 
+async def copied(state: SessionState, here: CopyIn, insert: Prepared) -> CopyIn | None:
+    """The COPY FROM that begins, executed by the worker; None: it has to be executed here.
+
+    Args:
+        insert: What it does with a row.
+    """
+    assert isinstance(insert, PreparedStatement), "this session has made it"
+    state.own_transaction().has_begun = True
+    if not may_go(state, insert, is_alone=False) or (statement := await _begin_within(state, insert)) is None:
+        return None
+    assert state.held is not None, "it has begun within that"
+    statement.lender = Lender(state)
+    asker = _as_asker(state, state.held, has_looked=True)
+    await statement.ask(Execute(statement.number, asker, state.statement.encode(), (), None, packed([()]), 0))
+    return Feeding(here, statement, state.held)
+
+
+# --- a transaction whose rows the worker holds --------------------------------------------------------------------
+
+
+async def _begin_within(state: SessionState, prepared: PreparedStatement) -> Statement | None:
+    """A statement of the transaction under way, which goes there if it has not yet; None: there is no worker."""
+    transaction = state.transaction
+    assert isinstance(transaction, PromptTransaction), "sessions have no others"
+    for part in prepared.plan.parts if prepared.has_rows and state.tools.locks.tables else ():
+        if isinstance(part.does, WrittenChange):
+            await transaction.lock_table(part.does.table, WRITING)
+    if state.held is None:
+        if (whole := _begin_away(state, transaction)) is None:
+            return None
+        held = HeldRows(whole, transaction)
+        await held.begin(_as_asker(state, None))
+        state.held, state.has_own, state.away = held, True, None
+    state.tools.runner.refuse_cancelled()  # the worker may have heard of it between two questions
+    return state.held.statement()
+
+
+async def mind_catalog(state: SessionState) -> None:
+    """Know the newest one. If a table that was written is another one in it, `fetch_held` finds out what that means."""
+    newest, known = state.stored_catalog(), state.own_transaction().stored
+    if any(newest.entry_of(oid) != known.entry_of(oid) for oid, _ in state.tools.overlay.extent.touched):
+        await fetch_held(state)
+
+
+async def beside_held(state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value]) -> Execution | None:
+    """Execute a statement where the rows are that it needs. None: that is here, at least by now.
+
+    Raises:
+        OldPlan: As a statement that is executed here.
+    """
+    plan, overlay, transaction = prepared.plan, state.tools.overlay, state.own_transaction()
+    if overlay.extent.count > FETCHED_ROWS:
+        if plan.read is not None and plan.only_reads and not any(map(overlay.has_written, tables_of(plan.read.text))):
+            return None
+        if may_go(state, prepared, is_alone=False):
+            state.tools.runner.may_leave = None
+            if (given := await executed(state, prepared, inputs, has_looked=True)) is not None:
+                return given
+    planned_by = transaction.catalog
+    await fetch_held(state)
+    if transaction.catalog is not planned_by:
+        raise OldPlan
+    return None
+
+
 async def fetch_held(state: SessionState) -> None:
-    """A statement follows that has to see what the worker holds for the transaction; raises as `HeldChange.fetch`."""
+    """A statement follows that has to see here what the worker holds; raises as `HeldRows.fetch`."""
     assert state.held is not None, "there is something"
-    await state.held.fetch(state.stored_catalog())
-    state.held = None
+    if state.held.is_ahead:
+        await state.held.fetch(_as_asker(state, state.held), state.stored_catalog)
+    drop_held(state)
+    if not state.tools.overlay.has_few_rows:
+        state.came_back = state.own_transaction().holder
+
+
+async def commit_held(state: SessionState) -> None:
+    """Raises as `HeldRows.commit`."""
+    assert state.held is not None, "there is something"
+    try:
+        await state.held.commit(_as_asker(state, state.held))
+    finally:
+        state.held = None
+
+
+def go_back(state: SessionState, version: int) -> None:
+    """The transaction has gone back to a savepoint: maybe to one of before the worker had it."""
+    if state.held is not None:
+        state.held.go_back(version)
+        if not state.held.is_ahead:
+            drop_held(state)
+
+
+def drop_held(state: SessionState) -> None:
+    """Nothing is needed of what the worker may hold."""
+    if state.held is not None:
+        state.held.close()
+        state.held = None

@@ -36,6 +36,14 @@ CHANGE_NOTHING = (
 MAINTAINED = {"analyze": "ANALYZE", "vacuum": "VACUUM", "reindex": "REINDEX", "cluster": "CLUSTER"}
 
 
+def needs_rows(statement: Statement | None) -> bool:
+    """Whether it has to have its transaction's rows at hand; statements that it speaks of see to that themselves."""
+    if isinstance(statement, commands.Execute):
+        return statement.into is not None
+    others = commands.Speaking | commands.Explain | commands.Show | commands.Reset | commands.Maintain | None
+    return not isinstance(statement, (*CHANGE_NOTHING, others))
+
+
 async def carry_out(session: SqlSession, statement: Statement | None, given: Arguments) -> Execution:
     """Do what a command says."""
     state = session.state

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
@@ -19,6 +20,7 @@ from query.execution.timing import Reference
 from query.parse import command_tree as commands
 from query.parse.written import qualified, quoted
 from query.privileges import require
+from query.session import away
 from query.session.asked import require_changeable
 
 if TYPE_CHECKING:
@@ -53,7 +55,9 @@ async def copy(session: SqlSession, statement: commands.Copy) -> Execution:
             rest = f"({listed}) OVERRIDING SYSTEM VALUE VALUES " if targets else "DEFAULT VALUES"
             into = f"INSERT INTO {qualified(statement.table)} {rest}"
             inserting = _Inserting(session, into, targets)
-            return CopyingIn(FromClient(options, table.name, targets, state.settings, inserting))
+            here = FromClient(options, table.name, targets, state.settings, inserting, session.copied_together)
+            there = await away.copied(state, here, await inserting.statement(1)) if targets else None
+            return CopyingIn(there or here)
         source = f"SELECT {listed} FROM ONLY {qualified(statement.table)}"
     rows = await session.execute(await session.prepare_within(source, ()), ())
     if rows.columns is None:
@@ -109,7 +113,7 @@ class _Inserting:
         transaction = self._session.state.own_transaction()
         transaction.timing.ahead = self._ahead
         try:
-            count = await self._insert(rows)
+            count = await self._session.as_one(partial(self._insert, rows))
         finally:
             transaction.timing.ahead = None
         if is_last and self._ahead:
@@ -130,12 +134,13 @@ class _Inserting:
         for size in INSERTED_TOGETHER if width else (1,):
             while len(rows) - at >= size and size * width <= max(PARAMETERS_MAX, width):
                 values = [value for row in rows[at : at + size] for value in row]
-                await self._session.execute(await self._statement(size), values)
+                await self._session.execute(await self.statement(size), values)
                 at += size
                 await trio.lowlevel.checkpoint()  # a statement that ends within its turn waits for nothing
         return at
 
-    async def _statement(self, size: int) -> Prepared:
+    async def statement(self, size: int) -> Prepared:
+        """The INSERT of so many rows."""
         prepared = self._known.get(size)
         if prepared is None:
             width = len(self._types)

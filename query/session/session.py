@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, MutableMapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, MutableMapping, Sequence
 from functools import partial
 from itertools import count
 from math import inf
@@ -11,6 +11,7 @@ import trio
 
 from query.backend import Execution, Notice, Prepared, Row, Standing, Tell
 from query.catalog import Catalog
+from query.copying.transfer import ROWS_IN
 from query.cursor import Cursor
 from query.errors import SqlError, aborted
 from query.execution.plans import LOCKING, SHORT_TEXT, OldPlan, Plan, PreparedStatement, are_alike, understand
@@ -41,6 +42,9 @@ NOT_THERE = ("42", "3F")
 
 class SqlSession:
     """See `backend.Session`; `Sessions` makes them."""
+
+    copied_together = ROWS_IN
+    """Rows of a COPY that are inserted `as_one`."""
 
     def __init__(self, state: SessionState) -> None:
         self.state = state
@@ -195,14 +199,19 @@ class SqlSession:
         finally:
             state.is_active = False
 
+    async def as_one(self, insert: Callable[[], Awaitable[int]]) -> int:
+        """Execute INSERTs that a COPY has made; returns how many rows they have."""
+        return await insert()
+
     async def _execute_somewhere(
         self, prepared: PreparedStatement, parameters: Sequence[Value], *, is_last: bool
     ) -> Execution:
         """Execute it here, or have the worker do so if that takes long."""
+        is_first = self.state.transaction is None
         try:
             return await self._execute_any(prepared, parameters, is_last=is_last)
         except TakesLong:
-            if self.state.standing is Standing.IDLE:
+            if is_first and is_last:
                 transactions.abandon(self.state)
         if (given := await away.executed(self.state, prepared, parameters, has_looked=True)) is not None:
             return given
@@ -221,8 +230,6 @@ class SqlSession:
             raise aborted()
         if plan.failure is not None:
             raise plan.failure.again()
-        if state.held is not None and not isinstance(plan.statement, commands.ENDS):
-            await away.fetch_held(state)
         is_alone = is_last and state.standing is Standing.IDLE and state.transaction is None
         if prepared.is_away:
             if (given := await away.execute_text(state, prepared, parameters, is_alone=is_alone)) is not None:
@@ -230,7 +237,7 @@ class SqlSession:
             plan = prepared.plan
         if plan.read is None and plan.change is None:
             return await self._command(prepared, Arguments(prepared.parameter_types, parameters, is_alone))
-        state.tools.runner.may_leave = partial(away.may_go, state, prepared, is_alone=is_alone, had_own=state.has_own)
+        state.tools.runner.may_leave = partial(away.may_go, state, prepared, is_alone=is_alone)
         if is_last and state.transaction is None and plan.is_simple_read:
             return await self._read(prepared, parameters)
         return await self._execute_within(prepared, parameters, state.own_transaction(), is_alone=is_alone)
@@ -240,6 +247,8 @@ class SqlSession:
         asks = state.bearings.read_level in NEWEST and isinstance(statement, AboutTables | Copy)
         if asks or isinstance(statement, Definition):
             await self._see_newest()
+        if state.held is not None and commands.needs_rows(statement):
+            await away.fetch_held(state)
         changes = not isinstance(statement, commands.CHANGE_NOTHING)
         state.has_own |= changes
         try:
@@ -312,11 +321,15 @@ class SqlSession:
         state = self.state
         if not (is_leased := state.is_leased()):
             await self._see_enough(prepared)
+        if state.held is not None:
+            await away.mind_catalog(state)
         transaction.begin_statement(state.known_catalog())
         plan = await self._plan(prepared, transaction.catalog)
         state.connection.begin(partial(state.moment, state.statement_us))
         state.require(transaction, plan.privileges)
         transaction.note_read([relation for relation, privilege, _ in plan.privileges if privilege[0] == "r"])
+        if state.held is not None and (given := await away.beside_held(state, prepared, parameters)) is not None:
+            return given
         if plan.read is None or plan.steps:
             done, returned = await transaction.carry_out(plan, tuple(parameters), is_last=is_last)
             if is_last:
@@ -387,6 +400,8 @@ class SqlSession:
         at_once.wait_no_more(self.state)
         if self.state.away is not None:
             self.state.away.cancel()
+        if self.state.held is not None:
+            self.state.held.cancel()
 
     def end_by(self, end: Callable[[], None]) -> None:
         self._end = end

@@ -17,6 +17,8 @@ from query.definitions import Role
 from query.errors import SqlError
 from query.execution.broken_rules import hide_values, name_table
 from query.execution.connection import Connection
+from query.execution.holders import Holder
+from query.execution.locks import RowLocks
 from query.execution.overlay import Overlay
 from query.execution.plans import Place
 from query.execution.portals import Reading
@@ -41,7 +43,7 @@ from query.types import Value
 if TYPE_CHECKING:
     from query.sessions import Sessions
     from query.worker.asking import Statement
-    from query.worker.holding import HeldChange
+    from query.worker.holding import HeldRows
 
 EPOCH_US = 946_684_800_000_000
 """The year 2000, where stored times begin, in the microseconds of Unix."""
@@ -98,13 +100,16 @@ class SessionState:
         overlay = Overlay(connection.sqlite, runner.has_to_stop)
         connection.show, connection.has_to_stop = overlay.see, runner.has_to_stop
         values = self._sequence_values()
-        self.tools = Tools(shared.access, connection, overlay, runner, shared.locks, values, shared.short_reads)
+        self.tools = Tools(shared.access, connection, overlay, runner, self._row_locks(), values, shared.short_reads)
         self.calls = SequenceCalls(values, shared.access, runner)
         self._begin_work()
         self._begin_parameters(parameters_at_start(self.catalog, user, options))
 
     def _sequence_values(self) -> SequenceValues:
         return self.shared.sequences
+
+    def _row_locks(self) -> RowLocks:
+        return self.shared.locks
 
     def _begin_work(self) -> None:
         self.transaction: Transaction | None = None
@@ -117,8 +122,10 @@ class SessionState:
         """The last query, whose rows may still be found."""
         self.away: Statement | None = None
         """What the worker was asked for last; it may be over."""
-        self.held: HeldChange | None = None
-        """What the transaction has changed, as long as the worker has it: nothing is executed here meanwhile."""
+        self.held: HeldRows | None = None
+        """What the transaction has changed, as long as the worker has it: no rows are changed here meanwhile."""
+        self.came_back: Holder | None = None
+        """The last transaction that had to fetch many rows from there: they do not go to and fro."""
         self.committing: PromptTransaction | None = None
         """Others are about to agree to it, and the client waits for that."""
         self.waits: tuple[Tell, PromptTransaction] | None = None

@@ -8,7 +8,7 @@ from query.backend import Execution, Notice, Standing
 from query.errors import SqlError
 from query.execution.portals import Said
 from query.parse import command_tree as commands
-from query.session import cursors
+from query.session import away, cursors
 
 if TYPE_CHECKING:
     from query.session.state import SessionState
@@ -142,8 +142,8 @@ def savepoint(state: SessionState, statement: commands.Savepoint | commands.Rele
             transaction.release(statement.name)
             return Said("RELEASE")
         case commands.RollbackTo():
-            _drop_held(state)
             state.set(transaction.roll_back_to(statement.name))
+            away.go_back(state, transaction.savepoints[-1].version)
             cursors.end_behind(state, transaction.savepoints[-1])
             state.standing = Standing.OPEN
             return Said("ROLLBACK")
@@ -162,9 +162,8 @@ async def finish(state: SessionState) -> None:
         transaction, state.transaction = state.transaction, None
         if state.reading is not None:
             await state.reading.keep()
-        held, state.held = state.held, None
         try:
-            await (held or transaction).commit()
+            await (transaction.commit() if state.held is None else away.commit_held(state))
         except SqlError as error:
             state.fit_for_client(error, transaction.catalog)
             raise transaction.timing.as_race(error) from None
@@ -181,28 +180,22 @@ def fail(state: SessionState) -> None:
         _end_alone(state, is_kept=False)
     else:
         state.standing = Standing.FAILED
-        _drop_held(state)
         if state.transaction is not None:
+            if not state.transaction.savepoints:
+                away.drop_held(state)
             state.transaction.let_go()
 
 
 def abandon(state: SessionState) -> None:
     """Nothing that the transaction has done is left."""
     cursors.end(state)
-    _drop_held(state)
+    away.drop_held(state)
     if state.reading is not None:
         state.reading.close()
         state.reading = None
     if state.transaction is not None:
         state.transaction.end()
         state.transaction = None
-
-
-def _drop_held(state: SessionState) -> None:
-    """No savepoint is younger than a change that the worker holds, so it goes with whatever is rolled back."""
-    if state.held is not None:
-        state.held.close()
-        state.held = None
 
 
 def _end_alone(state: SessionState, *, is_kept: bool) -> None:

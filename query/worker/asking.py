@@ -10,9 +10,9 @@ import logging
 import os
 import socket
 from collections.abc import Callable
-from contextlib import suppress
 from itertools import count
 
+import msgpack
 import trio
 
 from mesh.errors import OutcomeUnknown
@@ -23,10 +23,11 @@ from query.channel.messages import Age, Begin, Call, Propose, ReadBarrier
 from query.channel.node_access import NodeAccess
 from query.errors import SqlError
 from query.execution.holders import Holder
-from query.execution.locks import RowLocks
+from query.execution.locks import RowLocks, Rows
 from query.execution.row_numbers import RowNumbers
 from query.execution.runner import Runner
 from query.execution.table_locks import WRITING
+from query.execution.transaction import Transaction
 from query.worker.forking import ForkServer
 from query.worker.lending import Lender
 from query.worker.messages import (
@@ -45,6 +46,7 @@ from query.worker.messages import (
     Repay,
     WorkLine,
     is_last,
+    refusal_of,
 )
 
 logger = logging.getLogger(__name__)
@@ -67,10 +69,11 @@ class Statement:
         block: The transaction that has its locks, and lets go of them; None: it is one by itself.
     """
 
-    def __init__(self, number: int, runner: Runner, life: Life, block: Holder | None) -> None:
+    def __init__(self, number: int, runner: Runner, life: Life, block: Transaction | None) -> None:
         self.number = number
         self.runner = runner
-        self.holder, self.is_alone = block or Holder(), block is None
+        self.block = block
+        self.holder, self.is_alone = Holder() if block is None else block.holder, block is None
         self.waiting = trio.CancelScope()
         """Of what waits for others' rows in its name."""
         self.may_commit = False
@@ -106,6 +109,13 @@ class Statement:
                 raise OutcomeUnknown(what, why="it may or may not have happened")
             raise SqlError("58000", what, hint="It may have wanted more memory than this node allows.")
         return told
+
+    def within(self) -> Statement:
+        """One of the transaction that this one stands for: no other worker can execute it."""
+        statement = self._life.add(self.runner, self.block)
+        if not self._life.has(self):
+            self._life.forget(statement)
+        return statement
 
     def tell(self, told: Answer | None) -> None:
         """For who asks; None: there is nobody left who could answer."""
@@ -144,10 +154,12 @@ class Life:
         self._node.say(begin)
         self._locks = locks
         self._statements: dict[int, Statement] = {}
+        self._numbers = count(1)
         self._unanswered = 0
 
-    def add(self, number: int, runner: Runner, block: Holder | None) -> Statement:
+    def add(self, runner: Runner, block: Transaction | None) -> Statement:
         """A statement that it is to execute."""
+        number = next(self._numbers)
         statement = self._statements[number] = Statement(number, runner, self, block)
         return statement
 
@@ -214,24 +226,34 @@ class Life:
         self.line.say(await lender.lend(asked, catalog))
 
     async def _claim(self, statement: Statement, claim: Claim) -> None:
-        """Have the sessions here wait for these rows, as soon as nobody has one of them.
-
-        It has none while it waits, so it is in no deadlock: one that seems to be is of a waiter who is about to go on.
-        """
-        locks, holder, has_waited = self._locks, statement.holder, False
-        rows = {claim.table: RowNumbers(dict(claim.pages))}
+        """Have the sessions here wait for these rows, or keys, as soon as nobody has one of them."""
+        numbers = RowNumbers(dict(claim.pages)) if claim.pages else set(msgpack.unpackb(claim.listed))
+        has_waited = False
         while self.has(statement):  # else nobody would let go of them
-            other = locks.take_table(holder, claim.table, WRITING) if locks.tables else None
-            other = other or locks.take(holder, rows, claim.strength)
+            # An upsert that has waited for a key finds a row then: with the key it must not wait for who has that.
+            other = None if has_waited and claim.is_key else self._take(statement, claim, {claim.oid: numbers})
             if other is None:
                 statement.may_commit |= statement.is_alone and not has_waited
                 self.line.say(Claimed(claim.number, has_waited))
                 return
-            locks.release(holder)
             has_waited, statement.waiting = True, trio.CancelScope()
-            with statement.waiting, statement.runner.waiting("transactionid"), suppress(SqlError):
-                await locks.wait(holder, other)
-            await trio.lowlevel.checkpoint()
+            try:
+                with statement.waiting, statement.runner.waiting("transactionid"):
+                    await self._locks.wait(statement.holder, other)
+            except SqlError as error:
+                self.line.say(Claimed(claim.number, has_waited, refusal_of(claim.number, error)))
+                return
+
+    def _take(self, statement: Statement, claim: Claim, rows: Rows) -> Holder | None:
+        """See `RowLocks.take`."""
+        locks, holder = self._locks, statement.holder
+        if claim.is_key:
+            return locks.take_keys(holder, {claim.strength: rows}, is_last=statement.is_alone)
+        if locks.tables and (other := locks.take_table(holder, claim.oid, WRITING)) is not None:
+            return other
+        if statement.block is not None:
+            statement.block.tools.overlay.note_written(claim.oid)
+        return locks.take(holder, rows, claim.strength)
 
     async def _relay(self, access: NodeAccess, nursery: trio.Nursery) -> None:
         async def relay(call: Call) -> None:
@@ -271,7 +293,6 @@ class Worker:
         self._life: Life | None = None
         self._is_alone = False
         self._wanted = trio.Event()
-        self._numbers = count(1)
 
     async def run(self) -> None:
         """For as long as there are sessions."""
@@ -285,7 +306,7 @@ class Worker:
         if self._life is life:
             self._life = None
 
-    def statement(self, runner: Runner, block: Holder | None = None) -> Statement | None:
+    def statement(self, runner: Runner, block: Transaction | None = None) -> Statement | None:
         """One that it is to execute, see `Statement`; None: there can be no worker any more."""
         if self._life is None and not self._is_alone:
             try:
@@ -294,4 +315,4 @@ class Worker:
                 logger.warning("long statements are executed beside the others from now on: %s", error)
                 self._is_alone = True
             self._wanted.set()
-        return None if self._life is None else self._life.add(next(self._numbers), runner, block)
+        return None if self._life is None else self._life.add(runner, block)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import resource
 import socket
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 
 import msgpack
@@ -14,20 +15,22 @@ from consensus.sealed_sqlite import connect_to_read
 from mesh.allocator import Tidier, memory_in_use
 from mesh.clock import run
 from mesh.errors import ProtocolError
-from query.backend import Execution, Row
+from query.backend import Execution, Row, Standing
 from query.channel.lease import Lease
 from query.channel.lifeline import die_with
 from query.channel.line import Line
 from query.channel.messages import Answer, Begin, Failure
 from query.channel.node_access import NodeAccess
+from query.copying.transfer import FromClient
 from query.errors import SqlError, told_of
 from query.execution.connection import Connection
+from query.execution.moving import Extent, MovedRow, Terms
 from query.execution.plans import LONG_PLANS, PreparedStatement, are_alike
-from query.execution.row_numbers import RowNumbers
 from query.execution.turns import lower_priority
+from query.parse.command_tree import Copy
 from query.sessions import Sessions
 from query.worker import messages
-from query.worker.leaving import may_be_held, may_leave
+from query.worker.leaving import may_leave
 from query.worker.messages import Execute, Found, More, Stays, Understand, Understood, WorkLine, packed, unpacked
 from query.worker.session import WorkerSession
 
@@ -36,7 +39,7 @@ SESSIONS_KEPT = 4
 
 
 class Job:
-    """A statement that somebody waits for.
+    """A statement that somebody waits for, or a transaction that is held.
 
     Args:
         number: Of the statement.
@@ -52,26 +55,43 @@ class Job:
         self.is_ended = self.is_cancelled = False
         self._line = line
         self._answered = trio.Event()
-        self._has_waited = False
-        self._lent: messages.Lent | None = None
+        self._told: messages.Claimed | messages.Lent | None = None
+        self.came: list[MovedRow] = []
+        """Rows of a transaction, until all are here."""
+        self.going: Iterator[tuple[bytes, Terms | None]] | None = None
+        """Those that are still to be handed over."""
 
-    async def claim(self, table: int, strength: int, rows: RowNumbers) -> bool:
-        """See `query.worker.session.ClaimRows`."""
+    async def claim(self, claim: messages.Claim) -> bool:
+        """See `query.worker.claiming.ClaimLocks`."""
         self._answered = trio.Event()
-        self._line.say(messages.Claim(self.number, table, strength, tuple(rows.pages.items())))
-        await self._answered.wait()
-        return not self._has_waited
+        self.refuse_cancelled()
+        self._line.say(replace(claim, number=self.number))
+        await self.session.state.tools.runner.wait_lock(self._answered.wait)
+        assert isinstance(self._told, messages.Claimed), "that is the answer"
+        if self._told.refusal is not None:
+            raise self._told.refusal.error()
+        return not self._told.has_waited
 
     async def borrow(self, sequence: int, taken: int) -> list[int]:
         """See `query.worker.lending.BorrowValues`."""
         self._answered = trio.Event()
         self._line.say(messages.Borrow(self.number, sequence, taken))
         await self.session.state.tools.runner.wait(self._answered.wait)
-        assert self._lent is not None, "that is the answer"
-        if self._lent.refusal is not None:
-            raise self._lent.refusal.error()
-        values: list[int] = msgpack.unpackb(self._lent.values)
+        assert isinstance(self._told, messages.Lent), "that is the answer"
+        if self._told.refusal is not None:
+            raise self._told.refusal.error()
+        values: list[int] = msgpack.unpackb(self._told.values)
         return values
+
+    def refuse_cancelled(self) -> None:
+        """Raise 57014 if that was wanted at a moment when its session could not know what is meant."""
+        if self.is_cancelled:
+            raise SqlError("57014", "canceling statement due to user request")
+
+    @property
+    def extent(self) -> Extent | None:
+        """See `Found`."""
+        return self.session.state.tools.overlay.extent if self.session.standing is Standing.OPEN else None
 
     def repay(self) -> None:
         """It takes no more values."""
@@ -81,10 +101,7 @@ class Job:
 
     def hear(self, told: messages.Claimed | messages.Lent) -> None:
         """What has become of what it wanted."""
-        if isinstance(told, messages.Lent):
-            self._lent = told
-        else:
-            self._has_waited = told.has_waited
+        self._told = told
         self._answered.set()
 
 
@@ -127,9 +144,8 @@ class Executing:
         if isinstance(message, messages.Claimed | messages.Lent):
             job.hear(message)
             return
-        job.is_ended = isinstance(message, messages.End)
+        job.is_ended, job.is_cancelled = isinstance(message, messages.End), True
         if job.is_busy:
-            job.is_cancelled = True
             job.session.cancel()
         elif job.is_ended:
             await self._end(job)
@@ -140,7 +156,7 @@ class Executing:
         task_status.started()
         try:
             if job is None:
-                assert isinstance(question, Understand | Execute), "it is forgotten behind its last answer"
+                assert isinstance(question, messages.Opening), "it is forgotten behind its last answer"
                 job = self._begin(question)
             job.is_busy = True
             told = await self._done(question, job)
@@ -152,28 +168,51 @@ class Executing:
                 await self._end(job)
         self._line.say(told)
 
-    def _begin(self, question: Understand | Execute) -> Job:
-        if self._free:
+    def _begin(self, question: messages.Opening) -> Job:
+        if question.asker.held:
+            session = self._jobs[question.asker.held].session
+        elif self._free:
             session = self._free.pop()
         else:
             session = WorkerSession(self._sessions, Connection(self._sessions.access.connect()), question.asker)
         job = self._jobs[question.number] = Job(question.number, session, self._line)
-        session.holds = isinstance(question, Execute) and question.is_held
+        session.jobs += 1
         session.state.act_for(question.asker, job.claim, job.borrow)
         return job
 
     async def _done(self, question: messages.Question, job: Job) -> messages.Answer:
-        if isinstance(question, More):
-            return await self._found(job, question.rows_max)
-        if isinstance(question, messages.HandOver):
-            return job.session.handed(question)
-        if isinstance(question, messages.Finish):
-            await job.session.commit_held()
-            return Found(job.number, None, packed(()), "COMMIT", is_over=True, notices=())
+        session = job.session
+        match question:
+            case More():
+                return await self._found(job, question.rows_max)
+            case messages.Feed():
+                return await self._fed(job, question.payload)
+            case messages.Hold():
+                job.came += messages.unpacked_changes(question.rows)
+                if question.terms is not None:
+                    await session.hold(job.came, question.terms)
+                    job.came = []
+                return messages.Holding(job.number)
+            case messages.HandOver():
+                if job.going is None:
+                    await session.go_back(question.asker.version)
+                    job.going = messages.packed_changes(*await session.held.hand_over(question.behind))
+                job.refuse_cancelled()
+                return messages.Handed(job.number, *next(job.going))
+            case messages.Finish():
+                await session.go_back(question.asker.version)
+                return messages.Finished(job.number, await session.commit_held())
+        if question.asker.held:
+            await session.go_back(question.asker.version)
+            await session.go_on()
+        return await self._statement(question, job)
+
+    async def _statement(self, question: Understand | Execute, job: Job) -> messages.Answer:
         session, text = job.session, question.text.decode()
         prepared = await session.prepare(text, question.types)
         assert isinstance(prepared, PreparedStatement), "sessions have no others"
-        if not may_leave(prepared.plan, prepared.catalog) or (session.holds and not may_be_held(prepared.plan)):
+        is_copy = isinstance(prepared.plan.statement, Copy)
+        if not is_copy and not may_leave(prepared.plan):
             return Stays(question.number)
         notices = tuple(session.take_notices())  # who has it executed has heard them
         if isinstance(question, Understand):
@@ -183,10 +222,18 @@ class Executing:
             raise SqlError("0A000", "cached plan must not change result type")
         self._sessions.turns.was_long(hash(text))  # or it would not be here
         (inputs,) = unpacked(question.inputs)
-        if job.is_cancelled:  # before the session could know what is meant
-            raise SqlError("57014", "canceling statement due to user request")
+        job.refuse_cancelled()
         job.execution = await session.execute(prepared, inputs, is_last=True)
-        return await self._found(job, question.rows_max)
+        return await (self._fed(job, b"") if is_copy else self._found(job, question.rows_max))
+
+    async def _fed(self, job: Job, payload: bytes | None) -> Found:
+        assert job.execution is not None and isinstance(job.execution.copy, FromClient), "it was begun"
+        job.refuse_cancelled()
+        if payload is None:
+            tag = await job.execution.copy.finish()
+            return Found(job.number, None, b"", tag, is_over=True, notices=(), extent=job.extent)
+        await job.execution.copy.write(payload)
+        return Found(job.number, None, b"", "", is_over=False, notices=())
 
     async def _found(self, job: Job, rows_max: int) -> Found:
         """The next rows; what is wrong with one is told behind those before it."""
@@ -202,16 +249,19 @@ class Executing:
         if is_over and failure is None:
             await session.finish()
         notices = tuple(session.take_notices())
-        is_held = failure is None and session.held is not None
-        return Found(job.number, execution.columns, packed(rows), execution.tag, is_over, notices, failure, is_held)
+        return Found(job.number, execution.columns, packed(rows), execution.tag, is_over, notices, failure, job.extent)
 
     async def _end(self, job: Job) -> None:
-        """Have its session free for the next one."""
+        """Have its session free for the next one, of its transaction if that is held."""
         del self._jobs[job.number]
         job.repay()
         if job.execution is not None:
             job.execution.close()
-        job.session.fail()  # if it was not finished
+        job.session.take_notices()  # of what has failed
+        job.session.jobs -= 1
+        if job.session.jobs:
+            return
+        job.session.clear()
         if len(self._free) < SESSIONS_KEPT:
             self._free.append(job.session)
         else:

@@ -1,58 +1,108 @@
-"""A change within a transaction block whose rows lie with the worker, as the client's session has it.
+"""A transaction whose rows lie with the worker, as the client's session has it (decisions/worker.md).
 
-If COMMIT follows, the worker proposes them, and this process never sees one. Any other statement has to see them: they
-are fetched first, and the transaction goes on as if it had found them itself. See decisions/worker.md.
+All else of it stays here: locks, savepoints, cursors, what was set. So do the rows that it had before; the worker has a
+copy of them, and those of all later versions.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from query.catalog import Catalog
-from query.execution.changed_rows import ChangedRow
+from query.execution.moving import MovedRow
 from query.execution.prompt import PromptTransaction
 from query.worker.asking import Statement
-from query.worker.messages import Finish, Handed, HandOver, unpacked_changes
+from query.worker.messages import (
+    Asker,
+    Finish,
+    Finished,
+    Found,
+    Handed,
+    HandOver,
+    Hold,
+    packed_changes,
+    unpacked_changes,
+)
 
-ROWS_MAX = 250
-"""That are fetched at a time: the loop takes a third of a millisecond for them."""
 
-
-class HeldChange:
-    """The only thing that its transaction has changed, which has the locks of the rows.
+class HeldRows:
+    """Those of one transaction. Whatever asks the worker raises as `Statement.ask`.
 
     Args:
-        statement: That the worker has.
+        whole: Stands for the transaction at the worker.
         transaction: Of the session.
     """
 
-    def __init__(self, statement: Statement, transaction: PromptTransaction) -> None:
-        self._statement = statement
+    def __init__(self, whole: Statement, transaction: PromptTransaction) -> None:
+        self.number = whole.number
+        self.version = self._here = transaction.tools.overlay.version
+        """The last one that counts, and the last one whose rows this process has."""
+        self._whole = whole
+        self._last: Statement | None = None
         self._transaction = transaction
 
-    async def commit(self) -> None:
-        """In place of `Transaction.commit`, and raises as it does."""
-        is_committed = False
+    async def begin(self, asker: Asker) -> None:
+        """Give the worker what the transaction has done until now."""
         try:
-            await self._statement.ask(Finish(self._statement.number))
-            is_committed = True
+            for rows, terms in packed_changes(*await self._transaction.hand_over(0)):
+                await self._whole.ask(Hold(self.number, asker, rows, terms))
+        except BaseException:
+            self.close()
+            raise
+
+    def statement(self) -> Statement:
+        """The next one of the transaction."""
+        if self._last is not None:
+            self._last.close()
+        self._last = self._whole.within()
+        return self._last
+
+    def note(self, found: Found) -> None:
+        """A statement has done what it changes."""
+        assert found.extent is not None, "it is one of this transaction"
+        self.version = found.extent.version
+        self._transaction.tools.overlay.reach(found.extent)
+
+    def go_back(self, version: int) -> None:
+        """To a savepoint; the worker hears of it with the next question."""
+        self.version = min(self.version, version)
+
+    @property
+    def is_ahead(self) -> bool:
+        """Whether the worker may have rows that this process has not."""
+        return self.version > self._here
+
+    async def commit(self, asker: Asker) -> None:
+        """In place of `Transaction.commit`, and raises as it does."""
+        has_changed = False
+        try:
+            statement = self.statement()
+            finished = await statement.ask(Finish(statement.number, asker))
+            assert isinstance(finished, Finished), "that is the answer"
+            has_changed = finished.has_changed
         finally:
-            self._transaction.settle(is_committed=is_committed)
+            self.close()
+            self._transaction.settle(is_committed=has_changed)
 
-    async def fetch(self, newest: Catalog) -> None:
-        """Have the transaction hold the rows itself.
-
-        Raises:
-            SqlError: 58000, the worker has ended; as `PromptTransaction.take_over`.
-        """
-        rows: list[ChangedRow] = []
-        while True:
-            handed = await self._statement.ask(HandOver(self._statement.number, len(rows), ROWS_MAX))
+    async def fetch(self, asker: Asker, newest: Callable[[], Catalog]) -> None:
+        """Have the transaction hold all rows itself; raises as `PromptTransaction.take_over`, and the worker has them
+        still."""
+        statement, terms = self.statement(), None
+        rows: list[MovedRow] = []
+        while terms is None:
+            handed = await statement.ask(HandOver(statement.number, asker, self._here))
             assert isinstance(handed, Handed), "that is the answer"
             rows += unpacked_changes(handed.rows)
-            if handed.is_over:
-                break
-        self.close()
-        await self._transaction.take_over(handed.table, handed.entry, rows, newest)
+            terms = handed.terms
+        await self._transaction.take_over(self._here, rows, terms, newest())
+
+    def cancel(self) -> None:
+        """What the worker does for the transaction ends soon."""
+        if self._last is not None:
+            self._last.cancel()
 
     def close(self) -> None:
         """The worker forgets it."""
-        self._statement.close()
+        if self._last is not None:
+            self._last.close()
+        self._whole.close()

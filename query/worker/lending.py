@@ -6,7 +6,7 @@ number than its last.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 import msgpack
@@ -19,7 +19,10 @@ from query.worker.messages import Borrow, Lent, Repay, refusal_of
 if TYPE_CHECKING:
     from query.session.state import SessionState
 
-BorrowValues = Callable[[int, int], Awaitable[Iterable[int]]]
+COPIED_MAX = 8192
+"""A COPY is many short statements. What they have borrowed counts as taken, up to this: so it asks seldom."""
+
+BorrowValues = Callable[[int, int], Awaitable[list[int]]]
 """More values of a sequence, for a statement that has taken so many."""
 
 
@@ -56,13 +59,17 @@ class BorrowedValues(SequenceValues):
     """The worker's side, for one session there."""
 
     borrow: BorrowValues
+    _borrowed = 0
 
     async def fetch(self, sequence: int, catalog: Catalog, taken: int) -> None:
         self._follow(sequence, catalog.entry_of(sequence))
-        self.add(sequence, await self.borrow(sequence, taken))
+        values = await self.borrow(sequence, max(taken, min(self._borrowed, COPIED_MAX)))
+        self._borrowed += len(values)
+        self.add(sequence, values)
 
     def give_up(self) -> tuple[tuple[int, int], ...]:
         """Have none any more; returns how many were left, by their sequence."""
         left = tuple((sequence, len(values)) for sequence, values in self._values.items())
         self._values.clear()
+        self._borrowed = 0
         return left

@@ -1,14 +1,16 @@
 """What the process that has the sessions and its worker say about statements; about the node see `channel.messages`.
 
-The worker is asked something about a statement of some number (`Understand`, `Execute`, `More`; of a change that it
-holds `Finish` or `HandOver`), and answers before it is asked the next thing about that one. Meanwhile it may want rows
-for it (`Claim`) or values of a sequence (`Borrow`), and hear that its client does not wait any longer (`Cancel`).
-With `End` the number is forgotten.
+The worker is asked something about a statement of some number (`Understand`, `Execute`, `More`, `Feed`), and answers
+before it is asked the next thing about that one. Meanwhile it may want locks for it (`Claim`) or values of a sequence
+(`Borrow`), and hear that its client does not wait any longer (`Cancel`). With `End` the number is forgotten.
+
+A transaction whose rows it is to `Hold` has such a number, too. Its statements, `HandOver` and `Finish` have their own,
+and come one after the other: so what fails, or is answered late, concerns none but itself.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 import msgpack
@@ -19,12 +21,15 @@ from mesh.versioned import Codec, Limits
 from query.backend import Notice, ResultColumn, Row
 from query.channel.line import AnyLine
 from query.errors import SqlError
-from query.execution.changed_rows import ChangedRow
+from query.execution.moving import Extent, MovedRow, Terms
 
 BYTES_MAX = 1024 * 1024 * 1024
 """PostgreSQL's values are no larger; who sends one has had the memory for it."""
 
 WORK = Codec(Limits(total_bytes_max=BYTES_MAX, text_bytes_max=BYTES_MAX, bytes_max=BYTES_MAX, items_max=10_000_000))
+
+MOVED_ROWS = 500
+"""Of a transaction, in one message: the loop takes a third of a millisecond for them."""
 
 Texts = tuple[tuple[str, str], ...]
 """Parameters by their names."""
@@ -42,6 +47,9 @@ class Asker:
     local: Texts
     began_us: int  # the transaction that it is a part of; 0: it is one by itself
     has_looked: bool  # it has seen to it that this node's copy is as new as the statement wants it
+    have_keys: bool  # see `RowLocks`
+    held: int  # the number of its transaction, if the worker holds that; else 0
+    version: int  # of that one's overlay: what came behind it has failed, or was rolled back
 
 
 @WORK.message("understand")
@@ -67,7 +75,6 @@ class Execute:
     columns: tuple[ResultColumn, ...] | None  # that its client was told of
     inputs: bytes  # packed
     rows_max: int
-    is_held: bool  # a change within a transaction block: it is not committed yet
 
 
 @WORK.message("more")
@@ -79,34 +86,70 @@ class More:
     rows_max: int
 
 
+@WORK.message("feed")
+@dataclass(frozen=True, slots=True)
+class Feed:
+    """What the client of a COPY has sent; the answer is `Found`."""
+
+    number: int
+    payload: bytes | None  # None: that was all
+
+
+@WORK.message("hold")
+@dataclass(frozen=True, slots=True)
+class Hold:
+    """The next rows that a transaction has changed until now; the answer is `Holding`."""
+
+    number: int
+    asker: Asker
+    rows: bytes  # see `packed_changes`
+    terms: Terms | None  # with the last ones
+
+
+@WORK.message("holding")
+@dataclass(frozen=True, slots=True)
+class Holding:
+    """It has them."""
+
+    number: int
+
+
 @WORK.message("finish")
 @dataclass(frozen=True, slots=True)
 class Finish:
-    """Commit the change that is held; the answer is `Found`."""
+    """Commit the transaction that is held; the answer is `Finished`."""
 
     number: int
+    asker: Asker
+
+
+@WORK.message("finished")
+@dataclass(frozen=True, slots=True)
+class Finished:
+    """All can see it."""
+
+    number: int
+    has_changed: bool
 
 
 @WORK.message("hand-over")
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """Some rows of the change that is held; the answer is `Handed`."""
+    """The next rows of the transaction that is held; the answer is `Handed`."""
 
     number: int
-    first: int
-    rows_max: int
+    asker: Asker
+    behind: int  # the version up to which its session has them itself
 
 
 @WORK.message("handed")
 @dataclass(frozen=True, slots=True)
 class Handed:
-    """Rows as they are to be."""
+    """As in `Hold`."""
 
     number: int
-    table: int
-    entry: int  # that its definition is from
-    rows: bytes  # see `packed_changes`
-    is_over: bool
+    rows: bytes
+    terms: Terms | None
 
 
 @WORK.message("cancel")
@@ -170,7 +213,7 @@ class Refusal:
 @WORK.message("found")
 @dataclass(frozen=True, slots=True)
 class Found:
-    """Rows; behind the last ones the statement is done, and committed unless it is held."""
+    """Rows; behind the last ones the statement is done, and committed unless its transaction is held."""
 
     number: int
     columns: tuple[ResultColumn, ...] | None
@@ -179,7 +222,7 @@ class Found:
     is_over: bool
     notices: tuple[Notice, ...]
     failure: Refusal | None = None  # of the row behind these
-    is_held: bool = False  # it has changed rows, and the worker keeps them
+    extent: Extent | None = None  # of the transaction that is held
 
 
 @WORK.message("stays")
@@ -193,12 +236,14 @@ class Stays:
 @WORK.message("claim")
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The statement is about to change these rows; the answer is `Claimed`."""
+    """The statement is about to change these rows, or values of a key; the answer is `Claimed`."""
 
     number: int
-    table: int
+    oid: int  # of the table, or the key
+    is_key: bool
     strength: int  # see `execution.locks`
-    pages: tuple[tuple[int, bytes], ...]  # of `execution.row_numbers.RowNumbers`
+    pages: tuple[tuple[int, bytes], ...]  # many rows, as `execution.row_numbers.RowNumbers` has them
+    listed: bytes  # else: a list, by msgpack
 
 
 @WORK.message("claimed")
@@ -208,6 +253,7 @@ class Claimed:
 
     number: int
     has_waited: bool  # for another one: it has to be computed anew
+    refusal: Refusal | None = None  # they do not: it would have to wait for itself
 
 
 @WORK.message("borrow")
@@ -252,8 +298,9 @@ class Awake:
     """It can hear."""
 
 
-Question = Understand | Execute | More | Finish | HandOver
-Answer = Understood | Found | Handed | Refusal | Stays
+Opening = Understand | Execute | Hold | Finish | HandOver
+Question = Opening | More | Feed
+Answer = Understood | Found | Holding | Finished | Handed | Refusal | Stays
 Remark = Cancel | End | Claimed | Lent
 Message = Question | Remark | Ping | Answer | Claim | Borrow | Repay | Awake
 
@@ -261,8 +308,10 @@ Message = Question | Remark | Ping | Answer | Claim | Borrow | Repay | Awake
 def is_last(answer: Answer) -> bool:
     """Whether the worker has forgotten the statement behind this."""
     if isinstance(answer, Found):
-        return answer.is_over and not answer.is_held
-    return not isinstance(answer, Handed)
+        return answer.is_over
+    if isinstance(answer, Handed):
+        return answer.terms is not None
+    return not isinstance(answer, Holding)
 
 
 class WorkLine(AnyLine[Message]):
@@ -283,15 +332,17 @@ def unpacked(sent: bytes) -> Sequence[Row]:
     return rows
 
 
-def packed_changes(rows: Sequence[ChangedRow]) -> bytes:
-    """Changed rows, as they are sent."""
-    sent: bytes = msgpack.packb([(row.number, row.stamp, row.values) for row in rows])
-    return sent
+def packed_changes(rows: Sequence[MovedRow], terms: Terms) -> Iterator[tuple[bytes, Terms | None]]:
+    """A transaction's rows as they are sent, some at a time; the terms go with the last ones."""
+    for first in range(0, len(rows) + 1, MOVED_ROWS):
+        end = first + MOVED_ROWS
+        yield msgpack.packb(rows[first:end]), terms if end > len(rows) else None
 
 
-def unpacked_changes(sent: bytes) -> list[ChangedRow]:
+def unpacked_changes(sent: bytes) -> Sequence[MovedRow]:
     """What was packed so."""
-    return [ChangedRow(*each) for each in msgpack.unpackb(sent, use_list=False)]
+    rows: Sequence[MovedRow] = msgpack.unpackb(sent, use_list=False)
+    return rows
 
 
 def refusal_of(number: int, error: FreecloudError) -> Refusal:

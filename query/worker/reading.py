@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from query.errors import SqlError
 from query.execution.portals import Reading
 from query.execution.runner import Runner
 from query.worker.asking import Statement
@@ -34,7 +35,11 @@ class WorkerReading(Reading):
     async def _add(self, wanted: int | None) -> None:
         while not self._is_over and (wanted is None or wanted > 0):
             count = ROWS_MAX if wanted is None else wanted
-            found = await self._statement.ask(More(self._statement.number, count))
+            try:
+                found = await self._statement.ask(More(self._statement.number, count))
+            except SqlError as error:  # for who wants these rows, not for the statements that follow, such as ROLLBACK
+                self._failure, self._is_over = error, True
+                return
             assert isinstance(found, Found), "that is the answer"
             self._take(found)
             wanted = None if wanted is None else 0

@@ -12,6 +12,7 @@ from query.execution.prompt import PromptTransaction
 from query.execution.turns import Turns
 from query.pgwire.server import MakeSession
 from query.process import main
+from query.session import away
 from query.sessions import Sessions
 from query.worker import asking
 from query.worker.asking import Worker
@@ -34,5 +35,6 @@ def sessions_of(access: Access, worker: Worker) -> MakeSession:
 
 if __name__ == "__main__":
     PromptTransaction.own_few = PromptTransaction.change_now = not_at_once  # type: ignore[method-assign]
+    away.FETCHED_ROWS = -1
     asking.PING_EVERY_S, asking.IDLE_S = 0.5, 2.0
     sys.exit(main(sys.argv[1:], sessions_of))

@@ -108,6 +108,28 @@ async def test_a_worker_that_dies_costs_the_transactions_whose_change_it_held(tm
         await trio.to_thread.run_sync(ask)
 
 
+async def test_a_savepoint_of_before_the_worker_outlasts_it_and_its_cursor(tmp_path: Path) -> None:
+    async with served(tmp_path, program=AS_IT_IS) as node:
+
+        def ask() -> None:
+            with node.connect() as connection:
+                connection.execute(b"BEGIN; CREATE TABLE t (n int); INSERT INTO t VALUES (1); COMMIT")
+                connection.execute(b"BEGIN; INSERT INTO t VALUES (2); SELECT FROM t FOR UPDATE; SAVEPOINT before")
+                with connection.cursor().copy(b"COPY t FROM STDIN") as copy:
+                    for number in range(ROWS):
+                        copy.write_row((number,))
+                connection.execute(b"SAVEPOINT behind; DECLARE rows CURSOR FOR SELECT n FROM t")
+                os.kill(wait_until("the worker to be there", lambda: worker_of(node)), signal.SIGKILL)
+                wait_until("the worker to be gone", lambda: worker_of(node) is None)
+                connection.execute(b"ROLLBACK TO behind")
+                with pytest.raises(psycopg.Error, match="has ended"):
+                    connection.execute(b"SELECT count(*) FROM t")
+                connection.execute(b"ROLLBACK TO before; COMMIT")
+                assert connection.execute(b"SELECT sum(n) FROM t").fetchone() == (3,)
+
+        await trio.to_thread.run_sync(ask)
+
+
 @pytest.mark.parametrize("text", ["BEGIN; UPDATE t SET n = n + 1; COMMIT", "UPDATE t SET n = n + 1"])
 @pytest.mark.parametrize("busy", [1, ROWS])
 async def test_a_row_that_is_changed_all_the_time_keeps_no_large_change_from_its_end(
@@ -251,7 +273,7 @@ async def test_what_is_about_a_session_stays_with_it(tmp_path: Path) -> None:
     for text in texts:
         prepared = await session.prepare(text, ())
         plan = prepared.plan  # type: ignore[attr-defined]  # sessions have no others
-        assert not may_leave(plan, session.state.catalog), text
+        assert not may_leave(plan), text
         written = plan.read or plan.change
         spoken_of |= written.functions.keys() | written.system
     assert spoken_of >= OF_THE_SESSION | TABLES_OF_THE_SESSION

@@ -1,0 +1,134 @@
+"""The worker's transactions have their locks in the first process: only there is it seen who waits for whom.
+
+A statement is computed, and then claims its rows and keys. If it had to wait for one, or one was changed before it had
+it, it begins anew, and keeps what it has claimed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+
+import msgpack
+
+from query.emit.changes import WrittenChange
+from query.execution.changing import Outcome
+from query.execution.locks import Keys
+from query.execution.prompt import PromptTransaction
+from query.execution.races import Races
+from query.execution.row_numbers import RowNumbers
+from query.execution.settling import Changed, Settling, strength_of
+from query.execution.transaction import FEW_ROWS
+from query.types import Value
+from query.worker.messages import Claim
+
+KEYS_MAX = 16_384
+"""In one claim: the first process takes a millisecond or two for them."""
+
+ClaimLocks = Callable[[Claim], Awaitable[bool]]
+"""Has the sessions of the first process wait for them. False: one of those had some until now: look again."""
+
+
+class Wanted:
+    """Locks that are still to be claimed: numbers, by their table or key and the strength."""
+
+    def __init__(self) -> None:
+        self.rows: dict[tuple[int, int], list[int]] = {}
+        self.keys: dict[tuple[int, int], list[int]] = {}
+
+    def add(self, changes: Sequence[Changed], keys: Keys) -> None:
+        """Those of a statement."""
+        for each in changes:
+            self.rows.setdefault((each.table.oid, strength_of(each.written, each.table)), []).extend(each.numbers)
+        for strength, of_keys in keys.items():
+            for oid, values in of_keys.items():
+                self.keys.setdefault((oid, strength), []).extend(values)
+
+    @property
+    def are_few(self) -> bool:
+        return sum(map(len, (*self.rows.values(), *self.keys.values()))) <= FEW_ROWS
+
+    def claims(self) -> Iterator[Claim]:
+        """Without their statement's number. A table is claimed even without rows: somebody may have locked it."""
+        for (oid, strength), numbers in self.rows.items():
+            if len(numbers) > FEW_ROWS:
+                yield Claim(0, oid, False, strength, tuple(RowNumbers.of(numbers).pages.items()), b"")
+            else:
+                yield Claim(0, oid, False, strength, (), msgpack.packb(numbers))
+        for (oid, strength), values in self.keys.items():
+            for first in range(0, len(values), KEYS_MAX):
+                yield Claim(0, oid, True, strength, (), msgpack.packb(values[first : first + KEYS_MAX]))
+
+
+class ClaimingTransaction(PromptTransaction):
+    """A transaction whose rows others may have who are not of this process."""
+
+    claim: ClaimLocks
+    others_have_keys = False
+    _gathered: Wanted | None = None
+
+    async def change(self, written: WrittenChange, inputs: Sequence[Value], *, is_last: bool) -> Outcome:
+        """The last statement leaves keys to the store, unless it may have to wait for one."""
+        minds_keys = self.others_have_keys and written.concerns_others
+        return await super().change(written, inputs, is_last=is_last and not minds_keys)
+
+    async def as_one(self, insert: Callable[[], Awaitable[int]]) -> int:
+        """INSERTs that claim together, and begin anew together: each claim takes a turn from the sessions."""
+        version = self.tools.overlay.version
+        while True:
+            wanted = self._gathered = Wanted()
+            try:
+                count = await insert()
+            finally:
+                self._gathered = None
+            if await self._claim(wanted):
+                return count
+            await self._undo(version)
+
+    async def _changed(
+        self, changes: Sequence[WrittenChange], job: Callable[[Settling], list[Changed]], *, is_last: bool
+    ) -> list[Changed]:
+        keys: Keys = {}
+
+        def find(settling: Settling) -> list[Changed]:
+            nonlocal keys
+            keys = settling.keys
+            return job(settling)
+
+        races, version = Races(self.tools, (each.table for each in changes)), self.tools.overlay.version
+        seen: object = self._data_version()
+        while True:
+            races.begin()
+            try:
+                found = await super()._changed(changes, find, is_last=is_last)
+            finally:
+                self.tools.locks.release(self.holder)  # nobody else has these
+            wanted = self._gathered or Wanted()
+            wanted.add(found, keys)
+            if wanted is self._gathered:
+                return found
+            if await self._claim(wanted) and not await races.is_lost_to_any(found):
+                # Who had one of the keys may have committed just before the claim. Many are left to the store.
+                if not (keys and wanted.are_few) or seen in (None, self._data_version()):
+                    return found
+                seen = None
+            await self._undo(version)
+
+    def _data_version(self) -> object:
+        """Another one whenever something was committed."""
+        return self.tools.connection.sqlite.execute("PRAGMA main.data_version").get
+
+    async def _undo(self, version: int) -> None:
+        await self.tools.runner.run(partial(self._again, version), is_long=True)
+
+    async def _are_old(self, found: Sequence[Changed], races: Races) -> bool:
+        """Not before they are claimed: one that others change all the time would be old each time."""
+        return self.has_snapshot and await super()._are_old(found, races)
+
+    async def _claim(self, wanted: Wanted) -> bool:
+        """Have all of them; returns whether that was without a wait."""
+        claims = await self.tools.runner.run_between(lambda: list(wanted.claims()), is_long=not wanted.are_few)
+        for claim in claims:
+            if not await self.claim(claim):
+                return False
+        return True

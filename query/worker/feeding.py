@@ -1,0 +1,35 @@
+"""A COPY FROM that the worker executes, as a client's session has it: what the client sends goes there unread."""
+
+from __future__ import annotations
+
+from query.backend import CopyIn
+from query.worker.asking import Statement
+from query.worker.holding import HeldRows
+from query.worker.messages import Feed, Found
+
+
+class Feeding:
+    """See `backend.CopyIn`.
+
+    Args:
+        like: The same COPY, as it would be executed here.
+        statement: That the worker has begun.
+        held: Its transaction.
+    """
+
+    def __init__(self, like: CopyIn, statement: Statement, held: HeldRows) -> None:
+        self.binary, self.columns = like.binary, like.columns
+        self._like, self._statement, self._held = like, statement, held
+
+    async def write(self, payload: bytes) -> None:
+        await self._statement.ask(Feed(self._statement.number, payload))
+
+    async def finish(self) -> str:
+        found = await self._statement.ask(Feed(self._statement.number, None))
+        assert isinstance(found, Found), "that is the answer"
+        self._held.note(found)
+        return found.tag
+
+    def fail(self, why: str) -> None:
+        self._statement.close()
+        self._like.fail(why)

@@ -25,13 +25,14 @@ from consensus.ledger import Ledger
 from consensus.read_indexes import PROMISING
 from consensus.sqlite_part import SqlitePart
 from daemon.limits import NodeLimits
+from daemon.lock_tunnels import LockTunnels
 from daemon.session_calls import SessionCalls
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError
 from mesh.sleep import Sleep
 from query.channel.lease import Lease, new_page
 from query.channel.line import Line
-from query.channel.messages import Age, Awake, Begin, Message, Ping, Propose, ReadBarrier
+from query.channel.messages import Age, Awake, Begin, Closed, Message, Passed, Ping, Propose, ReadBarrier
 from query.store.tables import StoreTables
 
 PACKAGES = Path(__file__).resolve().parents[1]
@@ -83,6 +84,7 @@ class Database:
         listeners: Bound.
         ledger: Of this node.
         store: Its part with the tables.
+        locks: Its ways to the processes of other nodes.
         secrets: What opens that, and the password of the node's owner.
         limits: Of this node.
         note: Tells of events.
@@ -94,6 +96,7 @@ class Database:
         listeners: Sequence[socket.socket],
         ledger: Ledger,
         store: SqlitePart[StoreTables],
+        locks: LockTunnels,
         secrets: DatabaseSecrets,
         limits: NodeLimits,
         note: Callable[[str, str], None],
@@ -102,6 +105,7 @@ class Database:
         self._listeners = tuple(listeners)
         self._ledger = ledger
         self._store = store
+        self._locks = locks
         self._secrets = secrets
         self._commits = store.deferred_commits()
         self._limits = limits
@@ -136,7 +140,7 @@ class Database:
             wait_s = min(2 * wait_s, LAST_WAIT_S)
 
     async def _wait_wanted(self) -> None:
-        """Until somebody has connected to one of the sockets. He is not accepted here."""
+        """Until somebody has connected to a socket, who is not accepted here, or another node wants a lock."""
         async with trio.open_nursery() as nursery:
 
             async def listen(listener: socket.socket) -> None:
@@ -145,6 +149,8 @@ class Database:
 
             for listener in self._listeners:
                 nursery.start_soon(listen, listener)
+            await self._locks.wanted.wait()
+            nursery.cancel_scope.cancel()
 
     async def _live(self) -> str:
         """One life of the process; returns what ended it, "" if it was its own will."""
@@ -223,6 +229,7 @@ class Database:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(line.run)
             nursery.start_soon(watch)
+            nursery.start_soon(self._locks.run, lambda message: line.say(message) if is_current() else None)
             try:
                 await self._listen(line, nursery, is_current)
             except ProtocolError as error:
@@ -254,6 +261,8 @@ class Database:
                 if calls.under_way >= CALLS_MAX:
                     raise ProtocolError(f"the database's process has {CALLS_MAX} calls under way")
                 calls.begin(message)
+            elif isinstance(message, Passed | Closed):
+                self._locks.take(message)
             elif isinstance(message, Awake):
                 self._unanswered, self._connections = 0, message.connections
                 self._wrong_passwords += message.wrong_passwords

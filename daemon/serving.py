@@ -29,6 +29,7 @@ from daemon.home import Home
 from daemon.keys import KeyHolder
 from daemon.leaders_clock import LeadersClock
 from daemon.listeners import Listeners, trio_listener
+from daemon.lock_tunnels import LockTunnels
 from daemon.own_record import OwnRecord
 from daemon.parting import Parting
 from daemon.pulse import Pulse
@@ -261,7 +262,8 @@ class Serving:
         listeners = (mesh.listeners.sql_unix, mesh.listeners.sql)
         pem = "" if is_loopback(mesh.listeners.addresses["sql"]) else mesh.identity.derive_pem(SQL_TLS)
         secrets = DatabaseSecrets(mesh.store_key, owners_password(mesh.identity), pem)
-        return Database(listeners, mesh.ledger, mesh.store, secrets, mesh.config.limits, mesh.events.add)
+        locks = LockTunnels(self._me, mesh.ledger, mesh.peers, mesh.server)
+        return Database(listeners, mesh.ledger, mesh.store, locks, secrets, mesh.config.limits, mesh.events.add)
 
     # --- what others are told -------------------------------------------------------------------------------
 

@@ -33,8 +33,9 @@ from query.accounts import NodeAccounts
 from query.channel.lease import Lease
 from query.channel.lifeline import die_with
 from query.channel.line import Line
-from query.channel.messages import Answer, Awake, Begin, Failure, Message, Ping
+from query.channel.messages import AboutLocks, Answer, Awake, Begin, Failure, Message, Ping
 from query.channel.node_access import NodeAccess
+from query.locking.tunnels import TunnelEnds
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession, PgServer, Tls
 from query.worker.asking import Worker
@@ -93,6 +94,7 @@ async def _serve(
     resource.setrlimit(resource.RLIMIT_DATA, (begin.memory_bytes_max, begin.memory_bytes_max))
     access = NodeAccess(line, partial(connect_to_read, begin.path, begin.key), lease)
     worker = Worker(forks, replace(begin, password="", pem=""), access)
+    ends = TunnelEnds(worker.locks, access, line.say)
     server = PgServer(
         sessions_of(access, worker),
         NodeAccounts(access.connect, begin.password),
@@ -104,9 +106,9 @@ async def _serve(
         nursery.start_soon(line.run)
         nursery.start_soon(access.run)
         nursery.start_soon(worker.run)
-        nursery.start_soon(_hear, line, access, server)
+        nursery.start_soon(_hear, line, access, server, ends)
         nursery.start_soon(_end_when_told, server)
-        nursery.start_soon(_end_when_idle, server, begin.idle_s)
+        nursery.start_soon(_end_when_idle, server, ends, begin.idle_s)
         await server.run([trio.SocketListener(trio.socket.from_stdlib_socket(each)) for each in listeners])
         nursery.cancel_scope.cancel()
 
@@ -118,7 +120,7 @@ def _tls(pem: str) -> Tls:
     return Tls(context)
 
 
-async def _hear(line: Line, access: NodeAccess, server: PgServer) -> None:
+async def _hear(line: Line, access: NodeAccess, server: PgServer, ends: TunnelEnds) -> None:
     tidier, looked_at = Tidier(memory_in_use), trio.current_time()
     told = 0
 
@@ -126,6 +128,8 @@ async def _hear(line: Line, access: NodeAccess, server: PgServer) -> None:
         nonlocal looked_at, told
         if isinstance(message, Answer | Failure):
             access.take(message)
+        elif isinstance(message, AboutLocks):
+            ends.take(message)
         elif isinstance(message, Ping):
             seen = server.statistics()
             line.say(Awake(seen.connections, seen.wrong_passwords - told))
@@ -150,11 +154,11 @@ async def _end_when_told(server: PgServer) -> None:
             await server.drain(trio.current_time() + DRAIN_S)
 
 
-async def _end_when_idle(server: PgServer, idle_s: int) -> None:
-    """When nobody has come for so long, and nobody is there."""
-    accepted = -1
-    while (seen := server.statistics()).connections or seen.accepted != accepted:
-        accepted = seen.accepted
+async def _end_when_idle(server: PgServer, ends: TunnelEnds, idle_s: int) -> None:
+    """When nobody has come for so long, and nobody is there: neither a client, nor another node for its locks."""
+    came = -1
+    while (seen := server.statistics()).connections or ends.keeps_any or seen.accepted + ends.heard != came:
+        came = seen.accepted + ends.heard
         await Sleep(patient=True).until(trio.current_time() + idle_s)
     await server.drain(trio.current_time())
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from itertools import count
 from weakref import WeakValueDictionary
 
@@ -20,6 +21,7 @@ from query.execution.short_reads import ShortReads
 from query.execution.turns import Turns
 from query.privileges import may
 from query.session.session import BARRIER_S, SqlSession
+from query.session.standstill import writers
 from query.session.state import SessionState
 from query.worker.asking import Worker
 
@@ -46,6 +48,7 @@ class Sessions:
         self._numbers = count(1)
         self.known: WeakValueDictionary[int, SqlSession] = WeakValueDictionary()
         """By the numbers that cancel requests name."""
+        self.locks.writers = partial(writers, self.known)
 
     async def begin(self, user: str, database: str, options: Mapping[str, str]) -> SqlSession:
         """A session of this user in this database.

@@ -79,6 +79,7 @@ class AnyLine(Generic[Heard]):
 
         Where the loop's clock can, it is called without a turn of the loop, and outside of any task.
         """
+        take(self._decoder.feed(b""))  # what came together with the last message that was `heard`
         clock = trio.lowlevel.current_clock()
         arrivals = clock.arrivals if isinstance(clock, NodeClock) else None
         if arrivals is None:

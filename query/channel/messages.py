@@ -115,8 +115,34 @@ class Awake:
     wrong_passwords: int  # since it last said so
 
 
+@CHANNEL.message("keeper-at")
+@dataclass(frozen=True, slots=True)
+class KeeperAt:
+    """From now on locks are asked for through this tunnel, and those of the one before have lapsed."""
+
+    tunnel: int  # 0: the process keeps them itself
+
+
+@CHANNEL.message("passed")
+@dataclass(frozen=True, slots=True)
+class Passed:
+    """A message of `query.locking`, for another node's process or from one."""
+
+    tunnel: int
+    payload: bytes
+
+
+@CHANNEL.message("closed")
+@dataclass(frozen=True, slots=True)
+class Closed:
+    """Another node's tunnel has ended; said by the process: a tunnel is to be ended."""
+
+    tunnel: int
+
+
+AboutLocks = KeeperAt | Passed | Closed
 Call = Propose | ReadBarrier | Age
-Message = Begin | Call | Answer | Failure | Ping | Awake
+Message = Begin | Call | Answer | Failure | Ping | Awake | AboutLocks
 
 
 def encode(message: object, codec: Codec = CHANNEL) -> bytes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
 
 import trio
@@ -10,6 +10,13 @@ import trio
 
 class Holder:
     """A transaction, as far as others wait for it."""
+
+    refused: tuple[Mapping[int, AbstractSet[int]], int] | tuple[int, str] | None = None
+    """What it was refused last: rows and a strength, or a table and a mode. None: keys, which are not handed on."""
+    merged: int | None = None
+    """The lowest layer that others were merged into since the keeper was last told."""
+    lapses = 0
+    """How often it has asked a keeper that was lost before it answered."""
 
     def __init__(self) -> None:
         self.ended: trio.Event | None = None
@@ -34,14 +41,74 @@ class Holder:
     def save(self) -> int:
         """What `RowLocks.release` is to keep, to come back to this moment."""
         if self.layers[-1]:
-            self.layers.append({})
-            self.marks.append(len(self.noted))
+            self._add_layer()
         return len(self.layers) - 1
+
+    def _add_layer(self) -> None:
+        self.layers.append({})
+        self.marks.append(len(self.noted))
 
     def forget(self, kept: int) -> None:
         """Nobody will come back to a moment behind this one."""
         into = self.layers[kept]
         for layer in self.layers[kept + 1 :]:
             for key, numbers in layer.items():
-                into[key] = into[key] | numbers if key in into else numbers
+                if key in into:
+                    into[key] |= numbers
+                else:
+                    into[key] = numbers
         del self.layers[kept + 1 :], self.marks[kept + 1 :]
+        self.merged = kept if self.merged is None else min(self.merged, kept)
+
+    def follow(self, merged: int, layer: int) -> None:
+        """Have the layers of the transaction that it stands for: that has forgotten some, and has this one."""
+        if merged < len(self.layers):
+            self.forget(merged)
+        while len(self.layers) <= layer:
+            self._add_layer()
+
+    def has(self, table: int, numbers: AbstractSet[int], strength: int) -> bool:
+        """Whether it has locked all these rows in one way, which is at least as strong."""
+        return any(
+            whose == table and held >= strength and numbers <= own
+            for layer in self.layers
+            for (whose, held), own in layer.items()
+        )
+
+    def is_waited_for(self, other: Holder) -> bool:
+        """Whether the other one waits for this one, or for somebody who does."""
+        step: Holder | None = other
+        while step is not None and step is not self:
+            step = step.waits_for
+        return step is not None
+
+
+class Waiter:
+    """Takes a lock for a holder at the moment at which it is let go, before all who came later.
+
+    Args:
+        attempt: Takes it, or tells whom to wait for.
+        done: Called once, with whether to wait would be a deadlock.
+    """
+
+    def __init__(self, holder: Holder, attempt: Callable[[], Holder | None], done: Callable[[bool], None]) -> None:
+        self._holder, self._attempt, self._done = holder, attempt, done
+        self._has_left = False
+
+    def look(self) -> None:
+        """Try now, and again whenever he who is in the way has let go."""
+        if self._has_left:
+            return
+        holder, other = self._holder, self._attempt()
+        if other is None or holder.is_waited_for(other):
+            holder.waits_for = None
+            self._done(other is not None)
+        else:
+            holder.waits_for = other
+            other.waiting.append(self.look)
+
+    def leave(self) -> None:
+        """It is not wanted any more."""
+        other, self._holder.waits_for, self._has_left = self._holder.waits_for, None, True
+        if other is not None and self.look in other.waiting:
+            other.waiting.remove(self.look)

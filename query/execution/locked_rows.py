@@ -1,8 +1,9 @@
 """Rows that SELECT … FOR UPDATE, and its like, has locked for a transaction.
 
 A function of the statement asks for each row as it is found. It cannot wait in the middle: if somebody else has the
-row, the statement ends, and begins anew when he is through. In this process that is all; from other nodes nobody can be
-kept, so the transaction's entry says what these rows were like, and is refused if one of them has changed.
+row, the statement ends, and begins anew when he is through. Where another node keeps the locks the rows are only noted,
+and asked for behind the statement. Locks may lapse, so the transaction's entry says what these rows were like, and is
+refused if one of them has changed.
 """
 
 from __future__ import annotations
@@ -51,6 +52,9 @@ class LockedRows:
         """By table and row."""
         self._outdated: set[tuple[int, int, int]] = set()
         self._last: list[tuple[int, int, int]] = []
+        self.wanted: dict[tuple[int, int, str], set[int]] = {}
+        """What the statement has found, and the keeper is to be asked for: by table, strength and how it waits."""
+        self._skipped: set[tuple[int, int]] = set()
 
     def __bool__(self) -> bool:
         """Whether there are any."""
@@ -68,6 +72,17 @@ class LockedRows:
     def begin_statement(self) -> None:
         """It has found no row yet."""
         self._last.clear()
+        self.wanted.clear()
+
+    def skip_none(self) -> None:
+        """Another statement follows: what others had may be free by now."""
+        self._skipped.clear()
+
+    def pass_over(self, table: Table, rows: Iterable[int], wait: str) -> None:
+        """The keeper says that others have these; raises as `take`."""
+        if wait == NOWAIT:
+            raise _not_obtained(table)
+        self._skipped.update((table.oid, row) for row in rows)
 
     def take(self, table: Table, row: int, stamp: int, strength: int, wait: str) -> bool:
         """Lock a row that a statement has found; False: it is to be passed over.
@@ -80,14 +95,20 @@ class LockedRows:
             RowTaken: Somebody else has it.
             SqlError: 55P03, the same with NOWAIT.
         """
-        other = self._locks.take(self._holder, {table.oid: {row}}, strength)
+        other = None
+        if self._locks.keeper is None:
+            other = self._locks.take(self._holder, {table.oid: {row}}, strength)
+        elif wait == SKIP_LOCKED and (table.oid, row) in self._skipped:
+            return False
+        else:
+            self.wanted.setdefault((table.oid, strength, wait), set()).add(row)
         if other is None:
             self._last.append((table.oid, row, stamp))
             return True
         if wait == SKIP_LOCKED:
             return False
         if wait == NOWAIT:
-            raise SqlError("55P03", f'could not obtain lock on row in relation "{table.name}"')
+            raise _not_obtained(table)
         raise RowTaken(other)
 
     def keep(self, sqlite: apsw.Connection, *, is_snapshot: bool) -> bool:
@@ -153,3 +174,7 @@ class LockedRows:
             rows = [(row, stamp) for row, stamp in stamps.items() if row not in own]
             if rows:
                 yield ChangedRows(table, catalog.entry_of(table), (), updated=rows)
+
+
+def _not_obtained(table: Table) -> SqlError:
+    return SqlError("55P03", f'could not obtain lock on row in relation "{table.name}"')

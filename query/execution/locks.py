@@ -1,7 +1,7 @@
-"""Rows that a transaction has changed, or locked, wait for its end, as far as sessions of this process want them.
+"""Rows that a transaction has changed, or locked: whoever wants them waits for its end.
 
-Between nodes nobody waits: there the store refuses whoever comes second. Where those who wait form a cycle, the last
-one of them is told so.
+Where those who wait form a cycle, the last one of them is told so. The locks of the leader's process count for the
+whole mesh (`query/locking`).
 
 Source: PostgreSQL 15, section 13.3.2, "Row-Level Locks".
 """
@@ -11,14 +11,20 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
+from itertools import islice
+from typing import TYPE_CHECKING
 
 import trio
 
 from mesh.dataclass import dataclass
+from mesh.waiting import Waiting
 from query.errors import SqlError
-from query.execution.holders import Holder
+from query.execution.holders import Holder, Waiter
 from query.execution.row_numbers import RowNumbers
 from query.execution.table_locks import AGAINST_WRITING, TableLocks
+
+if TYPE_CHECKING:
+    from query.locking.asking import KeeperElsewhere
 
 Rows = Mapping[int, AbstractSet[int]]
 """Numbers of rows, by their table; or hashes of values, by the key that they are of."""
@@ -45,7 +51,7 @@ class RowsTaken:
     """What a statement wants to lock, and somebody else has."""
 
     table: int
-    numbers: set[int]
+    numbers: AbstractSet[int]
     strength: int
 
 
@@ -62,6 +68,16 @@ class RowLocks:
         self._keyed: set[Holder] = set()
         self._lock = threading.Lock()
         self.tables = TableLocks()
+        self.keeper: KeeperElsewhere | None = None
+        """Who has to be asked instead of `take`; None: the locks are kept here."""
+        self.are_handed_on = False
+        """Other nodes ask here, and get rows as they are let go: who only woke up then would never find them free."""
+        self.writers: Callable[[int], Iterable[Holder]] = lambda table: ()
+        """The sessions' transactions that have changed a table; see `TableLocks.closing`."""
+
+    def go_by(self, keeper: KeeperElsewhere | None) -> None:
+        """The locks are kept there from now on."""
+        self.keeper, self.tables.are_elsewhere = keeper, keeper is not None
 
     def take(self, holder: Holder, rows: Rows, strength: int = UPDATE) -> Holder | None:
         """Have all of these rows, or none of them; returns who has one."""
@@ -69,12 +85,34 @@ class RowLocks:
             for table, numbers in rows.items():
                 other = self._other(holder, table, numbers, strength)
                 if other is not None:
-                    holder.refused_at = other.times_let_go
+                    holder.refused_at, holder.refused = other.times_let_go, (rows, strength)
                     return other
             for table, numbers in rows.items():
                 if numbers:
                     self._give(holder, table, numbers, strength)
         return None
+
+    def give(self, holder: Holder, rows: Rows, strength: int, *, are_keys: bool) -> None:
+        """The keeper has granted these, whoever still seems to have them here."""
+        with self._lock:
+            for table, numbers in rows.items():
+                self._give(holder, table, numbers, strength)
+        if are_keys:
+            self._keyed.add(holder)
+
+    def to_skip(self, holder: Holder, taken: RowsTaken) -> tuple[int, ...]:
+        """Some rows that others have: of these, and of those that a query will probably find instead."""
+        table = taken.table
+
+        def some(numbers: Iterable[int]) -> Iterable[int]:
+            return islice((each for each in numbers if self._other(holder, table, {each}, taken.strength)), FEW_ROWS)
+
+        with self._lock:
+            found = set(some(number for whose, number in self._holders if whose == table))
+            if self._large or len(found) == FEW_ROWS:
+                wanted = list(some(taken.numbers))
+                found.update(wanted, *(some(range(last - FEW_ROWS // 2, last + FEW_ROWS // 2)) for last in wanted[-1:]))
+        return tuple(found)
 
     def _other(self, holder: Holder, table: int, numbers: AbstractSet[int], strength: int) -> Holder | None:
         """Who has one of the rows in a way that excludes a lock of this strength."""
@@ -123,11 +161,13 @@ class RowLocks:
             self._keyed.add(holder)
         for strength, rows in keys.items():
             if (other := self.take(holder, rows, strength)) is not None:
+                holder.refused = None
                 return other
         return None
 
     def take_table(self, holder: Holder, table: int, mode: str) -> Holder | None:
         """Lock a table, or tell who has it, or rows of it, in a way that excludes this mode."""
+        holder.refused = table, mode
         with self._lock:
             if mode in AGAINST_WRITING:
                 rows = (each for (whose, _), each in self._holders.items() if whose == table)
@@ -148,7 +188,7 @@ class RowLocks:
 
     def call_when_ended(self, holder: Holder, other: Holder, call: Callable[[], None]) -> bool:
         """Have this called as soon as somebody who `wait`s would go on; False: he would have to wait for himself."""
-        if _is_waited_for(holder, other):
+        if holder.is_waited_for(other):
             return False
         holder.waits_for = other
         other.waiting.append(call)
@@ -162,8 +202,11 @@ class RowLocks:
         """
         if other.times_let_go != holder.refused_at:
             return  # the thread that was refused, and this loop, do not see it at one moment
-        if _is_waited_for(holder, other):
-            raise SqlError("40P01", "deadlock detected", hint="See server log for query details.")
+        if self.are_handed_on and holder.refused is not None:
+            await self._wait_in_turn(holder, *holder.refused)
+            return
+        if holder.is_waited_for(other):
+            raise deadlock()
         holder.waits_for = other
         if other.ended is None:
             other.ended = trio.Event()
@@ -172,8 +215,27 @@ class RowLocks:
         finally:
             holder.waits_for = None
 
+    async def _wait_in_turn(self, holder: Holder, what: Rows | int, how: int | str) -> None:
+        def attempt() -> Holder | None:
+            if self.keeper is not None:  # another node has come to lead
+                return None
+            if isinstance(what, int):
+                return self.take_table(holder, what, str(how))
+            return self.take(holder, what, int(how))
+
+        is_deadlock = Waiting[bool]()
+        waiter = Waiter(holder, attempt, is_deadlock.give)
+        try:
+            waiter.look()
+            if await is_deadlock.wait():
+                raise deadlock()
+        finally:
+            waiter.leave()
+
     def release(self, holder: Holder, *, kept: int | None = None) -> None:
         """Its transaction has ended, or has gone back to where `Holder.save` gave this number."""
+        if self.keeper is not None:
+            self.keeper.release(holder, kept)
         has_ended, kept = kept is None, kept or 0
         with self._lock:
             holder.times_let_go += 1
@@ -203,12 +265,9 @@ class RowLocks:
                 call()
 
 
-def _is_waited_for(holder: Holder, other: Holder) -> bool:
-    """Whether the other one waits for this one, or for somebody who does."""
-    step: Holder | None = other
-    while step is not None and step is not holder:
-        step = step.waits_for
-    return step is not None
+def deadlock() -> SqlError:
+    """What he is told who would close a cycle."""
+    return SqlError("40P01", "deadlock detected", hint="See server log for query details.")
 
 
 NOBODY: Mapping[Holder, int] = {}

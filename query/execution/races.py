@@ -32,6 +32,11 @@ class Races:
         self._entries: list[int] = []
         self._lost = 0
         self._outdated: set[tuple[int, int, int]] = set()
+        self._has_looked_twice = False
+        self.has_asked = False
+        """Its locks came from another node, and others have gone on meanwhile."""
+        self.asked_for: list[object] = []
+        """What it wanted of that node in one attempt after the other, since it first wanted keys."""
 
     def begin(self) -> None:
         """The statement is about to look for its rows."""
@@ -45,7 +50,7 @@ class Races:
             SqlError: 40001, the row is as its own transaction has changed it, and would be found again; as
                 `is_lost_to_any`.
         """
-        if not self._tools.runner.was_aside:
+        if not (self._tools.runner.was_aside or self.has_asked):
             return False
         if sum(len(change.numbers) for change in changes) > LOOKED_UP_MAX:
             return await self.is_lost_to_any(changes)
@@ -69,6 +74,14 @@ class Races:
         if await self._tools.runner.run(lambda: all(map(self._is_as_found, changes)), is_long=True):
             return False
         self._lost += 1
+        return True
+
+    def may_have_lost_keys(self) -> bool:
+        """Whether somebody may have committed one of its keys before it had the lock. Once: keys that are drawn by
+        chance are new each time."""
+        if self._has_looked_twice or self._entries == self._last_entries():
+            return False
+        self._has_looked_twice = True
         return True
 
     def _last_entries(self) -> list[int]:

@@ -61,6 +61,14 @@ class RowNumbers(AbstractSet[int]):
 
     __ror__ = __or__
 
+    def __le__(self, other: AbstractSet[object]) -> bool:
+        if not isinstance(other, RowNumbers):
+            return super().__le__(other)
+        return not any(
+            int.from_bytes(page, "little") & ~int.from_bytes(other.pages.get(place, b""), "little")
+            for place, page in self.pages.items()
+        )
+
     def isdisjoint(self, other: Iterable[int]) -> bool:
         """Whether they have no number in common."""
         if not isinstance(other, RowNumbers):

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
+from hashlib import blake2b
 
 from mesh.dataclass import dataclass
 from query.catalog import PG_TEMP, Catalog
@@ -96,7 +97,7 @@ class Rules:
         """See `locks.Keys`: others who want the same wait for this transaction."""
 
     def _note(self, strength: int, key: int, values: Row) -> None:
-        self.keys.setdefault(strength, {}).setdefault(key, set()).add(hash(values))
+        self.keys.setdefault(strength, {}).setdefault(key, set()).add(hash(tuple(map(_as_number, values))))
 
     # --- unique keys ------------------------------------------------------------------------------------------
 
@@ -314,3 +315,10 @@ def _still_referred(table: Table, referred: Referred, key: Row) -> SqlError:
     columns = [table.columns[number - 1] for number in referred.key.target_columns]
     detail = f'Key {shown_key(columns, key)} is still referenced from table "{referred.table.name}".'
     return SqlError("23503", what, detail=detail, fields={"n": referred.key.name, "t": referred.table.name})
+
+
+def _as_number(value: Value) -> float:
+    """Python hashes numbers alike in all processes, and nothing else."""
+    if isinstance(value, str):
+        value = value.encode(errors="surrogatepass")
+    return int.from_bytes(blake2b(value, digest_size=8).digest()) if isinstance(value, bytes) else value or 0

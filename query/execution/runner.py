@@ -124,7 +124,7 @@ class Runner:
         finally:
             self.waits_for = ""
 
-    async def wait_lock(self, wait: Callable[[], Awaitable[None]]) -> None:
+    async def wait_lock(self, wait: Callable[[], Awaitable[object]]) -> None:
         """Have a statement wait for another transaction.
 
         Raises:
@@ -138,12 +138,12 @@ class Runner:
             raise SqlError("55P03", "canceling statement due to lock timeout")
         raise self._ended()
 
-    async def wait(self, wait: Callable[[], Awaitable[None]]) -> None:
+    async def wait(self, wait: Callable[[], Awaitable[object]]) -> None:
         """Have a statement wait for something else; raises 57014, as `run`."""
         if not await self._is_in_time(wait, self.limit_s):
             raise self._ended()
 
-    async def _is_in_time(self, wait: Callable[[], Awaitable[None]], seconds: float) -> bool:
+    async def _is_in_time(self, wait: Callable[[], Awaitable[object]], seconds: float) -> bool:
         if self._is_cancelled:
             return False
         self._pause = trio.CancelScope(deadline=trio.current_time() + seconds)

@@ -16,6 +16,7 @@ from query.errors import SqlError, unsupported
 from query.execution.locked_rows import RowTaken
 from query.execution.runner import Runner
 from query.execution.sequences import NoValueLeft, SequenceValues, Taken
+from query.execution.taking import take_read
 from query.execution.transaction import Transaction
 from query.store.entries import SetSequence
 from query.types import Value
@@ -95,6 +96,7 @@ class SequenceCalls:
         done: list[SetSequence] = []
         kept: list[Taken] = []
         give_back = transaction.give_back
+        transaction.locked.skip_none()
 
         def all_rows() -> list[Row]:
             self._set, self._taken_before = iter(done), deque(kept)
@@ -105,7 +107,7 @@ class SequenceCalls:
                 try:
                     transaction.locked.begin_statement()
                     found = await self._runner.run(all_rows, again=give_back)
-                    if transaction.keep_locked():
+                    if await take_read(transaction):
                         return found
                     give_back()
                 except RowTaken as error:

@@ -1,6 +1,4 @@
-"""LOCK TABLE, as far as the sessions of one process go.
-
-Those of other nodes do not wait for each other: whoever commits first has had the lock.
+"""LOCK TABLE, and the lock that a change of rows takes of their table.
 
 Source: PostgreSQL 15, section 13.3.1, "Table-Level Locks".
 """
@@ -52,10 +50,12 @@ class TableLocks:
         self._modes: dict[Holder, dict[int, set[str]]] = {}
         self._lockers: set[Holder] = set()
         self._closing: dict[Holder, int] = {}  # who waits for the writers of which table
+        self.are_elsewhere = False
+        """They are kept by another node."""
 
     def __bool__(self) -> bool:
-        """Whether somebody has said LOCK."""
-        return bool(self._lockers or self._closing)
+        """Whether somebody has said LOCK, or may have."""
+        return bool(self._lockers or self._closing or self.are_elsewhere)
 
     def has(self, holder: Holder, table: int, mode: str) -> bool:
         """Whether it has locked the table so."""
@@ -81,11 +81,15 @@ class TableLocks:
         for other, tables in self._modes.items():
             if other is not holder and not EXCLUDED[mode].isdisjoint(tables.get(table, ())):
                 return other
+        self.give(holder, table, mode)
+        return None
+
+    def give(self, holder: Holder, table: int, mode: str) -> None:
+        """It has the table, whoever else has."""
         self._modes.setdefault(holder, {}).setdefault(table, set()).add(mode)
         if mode != WRITING:
             self._lockers.add(holder)
             holder.layers[-1][_mark(table, mode)] = set()
-        return None
 
     def go_back(self, holder: Holder) -> None:
         """It has let go of the rows behind a savepoint; a writer it stays."""

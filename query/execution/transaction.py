@@ -32,8 +32,9 @@ from query.execution.races import Races
 from query.execution.rules import is_plain
 from query.execution.savepoints import Savepoint, place_of
 from query.execution.sequences import NoValueLeft, Taken
-from query.execution.settling import Changed, Settling, changed, strength_of
+from query.execution.settling import Changed, Settling, changed
 from query.execution.table_locks import WRITING
+from query.execution.taking import take_changed, take_table
 from query.execution.timing import Timing
 from query.execution.tools import Tools
 from query.parameters import Parameters
@@ -138,9 +139,9 @@ class Transaction:
             yield
         except SqlError as raised:
             error = raised
-        self._check_plan(error)
+        self.check_plan(error)
 
-    def _check_plan(self, error: SqlError | None) -> None:
+    def check_plan(self, error: SqlError | None = None) -> None:
         """See `planned`."""
         row = self.tools.connection.sqlite.execute("SELECT entry FROM changed WHERE oid = 0").fetchone()
         if row is None or (row[0] != self.stored.version and self._is_outdated()):
@@ -234,7 +235,8 @@ class Transaction:
         """
         table = self.catalog.table(written.table)
         is_stored = not self._objects and not self._is_temporary(table.oid)
-        if is_last and is_stored and not self.tools.locks.have_keys and is_plain(written, table, self.catalog):
+        locks_keys = self.tools.locks.have_keys or self.tools.locks.keeper is not None
+        if is_last and is_stored and not locks_keys and is_plain(written, table, self.catalog):
             changing = Changing(self.tools.connection, self.tools.overlay)
             find = partial(changing.find, written, table, inputs, lambda row: None)
             (found,) = await self._changed([written], lambda _: [changed(written, table, find())], is_last=is_last)
@@ -270,9 +272,10 @@ class Transaction:
             if self.is_read_only and not self._is_temporary(written.table):
                 raise SqlError("25006", f"cannot execute {written.kind.upper()} in a read-only transaction")
         version, races = self.tools.overlay.version, Races(self.tools, (each.table for each in changes))
+        self.locked.skip_none()
         while True:
-            for written in changes if self.tools.locks.tables else ():
-                await self.lock_table(written.table, WRITING)
+            for written in changes if self.tools.locks.tables and self.tools.locks.keeper is None else ():
+                await take_table(self, written.table, WRITING)
             settling = self.settling()
             races.begin()
             try:
@@ -282,8 +285,8 @@ class Transaction:
                     found = await self.tools.runner.run(find, again=partial(self._again, version))
                 except SqlError as raised:
                     error = raised
-                self._check_plan(error)
-                other = None if self.keep_locked() else self.holder
+                self.check_plan(error)
+                other = await take_changed(self, found, settling.keys, races, is_last=is_last)
             except OldPlan:
                 self._again(version)
                 raise
@@ -294,14 +297,6 @@ class Transaction:
                 self._again(version)
                 await self.fetch_values(error.sequence, taken)
                 continue
-            for each in found if other is None and self.tools.locks.tables else ():  # by a cascade, or locked since
-                other = other or self.tools.locks.take_table(self.holder, each.table.oid, WRITING)
-            for each in found if other is None else ():
-                if other is None and each.numbers:
-                    rows = {each.table.oid: each.numbers}
-                    other = self.tools.locks.take(self.holder, rows, strength_of(each.written, each.table))
-            if other is None and settling.keys:
-                other = self.tools.locks.take_keys(self.holder, settling.keys, is_last=is_last)
             if other is None and not await self._are_old(found, races):
                 return found
             self._again(version)
@@ -312,13 +307,6 @@ class Transaction:
         if self.has_snapshot:  # it would find the same again
             self.locked.refuse_old(each for change in found for each in change.rows)
         return not self.has_snapshot and await races.is_lost(found)
-
-    async def lock_table(self, table: int, mode: str, *, wait: bool = True) -> None:
-        """LOCK TABLE, for sessions of this process. Raises 55P03 if somebody has it, and this one does not wait."""
-        while (other := self.tools.locks.take_table(self.holder, table, mode)) is not None:
-            if not wait:
-                raise SqlError("55P03", f'could not obtain lock on relation "{self.catalog.table(table).name}"')
-            await self.wait_for(other)
 
     def _checked(self, job: Callable[[], list[Changed]]) -> list[Changed]:
         found = job()

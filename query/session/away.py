@@ -13,6 +13,7 @@ from query.execution.plans import PLAN_TEXT_MAX, OldPlan, Plan, PreparedStatemen
 from query.execution.portals import FIRST_ROWS, carried_out
 from query.execution.prompt import PromptTransaction
 from query.execution.table_locks import WRITING
+from query.execution.taking import take_table
 from query.execution.transaction import READ_COMMITTED
 from query.types import Value
 from query.worker.feeding import Feeding
@@ -172,7 +173,7 @@ async def _begin_within(state: SessionState, prepared: PreparedStatement) -> Sta
     assert isinstance(transaction, PromptTransaction), "sessions have no others"
     for part in prepared.plan.parts if prepared.has_rows and state.tools.locks.tables else ():
         if isinstance(part.does, WrittenChange):
-            await transaction.lock_table(part.does.table, WRITING)
+            await take_table(transaction, part.does.table, WRITING)
     if state.held is None:
         if (whole := _begin_away(state, transaction)) is None:
             return None

@@ -1,12 +1,12 @@
 """A definition that goes by the rows of a table needs them to stay as they are until it is committed.
 
-A row that came meanwhile would lack the new column's value, or break the new check. Sessions of this node wait, as in
-PostgreSQL; if one of another node changes the table, the definition is refused (40001).
+A row that came meanwhile would lack the new column's value, or break the new check. Writers wait, as in PostgreSQL; if
+the lock lapses and one of them changes the table, the definition is refused (40001).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 import trio
@@ -19,10 +19,12 @@ from query.definitions import Table
 from query.execution.holders import Holder
 from query.execution.proposing import COMMIT_S
 from query.execution.table_locks import has_rows_of
+from query.execution.taking import take_table
 from query.store.entries import SQL, Commit
 
 if TYPE_CHECKING:
     from query.execution.transaction import Transaction
+    from query.session.session import SqlSession
     from query.session.state import SessionState
 
 MODE = "share row exclusive"
@@ -46,16 +48,19 @@ async def stop_writers(state: SessionState, transaction: Transaction, table: int
     locks = state.tools.locks.tables
     if locks.has(transaction.holder, table, mode):
         return
-    with locks.closing(transaction.holder, table, _writers(state, table)):
-        await transaction.lock_table(table, mode)
+    if locks.are_elsewhere:  # the keeper does all that follows
+        await take_table(transaction, table, mode)
+        return
+    with locks.closing(transaction.holder, table, writers(state.shared.known, table)):
+        await take_table(transaction, table, mode)
     if any(each.state.is_active for each in state.shared.known.values() if each.state is not state):
         with harmless("the table could not be locked"):  # an empty entry, behind commits that are on their way
             await state.shared.access.propose(SQL.encode(Commit((), ())), deadline=trio.current_time() + COMMIT_S)
 
 
-def _writers(state: SessionState, table: int) -> Iterator[Holder]:
+def writers(sessions: Mapping[int, SqlSession], table: int) -> Iterator[Holder]:
     """As long as nobody has locked a table they do not say so themselves."""
-    for other in (session.state for session in state.shared.known.values()):
+    for other in (session.state for session in sessions.values()):
         transaction = other.transaction or other.committing
         if transaction is not None and (transaction.savepoints or other.standing is not Standing.FAILED):
             has_rows = has_rows_of(transaction.holder, table)

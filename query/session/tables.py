@@ -14,6 +14,7 @@ from query.definitions import ForeignKey, Key, Table
 from query.errors import SqlError
 from query.execution.portals import Said
 from query.execution.table_locks import AGAINST_WRITING
+from query.execution.taking import take_table
 from query.execution.transaction import Transaction
 from query.parse import command_tree as commands
 from query.privileges import may
@@ -79,7 +80,7 @@ async def _look_at(
 
 
 async def lock(state: SessionState, statement: commands.Lock) -> Execution:
-    """Sessions of this node wait for each other. Of others the one that commits first has had the lock (40001)."""
+    """LOCK TABLE. Should the lock lapse, and somebody else change the table, the commit is refused (40001)."""
     if state.standing is Standing.IDLE:
         raise SqlError("25P01", "LOCK TABLE can only be used in transaction blocks")
     transaction = state.begun()
@@ -91,7 +92,7 @@ async def lock(state: SessionState, statement: commands.Lock) -> Execution:
             raise SqlError("42501", f"permission denied for table {table.name}")
         if statement.mode in AGAINST_WRITING and not statement.nowait:
             await stop_writers(state, transaction, table.oid, statement.mode)
-        await transaction.lock_table(table.oid, statement.mode, wait=not statement.nowait)
+        await take_table(transaction, table.oid, statement.mode, wait=not statement.nowait)
         if statement.mode not in OTHERS_MAY_WRITE:
             transaction.lock([table.oid])
     return Said("LOCK TABLE")

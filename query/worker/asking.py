@@ -28,6 +28,8 @@ from query.execution.row_numbers import RowNumbers
 from query.execution.runner import Runner
 from query.execution.table_locks import WRITING
 from query.execution.transaction import Transaction
+from query.locking.asking import KeeperElsewhere
+from query.locking.messages import Want, keys_wanted, rows_wanted
 from query.worker.forking import ForkServer
 from query.worker.lending import Lender
 from query.worker.messages import (
@@ -76,6 +78,8 @@ class Statement:
         self.holder, self.is_alone = Holder() if block is None else block.holder, block is None
         self.waiting = trio.CancelScope()
         """Of what waits for others' rows in its name."""
+        self.keys_layer: int | None = None
+        """Of its holder, with the keys that it has claimed last of another node."""
         self.may_commit = False
         """It has all that it wants to change."""
         self.lender: Lender | None = None
@@ -228,6 +232,11 @@ class Life:
     async def _claim(self, statement: Statement, claim: Claim) -> None:
         """Have the sessions here wait for these rows, or keys, as soon as nobody has one of them."""
         numbers = RowNumbers(dict(claim.pages)) if claim.pages else set(msgpack.unpackb(claim.listed))
+        if self._locks.keeper is not None and self.has(statement):
+            statement.waiting = trio.CancelScope()
+            with statement.waiting:
+                self.line.say(await self._claim_at(self._locks.keeper, statement, claim, {claim.oid: numbers}))
+            return
         has_waited = False
         while self.has(statement):  # else nobody would let go of them
             # An upsert that has waited for a key finds a row then: with the key it must not wait for who has that.
@@ -243,6 +252,29 @@ class Life:
             except SqlError as error:
                 self.line.say(Claimed(claim.number, has_waited, refusal_of(claim.number, error)))
                 return
+
+    async def _claim_at(self, keeper: KeeperElsewhere, statement: Statement, claim: Claim, rows: Rows) -> Claimed:
+        """The same where another node keeps the locks. Keys are a layer of their own, which is given back when the
+        statement begins anew: it has waited, or claims rows again (see `execution.taking`)."""
+        holder, block = statement.holder, statement.block
+        if claim.is_key:
+            wants = list(keys_wanted({claim.strength: rows}))
+            if statement.keys_layer is None:
+                holder.forget(block.savepoints[-1].locks if block is not None and block.savepoints else 0)
+                statement.keys_layer = holder.save()
+        else:
+            wants = [Want(claim.oid, WRITING), *rows_wanted(claim.oid, claim.strength, rows[claim.oid])]
+            if statement.keys_layer is not None and rows[claim.oid]:
+                self._locks.release(holder, kept=statement.keys_layer)
+            statement.keys_layer = None
+        try:
+            is_anew = (await keeper.obtain(holder, wants, statement.runner, is_last=statement.is_alone)).is_anew
+        except SqlError as error:
+            return Claimed(claim.number, True, refusal_of(claim.number, error))
+        if is_anew and statement.keys_layer is not None and self.has(statement):
+            self._locks.release(holder, kept=statement.keys_layer)
+        statement.may_commit |= statement.is_alone and not is_anew
+        return Claimed(claim.number, is_anew)
 
     def _take(self, statement: Statement, claim: Claim, rows: Rows) -> Holder | None:
         """See `RowLocks.take`."""

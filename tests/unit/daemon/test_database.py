@@ -22,6 +22,7 @@ from consensus.sqlite_part import SqlitePart
 from daemon import database
 from daemon.database import Database, DatabaseSecrets
 from daemon.limits import NodeLimits
+from daemon.lock_tunnels import LockTunnels
 from daemon.session_calls import SessionCalls
 from mesh.identity import create_identity
 from mesh.linux_calls import process_descriptor
@@ -96,7 +97,8 @@ async def served(
             events: list[str] = []
             secrets = DatabaseSecrets(KEY, "word of the owner", pem)
             tell = partial(_tell, events)
-            made = Database([unix, tcp], ledger, store, secrets, limits or NodeLimits(), tell, program)
+            locks = LockTunnels(me, ledger, mesh.members[0].node.peers, mesh.members[0].node.server)
+            made = Database([unix, tcp], ledger, store, locks, secrets, limits or NodeLimits(), tell, program)
             nursery.start_soon(made.run)
             yield Served(made, tmp_path, tcp.getsockname()[1], store, events)
             nursery.cancel_scope.cancel()

@@ -54,6 +54,10 @@ class Replica:
     def connect(self) -> apsw.Connection:
         return self._store.connect()
 
+    @property
+    def applied(self) -> int:
+        return len(self._results)
+
     def is_newest(self) -> bool:
         return len(self._results) == len(self._log.entries)
 

@@ -1,4 +1,4 @@
-"""Who locks rows has them until his transaction ends: others of his node wait, those elsewhere are refused."""
+"""Who locks rows has them until his transaction ends: others wait, or are refused where no keeper joins them."""
 
 from __future__ import annotations
 

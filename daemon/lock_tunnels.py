@@ -1,0 +1,199 @@
+"""What the database's processes say about locks, carried between this node's and the leader's (`query/locking`).
+
+The daemon reads none of it. It adds one thing: a message is handed over when this node has applied all that its sender
+had, so whoever gets a lock sees what its last holder has committed. Locks last as long as their tunnel, which ends with
+its link, with either process, and when another node leads.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from itertools import count
+
+import trio
+
+from consensus.ledger import Ledger
+from mesh.dataclass import dataclass
+from mesh.errors import DeadlineError, FreecloudError, UnavailableError
+from mesh.names import NodeId, Role
+from mesh.peers import Peers
+from mesh.rpc import Caller, RpcServer
+from mesh.tunnel import Tunnel
+from mesh.versioned import Codec, Limits
+from query.channel.messages import AboutLocks, Closed, Decoder, KeeperAt, Passed, encode
+
+logger = logging.getLogger(__name__)
+
+LOCKS_KIND = "sql.locks"
+CARRIED = Codec(Limits(total_bytes_max=257 * 1024))
+
+OPEN_S = 3.0
+FIRST_PAUSE_S, LAST_PAUSE_S = 0.05, 10.0
+"""Before the same leader is tried again."""
+
+HAND_OVER_S = 10.0
+"""For this node to catch up with a message, and for its process to be started."""
+
+UNSENT_BYTES_MAX = 16 * 1024 * 1024
+RECEIVED_BYTES_MAX = 64 * 1024
+
+
+@CARRIED.message("locks.carried")
+@dataclass(frozen=True, slots=True)
+class Carried:
+    """One message in the tunnel, behind its length."""
+
+    applied: int  # by its sender
+    payload: bytes
+
+
+class _End:
+    """This node's end of a tunnel, which may not be open yet."""
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+        self.scope = trio.CancelScope()
+        self.is_known = False
+        """To the process."""
+        self._unsent = bytearray()
+        self._has_unsent = trio.Event()
+
+    def put(self, said: bytes) -> None:
+        if len(self._unsent) > UNSENT_BYTES_MAX:
+            self.scope.cancel()
+        else:
+            self._unsent += said
+            self._has_unsent.set()
+
+    async def send(self, tunnel: Tunnel) -> None:
+        while True:
+            await self._has_unsent.wait()
+            unsent, self._unsent, self._has_unsent = self._unsent, bytearray(), trio.Event()
+            await tunnel.send_all(bytes(unsent))
+
+
+class LockTunnels:
+    """Those of one node."""
+
+    def __init__(self, me: NodeId, ledger: Ledger, peers: Peers, server: RpcServer) -> None:
+        self._me, self._ledger, self._peers = me, ledger, peers
+        self._numbers = count(1)
+        self._ends: dict[int, _End] = {}
+        self._say: Callable[[AboutLocks], None] | None = None
+        self._started = trio.Event()
+        self.wanted = trio.Event()
+        """Another node asks for a lock, and there is no process."""
+        server.register_tunnel(LOCKS_KIND, Role.TRUSTED, self._serve)
+
+    def take(self, said: Passed | Closed) -> None:
+        """What the process says; of a tunnel that has ended it is about to hear so."""
+        if (end := self._ends.get(said.tunnel)) is None:
+            return
+        if isinstance(said, Closed):
+            end.scope.cancel()
+        else:
+            end.put(encode(Carried(self._ledger.state.applied, said.payload), CARRIED))
+
+    async def run(self, say: Callable[[AboutLocks], None]) -> None:
+        """For one life of the process: tell it where the locks are kept, whenever that changes."""
+        self._say = say
+        self._started.set()
+        try:
+            while True:
+                leader = self._ledger.leader
+                async with trio.open_nursery() as nursery:
+                    if leader is None or leader == self._me:
+                        say(KeeperAt(0))
+                    else:
+                        nursery.start_soon(self._reach, leader, say)
+                    await self._wait_replaced(leader)
+                    nursery.cancel_scope.cancel()
+        finally:
+            self._say, self._started, self.wanted = None, trio.Event(), trio.Event()
+            for end in self._ends.values():
+                if end.is_known:
+                    end.scope.cancel()
+
+    async def _wait_replaced(self, leader: NodeId | None) -> None:
+        """While nobody leads the locks stay where they are: the same node may lead again."""
+        async with self._ledger.watch() as changes:
+            while self._ledger.leader in (leader, None):
+                await changes.receive()
+
+    async def _reach(self, leader: NodeId, say: Callable[[AboutLocks], None]) -> None:
+        """Have a tunnel to the leader. While it gives none, as an older program does, the process keeps its own locks,
+        and nobody waits for the next attempt."""
+        pause_s, has_failed = 0.0, False
+        while True:
+            with self._end() as end:
+                if not has_failed:
+                    say(KeeperAt(end.number))
+                await trio.sleep(pause_s)
+                deadline = trio.current_time() + OPEN_S
+                try:
+                    tunnel = await self._peers.open_tunnel(leader, LOCKS_KIND, b"", deadline=deadline)
+                except FreecloudError as error:
+                    if not has_failed:
+                        logger.info("locks hold within this node alone for now: %s", error)
+                        say(KeeperAt(0))
+                    pause_s, has_failed = min(2 * pause_s + FIRST_PAUSE_S, LAST_PAUSE_S), True
+                    continue
+                if has_failed:
+                    say(KeeperAt(end.number))
+                pause_s, has_failed = FIRST_PAUSE_S, False
+                await self._carry(end, tunnel)
+
+    async def _serve(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        if self._ledger.leader != self._me:
+            raise UnavailableError("this node does not lead")
+        with self._end() as end:
+            try:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._carry, end, tunnel)
+                    await self._wait_replaced(self._me)
+                    end.scope.cancel()
+            finally:
+                if self._say is not None:
+                    self._say(Closed(end.number))
+
+    @contextmanager
+    def _end(self) -> Iterator[_End]:
+        end = _End(next(self._numbers))
+        self._ends[end.number] = end
+        try:
+            with end.scope:
+                yield end
+        finally:
+            del self._ends[end.number]
+
+    async def _carry(self, end: _End, tunnel: Tunnel) -> None:
+        """Both ways, until one of them ends."""
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(end.send, tunnel)
+                decoder = Decoder[Carried](CARRIED)
+                while received := await tunnel.receive_some(RECEIVED_BYTES_MAX):
+                    for carried in decoder.feed(received):
+                        await self._hand_over(end, carried)
+                nursery.cancel_scope.cancel()
+        except* (FreecloudError, trio.BrokenResourceError, trio.ClosedResourceError) as errors:
+            logger.info("locks between this node and another one have lapsed: %s", errors.exceptions[0])
+        finally:
+            end.scope.cancel()
+            with trio.CancelScope(shield=True):  # it waits for nobody
+                await tunnel.aclose()
+
+    async def _hand_over(self, end: _End, carried: Carried) -> None:
+        deadline = trio.current_time() + HAND_OVER_S
+        if self._ledger.state.applied < carried.applied:
+            await self._ledger.read_barrier(deadline=deadline)  # who only waits is told with the next heartbeat
+        if self._say is None:
+            self.wanted.set()
+            with trio.move_on_at(deadline):
+                await self._started.wait()
+        if self._say is None:
+            raise DeadlineError("the database's process was not started in time")
+        end.is_known = True
+        self._say(Passed(end.number, carried.payload))

@@ -1,0 +1,106 @@
+"""A statement takes the locks of what it has found: in this process, or at the keeper, all with one question."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from query.errors import SqlError
+from query.execution.holders import Holder
+from query.execution.locked_rows import NOWAIT
+from query.execution.locks import FEW_ROWS, Keys
+from query.execution.races import Races
+from query.execution.settling import Changed, strength_of
+from query.execution.table_locks import WRITING
+from query.locking.asking import Obtained
+from query.locking.messages import Want, keys_wanted, rows_wanted
+
+if TYPE_CHECKING:
+    from query.execution.transaction import Transaction
+
+GIVEN_BACK_MAX = 10
+"""From then on a statement keeps what it gets: beside steady writers it might find something else for ever."""
+
+
+async def take_changed(
+    transaction: Transaction, found: Sequence[Changed], keys: Keys, races: Races, *, is_last: bool
+) -> Holder | None:
+    """Lock what a statement changes. Returns whom it waits for before it begins anew; its own holder: nobody."""
+    locks, holder = transaction.tools.locks, transaction.holder
+    if locks.keeper is not None or transaction.locked.wanted:
+        if keys or races.asked_for:
+            _give_back_unwanted(transaction, found, keys, races)
+        obtained = await _ask(transaction, found, keys, is_last=is_last)
+        races.has_asked = bool(obtained.new)
+        has_keys = not is_last and any(want.is_key for want in obtained.new)
+        is_anew = obtained.is_anew or (has_keys and races.may_have_lost_keys()) or not transaction.keep_locked()
+        return holder if is_anew else None
+    other = None if transaction.keep_locked() else holder
+    for each in found if locks.tables else ():  # by a cascade, or locked since
+        other = other or locks.take_table(holder, each.table.oid, WRITING)
+    for each in found:
+        if other is None and each.numbers:
+            other = locks.take(holder, {each.table.oid: each.numbers}, strength_of(each.written, each.table))
+    if other is None and keys:
+        other = locks.take_keys(holder, keys, is_last=is_last)
+    return other
+
+
+def _give_back_unwanted(transaction: Transaction, found: Sequence[Changed], keys: Keys, races: Races) -> None:
+    """An upsert that has waited for a key finds the row then. With the key it must not wait for who has that row, and
+    wants the key next. Keys are counted, not compared: they may be drawn by chance."""
+    holder = transaction.holder
+    wanted = [len(each.numbers) for each in found], [len(values) for each in keys.values() for values in each.values()]
+    if not races.asked_for:  # what it gets is a layer of its own, until the next statement of its kind
+        holder.forget(transaction.savepoints[-1].locks if transaction.savepoints else 0)
+        holder.save()
+        races.asked_for.append(wanted)
+    elif wanted != races.asked_for[-1] and len(races.asked_for) <= GIVEN_BACK_MAX:
+        transaction.tools.locks.release(holder, kept=len(holder.layers) - 1)
+        races.asked_for.append(wanted)
+
+
+async def take_read(transaction: Transaction) -> bool:
+    """Keep what FOR UPDATE, or its like, has found; False: the query has to begin anew."""
+    if transaction.locked.wanted and (await _ask(transaction, (), {}, is_last=False)).is_anew:
+        return False
+    return transaction.keep_locked()
+
+
+async def take_table(transaction: Transaction, table: int, mode: str, *, wait: bool = True) -> None:
+    """LOCK TABLE. Raises 55P03 if somebody has it, and this one does not wait."""
+    locks, holder = transaction.tools.locks, transaction.holder
+    while not locks.tables.has(holder, table, mode):
+        if locks.keeper is not None and transaction.stored.find(table) is not None:
+            want = Want(table, mode, wait="" if wait else NOWAIT)
+            if (await locks.keeper.obtain(holder, [want], transaction.tools.runner)).refused is None:
+                continue
+        elif (other := locks.take_table(holder, table, mode)) is None:
+            return
+        elif wait:
+            await transaction.wait_for(other)
+            continue
+        raise SqlError("55P03", f'could not obtain lock on relation "{transaction.catalog.table(table).name}"')
+
+
+async def _ask(transaction: Transaction, found: Sequence[Changed], keys: Keys, *, is_last: bool) -> Obtained:
+    tools, locked = transaction.tools, transaction.locked
+    shared = [each for each in found if transaction.stored.find(each.table.oid) is not None]
+
+    def wanted() -> list[Want]:
+        wants = [Want(table, WRITING) for table in {each.table.oid for each in shared}]
+        for (table, strength, wait), numbers in locked.wanted.items():
+            wants += rows_wanted(table, strength, numbers, wait)
+        for each in shared:
+            wants += rows_wanted(each.table.oid, strength_of(each.written, each.table), each.numbers)
+        return [*wants, *keys_wanted(keys)] if shared else wants
+
+    rows = sum(map(len, locked.wanted.values())) + sum(len(each.numbers) for each in shared)
+    wants = wanted() if rows <= FEW_ROWS else await tools.runner.run(wanted, is_long=True)
+    if tools.locks.keeper is None:  # this node has come to lead meanwhile
+        return Obtained(is_anew=True)
+    obtained = await tools.locks.keeper.obtain(transaction.holder, wants, tools.runner, is_last=is_last)
+    transaction.check_plan()  # who had the table may have altered it
+    if (refused := obtained.refused) is not None:
+        locked.pass_over(transaction.catalog.table(refused.oid), obtained.taken, refused.wait)
+    return obtained

@@ -1,0 +1,125 @@
+"""The side of a node that does not lead: its transactions get their locks from the keeper.
+
+What is granted is noted in this process's own locks. So nothing is asked for twice, and should this node come to lead,
+its clients keep what they have.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from itertools import accumulate, count
+
+from mesh.dataclass import dataclass
+from mesh.waiting import Waiting
+from query.errors import SqlError
+from query.execution.holders import Holder
+from query.execution.locks import RowLocks, deadlock
+from query.execution.runner import Runner
+from query.locking.messages import ASKED_BYTES_MAX, LAYERS_MAX, Ask, Granted, LetGo, Want
+
+LAPSES_MAX = 5
+"""So often a transaction's question may be lost with its tunnel."""
+
+
+@dataclass(frozen=True, slots=True)
+class Obtained:
+    """What has come of asking. This node has applied all that was committed by those who had the locks before."""
+
+    is_anew: bool  # it has waited, or has not got all: whoever wanted them looks again, and asks again
+    new: Sequence[Want] = ()  # those that it had not had
+    refused: Want | None = None  # for which it was not to wait
+    taken: Sequence[int] = ()  # see `Granted`
+
+
+class KeeperElsewhere:
+    """The keeper, for as long as one tunnel to it lasts.
+
+    Args:
+        locks: Of this process.
+        say: To the keeper.
+    """
+
+    def __init__(self, locks: RowLocks, say: Callable[[Ask | LetGo], None]) -> None:
+        self._locks, self._say = locks, say
+        self._numbers = count(1)
+        self._holders: dict[Holder, int] = {}
+        self._asked: dict[int, Waiting[Granted | None]] = {}
+
+    async def obtain(self, holder: Holder, wants: Iterable[Want], runner: Runner, *, is_last: bool = False) -> Obtained:
+        """Have these locks. Whoever is interrupted has to `RowLocks.release` them: the keeper may still grant some.
+
+        The first question is answered at once, so that `lock_timeout` counts only a wait for somebody else.
+
+        Raises:
+            SqlError: 40P01; 40001, no keeper stays; as `Runner.wait_lock`.
+        """
+        left = new = [want for want in wants if not self._has(holder, want)]
+        waits, times_let_go = False, holder.times_let_go
+        while left:
+            fit = sum(size <= ASKED_BYTES_MAX for size in accumulate(want.size for want in left))
+            number, layer = next(self._numbers), min(len(holder.layers) - 1, LAYERS_MAX)
+            name = self._holders.setdefault(holder, number)
+            ask = Ask(number, name, _merged(holder), layer, tuple(left[:fit]), waits, is_last)
+            granted = await self._answer(ask, runner.wait_lock if waits else runner.wait)
+            if holder.times_let_go != times_let_go:  # by another task, while the answer was on its way
+                return Obtained(is_anew=True)
+            if granted is None:
+                holder.lapses += 1
+                if holder.lapses > LAPSES_MAX:
+                    raise SqlError("40001", "could not serialize access: the node that keeps the locks does not answer")
+                return Obtained(is_anew=True)
+            for want in left[: granted.count]:
+                self._note(holder, want, is_last=is_last)
+            left = left[granted.count :]
+            if granted.is_deadlock:
+                raise deadlock()
+            if granted.count < fit and left[0].wait:
+                return Obtained(is_anew=True, refused=left[0], taken=granted.taken)
+            waits |= granted.count < fit
+        return Obtained(waits, new)
+
+    async def _answer(
+        self, ask: Ask, wait: Callable[[Callable[[], Awaitable[object]]], Awaitable[None]]
+    ) -> Granted | None:
+        """None: the tunnel has ended, as it does when the keeper is silent."""
+        if self._locks.keeper is not self:
+            return None
+        answer = self._asked[ask.number] = Waiting[Granted | None]()
+        try:
+            self._say(ask)
+            await wait(answer.wait)
+        finally:
+            del self._asked[ask.number]
+        return answer.given
+
+    def _has(self, holder: Holder, want: Want) -> bool:
+        if want.mode:
+            return self._locks.tables.has(holder, want.oid, want.mode)
+        return holder.has(want.oid, want.rows()[want.oid], want.strength)
+
+    def _note(self, holder: Holder, want: Want, *, is_last: bool) -> None:
+        if want.mode:
+            self._locks.tables.give(holder, want.oid, want.mode)
+        else:
+            self._locks.give(holder, want.rows(), want.strength, are_keys=want.is_key and not is_last)
+
+    def release(self, holder: Holder, kept: int | None) -> None:
+        """See `RowLocks.release`."""
+        name = self._holders.pop(holder, None) if kept is None else self._holders.get(holder)
+        if name is not None:
+            self._say(LetGo(name, _merged(holder), kept and min(kept, LAYERS_MAX), holder.has_committed))
+
+    def take(self, granted: Granted) -> None:
+        """An answer has come; who asked may have given up."""
+        if (answer := self._asked.get(granted.number)) is not None:
+            answer.give(granted)
+
+    def end(self) -> None:
+        """The tunnel is gone, and the locks with it."""
+        for answer in self._asked.values():
+            answer.give(None)
+
+
+def _merged(holder: Holder) -> int:
+    merged, holder.merged = holder.merged, None
+    return LAYERS_MAX if merged is None else min(merged, LAYERS_MAX)

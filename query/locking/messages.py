@@ -1,0 +1,101 @@
+"""What the keeper of the locks and another node's sessions say to each other, in order, through one tunnel."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from collections.abc import Set as AbstractSet
+from itertools import islice
+
+from mesh.dataclass import dataclass
+from mesh.versioned import Codec, Limits
+from query.execution.locks import FEW_ROWS, Keys
+from query.execution.row_numbers import PAGE, RowNumbers
+
+LOCKS = Codec(Limits(total_bytes_max=256 * 1024))
+
+ASKED_BYTES_MAX = 128 * 1024
+PAGES_MAX = 128
+"""Of one `Want`: half a million rows that lie together."""
+
+KEYS_MAX = 5000
+"""Values of one key that a statement locks at the keeper. The rest is left to the check of its commit."""
+
+LAYERS_MAX = 10_000
+"""Savepoints within each other that the keeper tells apart; locks behind more go with the last of these."""
+
+
+@dataclass(frozen=True, slots=True)
+class Want:
+    """A table, rows of one, or values of a key: all of them or none."""
+
+    oid: int
+    mode: str = ""  # of a table's lock; "": it is none
+    strength: int = 0
+    numbers: tuple[int, ...] = ()
+    pages: tuple[tuple[int, bytes], ...] = ()  # instead of many numbers, see `RowNumbers`
+    is_key: bool = False
+    wait: str = ""  # "", `NOWAIT`, `SKIP_LOCKED`
+
+    def rows(self) -> dict[int, AbstractSet[int]]:
+        """As `RowLocks.take` wants them."""
+        return {self.oid: RowNumbers(dict(self.pages)) if self.pages else set(self.numbers)}
+
+    @property
+    def size(self) -> int:
+        """It is written in no more bytes."""
+        return 64 + 9 * len(self.numbers) + (PAGE // 8 + 16) * len(self.pages)
+
+
+def rows_wanted(table: int, strength: int, numbers: AbstractSet[int], wait: str = "") -> Iterator[Want]:
+    """These rows, in pieces that fit into a message."""
+    if not isinstance(numbers, RowNumbers) and len(numbers) > FEW_ROWS:
+        numbers = RowNumbers.of(numbers)
+    if isinstance(numbers, RowNumbers):
+        pages = sorted(numbers.pages.items())
+        for first in range(0, len(pages), PAGES_MAX):
+            yield Want(table, strength=strength, pages=tuple(pages[first : first + PAGES_MAX]), wait=wait)
+    elif numbers:
+        yield Want(table, strength=strength, numbers=tuple(numbers), wait=wait)
+
+
+def keys_wanted(keys: Keys) -> Iterator[Want]:
+    """These values of keys."""
+    for strength, hashes in keys.items():
+        for key, values in hashes.items():
+            yield Want(key, strength=strength, numbers=tuple(islice(values, KEYS_MAX)), is_key=True)
+
+
+@LOCKS.message("locks.ask")
+@dataclass(frozen=True, slots=True)
+class Ask:
+    """A transaction wants these, one after the other. What it still waited for it wants no more."""
+
+    number: int
+    holder: int
+    merged: int  # see `Holder.merged`
+    layer: int  # that they belong to
+    wants: tuple[Want, ...]
+    waits: bool
+    is_last: bool  # see `RowLocks.take_keys`
+
+
+@LOCKS.message("locks.granted")
+@dataclass(frozen=True, slots=True)
+class Granted:
+    """The transaction has so many of the first of them; somebody else has the next one."""
+
+    number: int
+    count: int
+    is_deadlock: bool = False
+    taken: tuple[int, ...] = ()  # rows for SKIP LOCKED to pass over
+
+
+@LOCKS.message("locks.let-go")
+@dataclass(frozen=True, slots=True)
+class LetGo:
+    """See `RowLocks.release`; it ends a wait, too, and has no answer."""
+
+    holder: int
+    merged: int
+    kept: int | None
+    has_committed: bool

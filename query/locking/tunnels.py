@@ -1,0 +1,74 @@
+"""The ends that a database's process has of the tunnels about locks: one to the keeper, or those of all others."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from functools import partial
+
+from mesh.errors import ProtocolError, UpgradeNeeded
+from query.access import Access
+from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed
+from query.execution.locks import RowLocks
+from query.locking.asking import KeeperElsewhere
+from query.locking.keeper import Keeper
+from query.locking.messages import LOCKS, Ask, Granted, LetGo
+
+logger = logging.getLogger(__name__)
+
+
+class TunnelEnds:
+    """Those of one process.
+
+    Args:
+        locks: Of its sessions.
+        access: To its node.
+        say: To its daemon.
+    """
+
+    def __init__(self, locks: RowLocks, access: Access, say: Callable[[Passed | Closed], None]) -> None:
+        self._locks, self._access, self._say = locks, access, say
+        self._to_keeper = 0
+        self._keepers: dict[int, Keeper] = {}
+        self.heard = 0
+        """How often other nodes have wanted something."""
+
+    @property
+    def keeps_any(self) -> bool:
+        """Whether another node's transaction has locks here: the process has to stay."""
+        return any(keeper.holders for keeper in self._keepers.values())
+
+    def take(self, message: AboutLocks) -> None:
+        """What the daemon says."""
+        locks = self._locks
+        match message:
+            case KeeperAt(tunnel):
+                if locks.keeper is not None:
+                    locks.keeper.end()
+                self._to_keeper = tunnel
+                locks.go_by(KeeperElsewhere(locks, partial(self._pass, tunnel)) if tunnel else None)
+            case Closed(tunnel):
+                if (keeper := self._keepers.pop(tunnel, None)) is not None:
+                    keeper.end()
+            case Passed(tunnel, payload):
+                try:
+                    self._hear(tunnel, payload)
+                except (ProtocolError, UpgradeNeeded) as error:
+                    logger.warning("another node is not understood about locks: %s", error)
+                    self._say(Closed(tunnel))
+        locks.are_handed_on = bool(self._keepers)
+
+    def _hear(self, tunnel: int, payload: bytes) -> None:
+        if tunnel == self._to_keeper and self._locks.keeper is not None:
+            self._locks.keeper.take(LOCKS.decode(payload, Granted))
+            return
+        said: object = LOCKS.decode(payload)
+        if not isinstance(said, Ask | LetGo):
+            raise ProtocolError("an answer came where nothing was asked")
+        if tunnel not in self._keepers:
+            self._keepers[tunnel] = Keeper(self._locks, self._access, partial(self._pass, tunnel))
+        self.heard += 1
+        self._keepers[tunnel].take(said)
+
+    def _pass(self, tunnel: int, said: Ask | LetGo | Granted) -> None:
+        self._say(Passed(tunnel, LOCKS.encode(said)))

@@ -1,0 +1,93 @@
+"""Locks of SQL hold across three real daemons, and lapse when one of them dies."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+
+from bench.meshes import scratch
+from tests.acceptance.test_sql_promises import DONE, needs_programs, told, value
+from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
+from tests.e2e.pgbench import open_branches, pgbench, unbalanced
+from tests.e2e.teller import connect
+
+ADD = "UPDATE counts SET n = n + 1"
+ROWS = 5000
+"""The worker changes so many."""
+
+
+@pytest.fixture(scope="module")
+def mesh() -> Iterator[Cluster]:
+    with scratch() as folder, cluster(folder) as made:
+        made.start(3)
+        with connect(made.nodes[0]) as client:
+            client.execute("CREATE TABLE counts (id text PRIMARY KEY, n int)")
+            client.execute("INSERT INTO counts SELECT generate_series(1, %s)::text, 0", (ROWS,))
+        yield made
+
+
+def leader_first(mesh: Cluster) -> list[Daemon]:
+    leader = mesh.leader()
+    return sorted(mesh.nodes, key=lambda node: node is not leader)
+
+
+def waiting(node: Daemon, text: str) -> Future[str]:
+    """The SQLSTATE of something that has begun to wait for a lock."""
+
+    def execute() -> str:
+        with closing(connect(node)) as client:
+            return told(client, text)
+
+    threads = ThreadPoolExecutor(1)
+    answer = threads.submit(execute)
+    threads.shutdown(wait=False)  # if it hangs it ends with the mesh
+    waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'transactionid'"
+    with connect(node) as client:
+        wait_until("a wait", lambda: answer.done() or value(client, waits) == 1, poll_s=0.02)
+    assert not answer.done(), answer.result()
+    return answer
+
+
+@needs_programs
+def test_pgbench_through_all_nodes_at_once_has_no_failure(mesh: Cluster) -> None:
+    open_branches(mesh.nodes[0])
+    words = "--no-vacuum", "--protocol=prepared", "--client=2", "--transactions=20"
+    with ThreadPoolExecutor(3) as threads:
+        for done in threads.map(lambda node: pgbench(node, *words), mesh.nodes):
+            assert "processed: 40/40" in done.stdout, done.stdout + done.stderr
+    with connect(mesh.nodes[0]) as client:
+        assert "branches" not in unbalanced(client)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "sqlstate"),
+    [(f"{ADD} WHERE id = '1'", ADD, DONE), (ADD, ADD, DONE), (*["INSERT INTO counts VALUES ('new', 0)"] * 2, "23505")],
+    ids=["one row", "all rows", "a key"],
+)
+def test_a_statement_alone_waits_for_another_node(mesh: Cluster, first: str, second: str, sqlstate: str) -> None:
+    _, one, other = leader_first(mesh)
+    with closing(connect(one)) as holder:
+        assert [told(holder, "BEGIN"), told(holder, first)] == [DONE, DONE]
+        answer = waiting(other, second)
+        assert told(holder, "COMMIT") == DONE
+    assert answer.result(WAIT_S) == sqlstate
+
+
+def test_nobody_waits_for_a_dead_node_nor_at_one(mesh: Cluster) -> None:
+    change = "BEGIN; UPDATE counts SET n = -1 WHERE id = '2'"
+    leader, follower, other = leader_first(mesh)
+    for dies in (follower, leader):
+        with closing(connect(dies)) as holder:
+            assert told(holder, change) == DONE
+            answer = waiting(other, f"{change}; COMMIT")
+            dies.kill_daemon()
+            assert answer.result(WAIT_S) == DONE
+        if dies is follower:
+            assert follower.up().status == 0
+    with closing(connect(follower)) as holder:
+        assert told(holder, change) == DONE
+        answer = waiting(other, f"{change}; COMMIT")
+        assert [told(holder, "COMMIT"), answer.result(WAIT_S)] == [DONE, DONE]

@@ -99,6 +99,7 @@ class SqlSession:
             statement = parse(text)
             if statement is not None and not isinstance(statement, commands.ENDS):
                 raise aborted()
+        before = state.shared.catalogs.newest if state.transaction is None else state.transaction.catalog
         try:
             return await self.understood(text, parameter_types)
         except SqlError as error:
@@ -106,9 +107,8 @@ class SqlSession:
                 raise
             if state.bearings.read_level not in NEWEST:
                 raise
-            before = state.catalog.version
             await self._see_newest()
-            if state.catalog.version == before:
+            if before is not None and state.catalog.version == before.version:
                 raise
         return await self.understood(text, parameter_types)
 

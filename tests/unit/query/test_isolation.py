@@ -76,6 +76,19 @@ async def test_what_was_defined_through_one_node_is_known_at_all_others_at_once(
     await Sessions(Replica(tmp_path / "c", log)).begin("ada", "hers", {})
 
 
+async def test_a_table_that_arrives_just_behind_the_look_for_it_is_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log = Log(random.Random(1), 0.0)
+    replicas = [Replica(tmp_path / name, log) for name in "ab"]
+    one, other = [await Sessions(each).begin("freecloud", "freecloud", {}) for each in replicas]
+    await say(one, "CREATE TABLE t (n int)")
+    planner = other.state.shared.planner
+    plan = planner.plan
+    monkeypatch.setattr(planner, "plan", lambda *given: replicas[1].catch_up(len(log.entries)) or plan(*given))
+    assert await say(other, "TABLE t") == []
+
+
 async def test_a_session_chooses_whether_it_asks_the_leader_before_it_reads(tmp_path: Path) -> None:
     log = Log(random.Random(1), 0.0)
     replicas = [Replica(tmp_path / name, log) for name in "ab"]

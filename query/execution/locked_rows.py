@@ -21,6 +21,7 @@ from query.execution.holders import Holder
 from query.execution.locks import RowLocks
 from query.execution.pieces import ChangedRows
 from query.execution.short_reads import ShortReads
+from query.execution.table_locks import WRITING
 
 LOOKED_UP_MAX = 1000
 
@@ -97,6 +98,9 @@ class LockedRows:
         """
         other = None
         if self._locks.keeper is None:
+            # As a writer, which its commit makes it. NOWAIT and SKIP LOCKED speak of rows alone.
+            if self._locks.tables and (other := self._locks.take_table(self._holder, table.oid, WRITING)):
+                raise RowTaken(other)
             other = self._locks.take(self._holder, {table.oid: {row}}, strength)
         elif wait == SKIP_LOCKED and (table.oid, row) in self._skipped:
             return False

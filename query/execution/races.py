@@ -35,8 +35,8 @@ class Races:
         self._has_looked_twice = False
         self.has_asked = False
         """Its locks came from another node, and others have gone on meanwhile."""
-        self.asked_for: list[object] = []
-        """What it wanted of that node in one attempt after the other, since it first wanted keys."""
+        self.asked_for: tuple[object, ...] = ()
+        """What it wanted of that node last, once it has wanted keys."""
 
     def begin(self) -> None:
         """The statement is about to look for its rows."""

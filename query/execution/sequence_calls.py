@@ -113,6 +113,7 @@ class SequenceCalls:
                 except RowTaken as error:
                     give_back()
                     await transaction.wait_for(error.holder)
+                    transaction.check_plan()  # who had the table may have altered it
                 except NoValueLeft as error:
                     await transaction.fetch_values(error.sequence, give_back())
                 except NotSet as error:

@@ -18,9 +18,6 @@ from query.locking.messages import Want, keys_wanted, rows_wanted
 if TYPE_CHECKING:
     from query.execution.transaction import Transaction
 
-GIVEN_BACK_MAX = 10
-"""From then on a statement keeps what it gets: beside steady writers it might find something else for ever."""
-
 
 async def take_changed(
     transaction: Transaction, found: Sequence[Changed], keys: Keys, races: Races, *, is_last: bool
@@ -48,16 +45,25 @@ async def take_changed(
 
 def _give_back_unwanted(transaction: Transaction, found: Sequence[Changed], keys: Keys, races: Races) -> None:
     """An upsert that has waited for a key finds the row then. With the key it must not wait for who has that row, and
-    wants the key next. Keys are counted, not compared: they may be drawn by chance."""
-    holder = transaction.holder
-    wanted = [len(each.numbers) for each in found], [len(values) for each in keys.values() for values in each.values()]
+    wants the key next.
+
+    What might be something else each time is kept, or the statement would never have its turn: many rows, and rows
+    whose keys are drawn by chance.
+    """
+    holder, rows = transaction.holder, [each.numbers for each in found]
+    wanted = rows, [len(values) if any(rows) else values for each in keys.values() for values in each.values()]
     if not races.asked_for:  # what it gets is a layer of its own, until the next statement of its kind
         holder.forget(transaction.savepoints[-1].locks if transaction.savepoints else 0)
         holder.save()
-        races.asked_for.append(wanted)
-    elif wanted != races.asked_for[-1] and len(races.asked_for) <= GIVEN_BACK_MAX:
-        transaction.tools.locks.release(holder, kept=len(holder.layers) - 1)
-        races.asked_for.append(wanted)
+    elif wanted != races.asked_for and sum(map(len, rows)) <= FEW_ROWS:
+        give_back_keys(transaction, races)
+    races.asked_for = wanted
+
+
+def give_back_keys(transaction: Transaction, races: Races) -> None:
+    """A statement that has got keys from the keeper will want others: it lets go of them, and of its rows."""
+    if races.asked_for:
+        transaction.tools.locks.release(transaction.holder, kept=len(transaction.holder.layers) - 1)
 
 
 async def take_read(transaction: Transaction) -> bool:
@@ -88,7 +94,8 @@ async def _ask(transaction: Transaction, found: Sequence[Changed], keys: Keys, *
     shared = [each for each in found if transaction.stored.find(each.table.oid) is not None]
 
     def wanted() -> list[Want]:
-        wants = [Want(table, WRITING) for table in {each.table.oid for each in shared}]
+        tables = {each.table.oid for each in shared} | {table for table, _, _ in locked.wanted}
+        wants = [Want(table, WRITING) for table in sorted(tables)]
         for (table, strength, wait), numbers in locked.wanted.items():
             wants += rows_wanted(table, strength, numbers, wait)
         for each in shared:

@@ -34,7 +34,7 @@ from query.execution.savepoints import Savepoint, place_of
 from query.execution.sequences import NoValueLeft, Taken
 from query.execution.settling import Changed, Settling, changed
 from query.execution.table_locks import WRITING
-from query.execution.taking import take_changed, take_table
+from query.execution.taking import give_back_keys, take_changed, take_table
 from query.execution.timing import Timing
 from query.execution.tools import Tools
 from query.parameters import Parameters
@@ -288,6 +288,7 @@ class Transaction:
                 self.check_plan(error)
                 other = await take_changed(self, found, settling.keys, races, is_last=is_last)
             except OldPlan:
+                give_back_keys(self, races)
                 self._again(version)
                 raise
             except RowTaken as error:

@@ -43,6 +43,17 @@ def relied_on(planned: Planned, stored: Catalog) -> Iterator[int]:
                 yield oid
 
 
+def reshaped(planned: Planned, stored: Catalog) -> Iterator[int]:
+    """The tables that it drops, or gives other columns: who has begun to change one could not commit behind it."""
+    for oid, now in planned.changes:
+        if isinstance(old := stored.find(oid), Table) and (not isinstance(now, Table) or _shape(now) != _shape(old)):
+            yield oid
+
+
+def _shape(table: Table) -> list[int]:
+    return [column.number for column in table.columns if not column.dropped]
+
+
 async def stop_writers(state: SessionState, transaction: Transaction, table: int, mode: str = MODE) -> None:
     """Lock a table as soon as those are done who have begun to change it; nobody else begins meanwhile."""
     locks = state.tools.locks.tables

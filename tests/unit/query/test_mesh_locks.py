@@ -24,6 +24,7 @@ from tests.unit.query.replicas import Log, Replica
 
 READ = "SELECT n FROM t WHERE id = 1 FOR UPDATE"
 ADD = "UPDATE t SET n = n + 1 WHERE id = "
+UPSERT = "INSERT INTO t VALUES (9, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1"
 NEXT = "SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"
 
 
@@ -193,7 +194,9 @@ async def test_who_inserts_the_same_key_waits(tmp_path: Path, places: Sequence[i
         await do(one, "COMMIT")
 
 
-@pytest.mark.parametrize("locks", ["LOCK t IN SHARE MODE", "ALTER TABLE t ALTER n TYPE numeric"])
+@pytest.mark.parametrize(
+    "locks", ["LOCK t IN SHARE MODE", "ALTER TABLE t ALTER n TYPE numeric", "ALTER TABLE t ADD k int"]
+)
 async def test_a_table_is_locked_behind_its_writers_and_before_new_ones(
     tmp_path: Path, places: Sequence[int], locks: str
 ) -> None:
@@ -212,9 +215,7 @@ async def test_a_table_is_locked_behind_its_writers_and_before_new_ones(
     assert await say(other, "SELECT sum(n)::int FROM t") == [(152,)]
 
 
-@pytest.mark.parametrize(
-    "change", [ADD + "1", "INSERT INTO t VALUES (9, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1"]
-)
+@pytest.mark.parametrize("change", [ADD + "1", UPSERT])
 async def test_all_take_turns_at_one_row_and_nobody_fails(tmp_path: Path, change: str) -> None:
     nodes = await three(tmp_path)
     turns: list[int] = []
@@ -232,6 +233,44 @@ async def test_all_take_turns_at_one_row_and_nobody_fails(tmp_path: Path, change
     assert min(map(turns.count, range(6))) >= 3
     await trio.testing.wait_all_tasks_blocked()
     assert not nodes.ends[0].keeps_any
+
+
+async def test_upserts_of_a_row_that_comes_and_goes_are_in_no_deadlock(tmp_path: Path) -> None:
+    nodes = await three(tmp_path)
+
+    async def work(session: SqlSession) -> None:
+        for text in ("BEGIN", UPSERT, "DELETE FROM t WHERE id = 9 AND n > 1", "COMMIT") * 12:
+            await say(session, text)
+
+    async with trio.open_nursery() as nursery:
+        for node in (0, 1, 2) * 2:
+            nursery.start_soon(work, await nodes.at(node))
+    assert await say(await nodes.at(1), "SELECT n FROM t WHERE id = 9") == []
+
+
+@pytest.mark.parametrize(("text", "then"), [("DROP TABLE t", "42P01"), ("ALTER TABLE t DROP n", "42703")])
+async def test_what_drops_waits_for_writers_and_for_update_for_it(
+    tmp_path: Path, places: Sequence[int], text: str, then: str
+) -> None:
+    nodes = await three(tmp_path)
+    one, other = [await nodes.at(node) for node in places]
+    await do(one, "BEGIN", ADD + "1")
+    await do(other, "BEGIN")
+    async with waiting(other, text):
+        await do(one, "COMMIT")
+    async with waiting(one, READ, then):
+        await do(other, "COMMIT")
+
+
+async def test_an_insert_that_is_planned_anew_keeps_no_key_that_it_does_not_write(tmp_path: Path) -> None:
+    """Else two that have swapped their values of a sequence by then would be in a deadlock."""
+    nodes = await three(tmp_path)
+    one, other = await nodes.at(0), await nodes.at(1)
+    await do(one, "ALTER TABLE t ALTER id SET DEFAULT 4", "BEGIN", "LOCK t", "ALTER TABLE t ALTER id SET DEFAULT 5")
+    await do(other, "BEGIN")
+    async with waiting(other, "INSERT INTO t (n) VALUES (0)"):
+        await do(one, "COMMIT")
+    await do(one, "SET lock_timeout = 1", "INSERT INTO t VALUES (4, 0)")
 
 
 async def test_locks_lapse_with_their_tunnel_and_the_commit_is_refused_then(tmp_path: Path) -> None:

@@ -45,9 +45,7 @@ async def test_a_row_from_another_node_has_a_definition_refused(tmp_path: Path, 
     assert await say(here, "TABLE t") == [(1, 1), (6, 9)]
 
 
-@pytest.mark.parametrize(
-    "definition", ["ALTER TABLE t VALIDATE CONSTRAINT c", "CREATE UNIQUE INDEX ON t (i)", "ALTER TABLE t ADD k int"]
-)
+@pytest.mark.parametrize("definition", ["ALTER TABLE t VALIDATE CONSTRAINT c", "CREATE UNIQUE INDEX ON t (i)"])
 async def test_what_new_rows_cannot_break_lets_them_come(tmp_path: Path, definition: str) -> None:
     one, other = await sessions_at(tmp_path, 2)
     await run(one, f"{SETUP}; ALTER TABLE t ADD CONSTRAINT c CHECK (i > 0) NOT VALID; BEGIN; {definition}")
@@ -108,13 +106,13 @@ async def test_a_cascade_waits_for_a_locked_table(tmp_path: Path) -> None:
     assert await say(locking, "TABLE c") == []
 
 
-async def test_who_has_locked_a_row_meanwhile_may_change_it(tmp_path: Path) -> None:
+async def test_who_has_locked_a_row_before_may_change_it_meanwhile(tmp_path: Path) -> None:
     early, defining, late = await sessions_at(tmp_path, 3)
     await run(early, f"{SETUP}; BEGIN; INSERT INTO t VALUES (2, 2)")
+    await run(late, "BEGIN; SELECT * FROM t FOR UPDATE")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run, defining, BY_THE_ROWS[0])
         await waits(defining)
-        await run(late, "BEGIN; SELECT * FROM t FOR UPDATE")
         await say(early, "COMMIT")
         await run(late, "UPDATE t SET j = 7 WHERE i = 1; COMMIT")
     assert await say(early, "SELECT j FROM t ORDER BY i") == [("7",), ("2",)]

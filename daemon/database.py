@@ -32,7 +32,7 @@ from mesh.errors import ProtocolError
 from mesh.sleep import Sleep
 from query.channel.lease import Lease, new_page
 from query.channel.line import Line
-from query.channel.messages import Age, Awake, Begin, Closed, Message, Passed, Ping, Propose, ReadBarrier
+from query.channel.messages import AboutLocks, Age, Awake, Begin, Closed, Message, Passed, Ping, Propose, ReadBarrier
 from query.store.tables import StoreTables
 
 PACKAGES = Path(__file__).resolve().parents[1]
@@ -226,10 +226,15 @@ class Database:
                 nursery.cancel_scope.cancel()
             return not why
 
+        def pass_on(message: AboutLocks) -> None:
+            self._commits.show()  # who gets a lock reads what its last holder has written
+            if is_current():
+                line.say(message)
+
         async with trio.open_nursery() as nursery:
             nursery.start_soon(line.run)
             nursery.start_soon(watch)
-            nursery.start_soon(self._locks.run, lambda message: line.say(message) if is_current() else None)
+            nursery.start_soon(self._locks.run, pass_on)
             try:
                 await self._listen(line, nursery, is_current)
             except ProtocolError as error:

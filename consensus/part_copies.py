@@ -161,6 +161,12 @@ class PartCopies:
     async def settle(self) -> None:
         """Make all parts last. Raises NoSpace; DiskError if the process has to end."""
         for part in self._parts.values():
+            await self._settle(part)
+
+    async def _settle(self, part: StoredPart) -> None:
+        await trio.to_thread.run_sync(part.settle, limiter=self._threads)
+        part.mind_long_log()
+        if part.is_overdue:
             await trio.to_thread.run_sync(part.settle, limiter=self._threads)
 
     async def _settle_grown(self) -> None:
@@ -169,7 +175,7 @@ class PartCopies:
         for part in self._parts.values():
             if part.is_overdue or (is_time and part.is_grown):
                 self._settle_at = trio.current_time() + SETTLE_EVERY_S
-                await trio.to_thread.run_sync(part.settle, limiter=self._threads)
+                await self._settle(part)
 
     # --- fetching ---------------------------------------------------------------------------------------------
 

@@ -116,6 +116,9 @@ class StoredPart(Part, Protocol):
     def settle(self) -> None:
         """For a thread: have everything that was applied before this call outlast a power cut."""
 
+    def mind_long_log(self) -> None:
+        """Behind a `settle`: be overdue if that has left work which must not be done beside a writer."""
+
     def give(self) -> Callable[[], PartCopy]:
         """What makes a copy as of now, in a thread: it takes long, while entries are applied.
 

@@ -346,6 +346,9 @@ class SqlitePart(Generic[TablesT]):
     def is_overdue(self) -> bool:
         return self._state.is_overdue
 
+    def mind_long_log(self) -> None:
+        self._state.mind_long_log()
+
     def settle(self) -> None:
         applied = self._state.applied
         for _ in range(SETTLE_TRIES):

@@ -273,6 +273,12 @@ class SqliteState:
         it, and nothing be applied meanwhile."""
         return self._logged_pages > self._log_pages_max and not (self._is_changing or self._is_deferred)
 
+    def mind_long_log(self) -> None:
+        """For the writer's thread, behind a `settle`. If that has left a long log to be begun anew, another one is
+        overdue, which cuts it: else the next batch would, and the loop wait a millisecond for each MiB."""
+        if not self._logged_pages and self._log_pages >= SETTLE_PAGES and not self._is_changing:
+            self._logged_pages, self._log_pages_max = self._log_pages, 0
+
     def settle(self) -> None:
         """Make durable, without the group's log, what was applied until now; `durable` says how far that went. For
         any thread."""
@@ -286,9 +292,10 @@ class SqliteState:
                 if settled.is_copied and settled.head.changes == self._changes:
                     if is_alone:
                         shorten_log(self._path, self._key)
+                        self._log_pages = 0
                     self._logged_pages = 0  # the next to write begins the log anew
-            if is_alone:
-                self._log_pages_max = 2 * self._log_pages  # if it is not: somebody still reads of it
+            if is_alone:  # if the log is still there, somebody reads of it
+                self._log_pages_max = max(LOG_PAGES_MAX, 2 * self._log_pages)
 
     def rest(self) -> None:
         """Close the file. Whatever needs it opens it again, in some milliseconds (rule C4)."""

@@ -164,6 +164,9 @@ class Stored:
     def settle(self) -> None:
         replace_file(self._disk, self.name, self._content())
 
+    def mind_long_log(self) -> None:
+        """It has none."""
+
     def give(self) -> Callable[[], Copy]:
         return lambda: Copy(self._content())
 

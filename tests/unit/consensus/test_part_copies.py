@@ -114,6 +114,9 @@ class Tin:
     def settle(self) -> None:
         self.settled += 1
 
+    def mind_long_log(self) -> None:
+        pass
+
     def give(self) -> Callable[[], PartCopy]:
         def make() -> PartCopy:
             self.given.append(Copy(self, self.content))

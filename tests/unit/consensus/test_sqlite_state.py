@@ -266,6 +266,20 @@ def test_a_log_that_is_long_is_begun_anew_when_nobody_writes_for_a_moment(tmp_pa
     assert log.stat().st_size < before / 2, "it goes on where it was"
 
 
+def test_a_long_log_is_cut_by_who_settles_and_not_by_the_next_writer(tmp_path: Path) -> None:
+    state = opened(tmp_path / "state")
+    with state.batch():
+        put(state, 0, bytes(8_000_000))
+    overdue = []
+    for _ in range(3):
+        state.mind_long_log()
+        overdue.append(state.is_overdue)
+        state.settle()
+    assert overdue == [False, True, False], "writers wait for the cut alone"
+    (log,) = state.folder.glob("*-wal")
+    assert log.stat().st_size == 0
+
+
 def test_a_log_that_is_begun_anew_is_not_written_over(tmp_path: Path) -> None:
     """What the system has forgotten of it would have to be read first, by the loop."""
     state = opened(tmp_path / "state")

@@ -164,10 +164,12 @@ class PartCopies:
             await self._settle(part)
 
     async def _settle(self, part: StoredPart) -> None:
-        await trio.to_thread.run_sync(part.settle, limiter=self._threads)
-        part.mind_long_log()
-        if part.is_overdue:
+        for _ in range(2):  # beside the writer, and alone if that has left a log to be cut
             await trio.to_thread.run_sync(part.settle, limiter=self._threads)
+            part.mind_long_log()
+            if not part.is_overdue:
+                return
+        self.look()
 
     async def _settle_grown(self) -> None:
         """Now and then: else what was written would be brought into the file while the loop waits for it."""

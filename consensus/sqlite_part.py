@@ -347,7 +347,8 @@ class SqlitePart(Generic[TablesT]):
         return self._state.is_overdue
 
     def mind_long_log(self) -> None:
-        self._state.mind_long_log()
+        with self._minding():
+            self._state.mind_long_log()
 
     def settle(self) -> None:
         applied = self._state.applied

@@ -92,6 +92,7 @@ class SqliteState:
         """Up to which entry the log may be forgotten."""
         self.generation = 0
         """Another one each time the tables have become what no statement here made them: caches are void then."""
+        self._is_still_read = False  # the log, when it was to be cut
         self._number = _newest(self._disk)  # of the file; 0: there is none yet
         self._path = str(folder / _name(self._number))
         _remove_all_but(self._disk, self._number, and_copies=True)
@@ -276,7 +277,12 @@ class SqliteState:
     def mind_long_log(self) -> None:
         """For the writer's thread, behind a `settle`. If that has left a long log to be begun anew, another one is
         overdue, which cuts it: else the next batch would, and the loop wait a millisecond for each MiB."""
-        if not self._logged_pages and self._log_pages >= SETTLE_PAGES and not self._is_changing:
+        if self._logged_pages or self._log_pages < SETTLE_PAGES or self._is_changing or self._is_deferred:
+            return
+        if self._is_still_read:  # a page more while that lasts, and no batch can begin it anew before the next `settle`
+            self._begin()
+            self._commit()
+        else:
             self._logged_pages, self._log_pages_max = self._log_pages, 0
 
     def settle(self) -> None:
@@ -290,8 +296,8 @@ class SqliteState:
             if settled is not None:
                 self.durable = settled.head.applied
                 if settled.is_copied and settled.head.changes == self._changes:
-                    if is_alone:
-                        shorten_log(self._path, self._key)
+                    self._is_still_read = is_alone and not shorten_log(self._path, self._key)
+                    if is_alone and not self._is_still_read:
                         self._log_pages = 0
                     self._logged_pages = 0  # the next to write begins the log anew
             if is_alone:  # if the log is still there, somebody reads of it

@@ -131,14 +131,14 @@ def _forget_log(path: Path) -> None:
                 os.posix_fadvise(log.fileno(), _LOG_EDGE_BYTES, size, FORGOTTEN)
 
 
-def shorten_log(path: str, key: bytes) -> None:
-    """Give back the disk space of a log that was settled as a whole, unless somebody still reads of it.
+def shorten_log(path: str, key: bytes) -> bool:
+    """Give back the disk space of a log that was settled as a whole; False: somebody still reads of it.
 
     Else the next writer does that when he begins the log anew, and waits 50 ms for it if the log was a long one.
     """
     with told(path), closing(connect(path, key)) as connection:
         connection.set_busy_timeout(0)
-        _log_of(connection, apsw.SQLITE_CHECKPOINT_TRUNCATE)
+        return _log_of(connection, apsw.SQLITE_CHECKPOINT_TRUNCATE) == (0, 0)
 
 
 def open_checked(disk: Disk, path: Path, key: bytes) -> apsw.Connection:

@@ -280,6 +280,24 @@ def test_a_long_log_is_cut_by_who_settles_and_not_by_the_next_writer(tmp_path: P
     assert log.stat().st_size == 0
 
 
+def test_a_long_log_that_a_reader_has_kept_is_not_cut_by_the_next_writer_either(tmp_path: Path) -> None:
+    state = opened(tmp_path / "state")
+    with state.batch():
+        put(state, 0, bytes(8_000_000))
+    with state.view():
+        for _ in range(2):
+            state.settle()
+            state.mind_long_log()
+    with state.batch():
+        put(state, 1, b"")
+    (log,) = state.folder.glob("*-wal")
+    assert log.stat().st_size > 8_000_000
+    for _ in range(2):
+        state.settle()
+        state.mind_long_log()
+    assert log.stat().st_size == 0
+
+
 def test_a_log_that_is_begun_anew_is_not_written_over(tmp_path: Path) -> None:
     """What the system has forgotten of it would have to be read first, by the loop."""
     state = opened(tmp_path / "state")

@@ -56,7 +56,6 @@ CREATE VIEW joined AS SELECT n, v FROM c, renamed;
 ALTER TABLE c ADD v int;
 CREATE VIEW chicken AS SELECT 1 AS a;
 CREATE VIEW egg AS SELECT a FROM chicken;
-CREATE OR REPLACE VIEW chicken AS SELECT a FROM egg;
 CREATE TABLE "../A" ("x;
 y" text);
 CREATE TABLE "../a" (x text);

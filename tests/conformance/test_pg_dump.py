@@ -19,8 +19,7 @@ from tests.conformance.served_sessions import USER, serving_sessions
 from tests.conformance.test_backup import SHOP
 from tests.postgres import Postgres, programs
 
-REFUSED = "CREATE OR REPLACE VIEW chicken AS SELECT a FROM egg;"
-DEFINITIONS = SHOP.replace(REFUSED, "") + Path(__file__).with_name("dumped.sql").read_text()
+DEFINITIONS = SHOP + Path(__file__).with_name("dumped.sql").read_text()
 ROLES = 'CREATE ROLE dump_reader; CREATE ROLE "dump Writer"'
 
 READABLE = """SELECT oid::regclass::text, relkind::text FROM pg_class

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Protocol
 
 import apsw
+import trio
 
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
+
+CATCH_UP_S = 0.5
 
 
 class Access(Protocol):
@@ -65,6 +68,14 @@ class Access(Protocol):
             OutcomeUnknown: It may have been applied, or not (08007).
             UnavailableError: Nothing happened.
         """
+
+
+async def catch_up(access: Access) -> None:
+    """See what is newest, if the others tell it soon. For a login: what was granted or taken away through another node
+    counts at once, and without a majority a client still gets in, to read what this node has."""
+    if not access.is_newest():
+        with trio.move_on_after(CATCH_UP_S), suppress(UnavailableError):
+            await access.read_barrier(deadline=trio.current_time() + CATCH_UP_S)
 
 
 @contextmanager

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Callable
 from contextlib import closing
 from ipaddress import ip_address
 
-import apsw
-
+from query.access import Access, catch_up
 from query.definitions import CATALOG, Role
 from query.pgwire.framing import FatalError
 from query.pgwire.login import Client
@@ -27,12 +25,12 @@ class NodeAccounts:
     """See `query.pgwire.login.Accounts`.
 
     Args:
-        connect: To the tables, where the roles are.
+        access: To the tables, where the roles are.
         password: Of this node, for its owner: it is valid for the superuser as long as that has no other.
     """
 
-    def __init__(self, connect: Callable[[], apsw.Connection], password: str) -> None:
-        self._connect = connect
+    def __init__(self, access: Access, password: str) -> None:
+        self._access = access
         self._owners = str(make_verifier(password, secrets.token_bytes(SALT_BYTES)))
 
     async def trusts(self, client: Client, user: str) -> bool:
@@ -50,7 +48,8 @@ class NodeAccounts:
 
         For a name that is nobody's as much is done, or the time would tell.
         """
-        with closing(self._connect()) as connection:
+        await catch_up(self._access)
+        with closing(self._access.connect()) as connection:
             found = dict(connection.execute(ROLES, (user, OWNER)))
         definition = found.get(user, found.get(OWNER))
         role = CATALOG.decode(definition, Role) if definition is not None else None

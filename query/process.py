@@ -97,7 +97,7 @@ async def _serve(
     ends = TunnelEnds(worker.locks, access, line.say)
     server = PgServer(
         sessions_of(access, worker),
-        NodeAccounts(access.connect, begin.password),
+        NodeAccounts(access, begin.password),
         WireLimits(connections_max=begin.connections_max),
         server_salt=begin.password.encode(),
         tls=_tls(begin.pem) if begin.pem else None,

@@ -9,7 +9,7 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from query.access import Access
+from query.access import Access, catch_up
 from query.catalog_reader import CatalogReader
 from query.errors import SqlError
 from query.execution.connection import Connection
@@ -57,6 +57,7 @@ class Sessions:
             SqlError: 3D000 or 28000, there is no such database, or role, or it may not log in; 42501 or another, for an
                 option, or for want of CONNECT.
         """
+        await catch_up(self.access)
         connection = Connection(self.access.connect())
         catalog = self.catalogs.read(connection.sqlite)
         if catalog.database(database) is None or catalog.role(user) is None:  # made through another node just now?

@@ -31,12 +31,12 @@ from query.channel.line import Line
 from query.channel.messages import Propose
 from query.pgwire.framing import FatalError
 from query.pgwire.login import Client
+from query.store.alone import Alone
 from query.store.catalog import FIRST_OBJECTS
 from query.store.entries import DEFINITIONS_LEVEL, SQL, Reserve
 from query.store.tables import StoreTables, open_store
 from tests.e2e.cluster import wait_until
 from tests.unit.consensus.test_ledger import mesh_of, soon
-from tests.unit.query.test_channel import no_tables
 
 KEY = bytes(range(32))
 FEW_WORDS = (sys.executable, "-m", "tests.unit.query.few_words")
@@ -157,8 +157,8 @@ async def test_who_comes_from_another_machine_knows_the_node_by_its_certificate(
             await node.ask("one", sslrootcert=str(root), **place)
 
 
-async def test_nobody_from_another_machine_speaks_in_clear() -> None:
-    accounts = NodeAccounts(no_tables, "a password")
+async def test_nobody_from_another_machine_speaks_in_clear(tmp_path: Path) -> None:
+    accounts = NodeAccounts(Alone(tmp_path), "a password")
     assert not await accounts.trusts(Client("192.0.2.1", is_encrypted=True), "freecloud")
     assert not await accounts.trusts(Client("::ffff:127.0.0.1"), "freecloud")
     for elsewhere in ("192.0.2.1", "fe80::1%eth0", "::ffff:192.0.2.1"):

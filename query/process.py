@@ -134,6 +134,7 @@ async def _hear(line: Line, access: NodeAccess, server: PgServer, ends: TunnelEn
             seen = server.statistics()
             line.say(Awake(seen.connections, seen.wrong_passwords - told))
             told = seen.wrong_passwords
+            ends.tick()
             now = trio.current_time()
             tidier.look(now - looked_at)  # what a large statement took is given back soon after it
             looked_at = now

@@ -83,6 +83,25 @@ class Holder:
         return step is not None
 
 
+Scope = tuple[int, ...]
+"""Numbers of a table, and of the keys of which a new row of it locks a value."""
+
+
+class Permit(Holder):
+    """Stands for all inserts that another node makes into a table without asking (`locking.permits`)."""
+
+    def __init__(self, scope: Scope, call_back: Callable[[], None]) -> None:
+        super().__init__()
+        self.scope = frozenset(scope)
+        self._call_back: Callable[[], None] | None = call_back
+
+    def call_back(self) -> None:
+        """Have it end soon."""
+        call, self._call_back = self._call_back, None
+        if call is not None:
+            call()
+
+
 class Waiter:
     """Takes a lock for a holder at the moment at which it is let go, before all who came later.
 

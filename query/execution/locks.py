@@ -9,7 +9,7 @@ Source: PostgreSQL 15, section 13.3.2, "Row-Level Locks".
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from itertools import islice
 from typing import TYPE_CHECKING
@@ -19,7 +19,7 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.waiting import Waiting
 from query.errors import SqlError
-from query.execution.holders import Holder, Waiter
+from query.execution.holders import Holder, Permit, Scope, Waiter
 from query.execution.row_numbers import RowNumbers
 from query.execution.table_locks import AGAINST_WRITING, TableLocks
 
@@ -70,6 +70,8 @@ class RowLocks:
         self.tables = TableLocks()
         self.keeper: KeeperElsewhere | None = None
         """Who has to be asked instead of `take`; None: the locks are kept here."""
+        self.permits: list[Permit] = []
+        """That other nodes have from here."""
         self.are_handed_on = False
         """Other nodes ask here, and get rows as they are let go: who only woke up then would never find them free."""
         self.writers: Callable[[int], Iterable[Holder]] = lambda table: ()
@@ -158,6 +160,10 @@ class RowLocks:
             is_last: The transaction ends at once, and nobody needs to be prepared to wait for it.
         """
         if keys and not is_last:
+            if self.permits and (permit := self._call_back(holder, keys.get(UPDATE, ()))) is not None:
+                holder.refused = None
+                self.tables.intend(holder, keys[UPDATE])
+                return permit
             self._keyed.add(holder)
         for strength, rows in keys.items():
             if (other := self.take(holder, rows, strength)) is not None:
@@ -168,6 +174,8 @@ class RowLocks:
     def take_table(self, holder: Holder, table: int, mode: str) -> Holder | None:
         """Lock a table, or tell who has it, or rows of it, in a way that excludes this mode."""
         holder.refused = table, mode
+        if mode in AGAINST_WRITING and (permit := self._call_back(holder, (table,))) is not None:
+            return permit
         with self._lock:
             if mode in AGAINST_WRITING:
                 rows = (each for (whose, _), each in self._holders.items() if whose == table)
@@ -180,6 +188,21 @@ class RowLocks:
             if who is not None:
                 holder.refused_at = who.times_let_go
             return who
+
+    def may_permit(self, scope: Scope) -> bool:
+        """Whether no insert would have to wait. A value that is only referred to is there, and keeps nobody waiting."""
+        with self._lock:
+            has_keys = any((oid, UPDATE) in layer for each in self._keyed for layer in each.layers for oid in scope[1:])
+            return not has_keys and all(map(self.tables.is_open, scope[:1])) and not self.tables.are_intended(scope[1:])
+
+    def _call_back(self, holder: Holder, oids: Collection[int]) -> Permit | None:
+        """Ask for all permits that concern these tables or keys; returns one to wait for."""
+        found = None
+        for permit in self.permits:
+            if not permit.scope.isdisjoint(oids):
+                permit.call_back()
+                found, holder.refused_at = permit, permit.times_let_go
+        return found
 
     def who_has(self, holder: Holder, taken: RowsTaken) -> Holder | None:
         """Who still has, or has again, what was taken."""

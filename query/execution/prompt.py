@@ -64,7 +64,8 @@ class PromptTransaction(Transaction):
         """What `change_few` needs of a change; None: there is more to it."""
         tools = self.tools
         if tools.locks.tables or self.locked:
-            return None
+            keeper = tools.locks.keeper if is_last and change.scope else None
+            return () if keeper is not None and keeper.permits.use(self.holder, change.scope) else None
         if change.concerns_others and not (is_last and change.is_plain and not tools.locks.have_keys):
             return None
         return tools.overlay.few_of(change.read.tables)

@@ -20,6 +20,7 @@ from query.emit.changes import WrittenChange, WrittenConflict
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
 from query.execution.connection import Connection
+from query.execution.holders import Scope
 from query.execution.locks import KEY_SHARE, UPDATE
 from query.execution.overlay import Overlay
 from query.execution.short_reads import ShortReads
@@ -72,6 +73,15 @@ def is_plain(written: WrittenChange, table: Table, catalog: Catalog) -> bool:
         return not any(key.on_delete in CASCADES for key in keys)
     # Not RESTRICT either: the store is content if another row has the key in the end.
     return all(key.on_update == NO_ACTION or written.changed.isdisjoint(key.target_columns) for key in keys)
+
+
+def scope_of(written: WrittenChange, table: Table, catalog: Catalog) -> Scope:
+    """Of the permit that covers a statement; (): none does."""
+    if written.kind != "insert" or written.conflict is not None:
+        return ()
+    indexes = (index.oid for index in catalog.indexes(table.oid) if index.unique)
+    referred = (_referred_key(catalog.table(key.target), key) for key in table.foreign_keys)
+    return table.oid, *(key.oid for key in table.keys), *indexes, *referred
 
 
 class Rules:

@@ -12,7 +12,7 @@ from query.backend import Row
 from query.emit.changes import WrittenChange
 from query.emit.queries import Written
 from query.execution.changed_rows import ChangedRow
-from query.execution.rules import is_plain
+from query.execution.rules import is_plain, scope_of
 from query.execution.settling import strength_of
 from query.execution.short_reads import ShortRead, ShortReads
 
@@ -28,6 +28,7 @@ class SmallChange:
         "concerns_others",
         "is_plain",
         "read",
+        "scope",
         "strength",
         "table",
         "touched",
@@ -40,6 +41,7 @@ class SmallChange:
         """What is not left to the store, if other statements of the transaction follow."""
         self.is_plain = is_plain(written, table, read.stored)
         """All of it can be left to the store."""
+        self.scope = () if read.tables else scope_of(written, table, read.stored)
         self.strength = strength_of(written, table)
         self.touched = written.changed if written.kind == "update" else None
         """The columns that may be others than before; None: any."""

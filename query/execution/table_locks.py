@@ -61,6 +61,20 @@ class TableLocks:
         """Whether it has locked the table so."""
         return mode in self._modes.get(holder, {}).get(table, ())
 
+    def is_open(self, table: int) -> bool:
+        """Whether anybody may begin to change it."""
+        modes = (self._modes[each].get(table, ()) for each in self._lockers)
+        return table not in self._closing.values() and all(map(AGAINST_WRITING.isdisjoint, modes))
+
+    def intend(self, holder: Holder, keys: Iterable[int]) -> None:
+        """It is about to lock values of these: else a long statement that begins anew might meet a permit each time."""
+        for key in keys:
+            self.give(holder, key, WRITING)
+
+    def are_intended(self, keys: Iterable[int]) -> bool:
+        """Whether a transaction that has not ended has said so of one of them."""
+        return any(key in modes for key in keys for modes in self._modes.values())
+
     @contextmanager
     def closing(self, holder: Holder, table: int, writers: Iterable[Holder]) -> Iterator[None]:
         """Within, all but these wait for the holder before they change the table: else its turn might never come."""

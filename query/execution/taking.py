@@ -6,10 +6,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from query.errors import SqlError
-from query.execution.holders import Holder
+from query.execution.holders import Holder, Permit
 from query.execution.locked_rows import NOWAIT
 from query.execution.locks import FEW_ROWS, Keys
 from query.execution.races import Races
+from query.execution.rules import scope_of
 from query.execution.settling import Changed, strength_of
 from query.execution.table_locks import WRITING
 from query.locking.asking import Obtained
@@ -25,6 +26,8 @@ async def take_changed(
     """Lock what a statement changes. Returns whom it waits for before it begins anew; its own holder: nobody."""
     locks, holder = transaction.tools.locks, transaction.holder
     if locks.keeper is not None or transaction.locked.wanted:
+        if is_last and _is_permitted(transaction, found):
+            return None
         if keys or races.asked_for:
             _give_back_unwanted(transaction, found, keys, races)
         obtained = await _ask(transaction, found, keys, is_last=is_last)
@@ -41,6 +44,18 @@ async def take_changed(
     if other is None and keys:
         other = locks.take_keys(holder, keys, is_last=is_last)
     return other
+
+
+def _is_permitted(transaction: Transaction, found: Sequence[Changed]) -> bool:
+    """Whether it only inserts a few rows, and this node has the permit for that."""
+    keeper, stored = transaction.tools.locks.keeper, transaction.stored
+    if keeper is None or len(found) != 1 or transaction.locked.wanted:
+        return False
+    (change,) = found
+    if stored.find(change.table.oid) is None or len(change.outcome.rows) > FEW_ROWS:
+        return False
+    scope = scope_of(change.written, change.table, stored)
+    return bool(scope) and keeper.permits.use(transaction.holder, scope)
 
 
 def _give_back_unwanted(transaction: Transaction, found: Sequence[Changed], keys: Keys, races: Races) -> None:
@@ -83,7 +98,9 @@ async def take_table(transaction: Transaction, table: int, mode: str, *, wait: b
                 continue
         elif (other := locks.take_table(holder, table, mode)) is None:
             return
-        elif wait:
+        elif wait or isinstance(other, Permit):
+            if not wait:  # for the permit alone, not in turn for the table
+                holder.refused = None
             await transaction.wait_for(other)
             continue
         raise SqlError("55P03", f'could not obtain lock on relation "{transaction.catalog.table(table).name}"')

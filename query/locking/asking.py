@@ -15,7 +15,8 @@ from query.errors import SqlError
 from query.execution.holders import Holder
 from query.execution.locks import RowLocks, deadlock
 from query.execution.runner import Runner
-from query.locking.messages import ASKED_BYTES_MAX, LAYERS_MAX, Ask, Granted, LetGo, Want
+from query.locking.messages import ASKED_BYTES_MAX, LAYERS_MAX, Ask, Granted, LetGo, ToKeeper, Want
+from query.locking.permits import PermitsHeld
 
 LAPSES_MAX = 5
 """So often a transaction's question may be lost with its tunnel."""
@@ -39,8 +40,9 @@ class KeeperElsewhere:
         say: To the keeper.
     """
 
-    def __init__(self, locks: RowLocks, say: Callable[[Ask | LetGo], None]) -> None:
+    def __init__(self, locks: RowLocks, say: Callable[[ToKeeper], None]) -> None:
         self._locks, self._say = locks, say
+        self.permits = PermitsHeld(say)
         self._numbers = count(1)
         self._holders: dict[Holder, int] = {}
         self._asked: dict[int, Waiting[Granted | None]] = {}
@@ -105,6 +107,7 @@ class KeeperElsewhere:
 
     def release(self, holder: Holder, kept: int | None) -> None:
         """See `RowLocks.release`."""
+        self.permits.release(holder)
         name = self._holders.pop(holder, None) if kept is None else self._holders.get(holder)
         if name is not None:
             self._say(LetGo(name, _merged(holder), kept and min(kept, LAYERS_MAX), holder.has_committed))

@@ -13,13 +13,14 @@ import trio
 
 from mesh.errors import FreecloudError, ProtocolError
 from query.access import Access
-from query.execution.holders import Holder, Waiter
+from query.execution.holders import Holder, Permit, Waiter
 from query.execution.locked_rows import SKIP_LOCKED
 from query.execution.locks import RowLocks, RowsTaken
 from query.execution.proposing import COMMIT_S
 from query.execution.row_numbers import PAGE
 from query.execution.table_locks import AGAINST_WRITING, MODES
-from query.locking.messages import LAYERS_MAX, Ask, Granted, LetGo, Want
+from query.locking.messages import LAYERS_MAX, Ask, FromKeeper, Granted, LetGo, Want
+from query.locking.permits import PermitsGiven
 from query.store.entries import SQL, Commit
 
 logger = logging.getLogger(__name__)
@@ -37,8 +38,9 @@ class Keeper:
         say: To the other one.
     """
 
-    def __init__(self, locks: RowLocks, access: Access, say: Callable[[Granted], None]) -> None:
+    def __init__(self, locks: RowLocks, access: Access, say: Callable[[FromKeeper], None]) -> None:
         self._locks, self._access, self._say = locks, access, say
+        self.permits = PermitsGiven(locks, say)
         self.holders: dict[int, Holder] = {}
         self._requests: dict[int, _Request] = {}  # the last one of each
 
@@ -72,6 +74,7 @@ class Keeper:
             request.end()
         for holder in self.holders.values():
             self._locks.release(holder)
+        self.permits.end()
 
 
 def _is_sound(want: Want) -> bool:
@@ -100,7 +103,8 @@ class _Request:
         """Take what can be had; returns whom to wait for."""
         for want in self._ask.wants[self._count :]:
             if (other := self._take(want)) is not None:
-                return other if self._ask.waits and not want.wait else None
+                waits = isinstance(other, Permit) if want.wait else self._ask.waits  # a permit is nobody's lock
+                return other if waits else None
             self._count += 1
         return None
 

@@ -99,3 +99,25 @@ class LetGo:
     merged: int
     kept: int | None
     has_committed: bool
+
+
+@LOCKS.message("locks.wants-permit")
+@dataclass(frozen=True, slots=True)
+class WantsPermit:
+    """A node asks for a permit (`permits`), or gives it back."""
+
+    scope: tuple[int, ...]
+    wants: bool
+
+
+@LOCKS.message("locks.permitted")
+@dataclass(frozen=True, slots=True)
+class Permitted:
+    """The keeper gives a permit, or calls it back."""
+
+    scope: tuple[int, ...]
+    holds: bool
+
+
+ToKeeper = Ask | LetGo | WantsPermit
+FromKeeper = Granted | Permitted

@@ -12,7 +12,7 @@ from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed
 from query.execution.locks import RowLocks
 from query.locking.asking import KeeperElsewhere
 from query.locking.keeper import Keeper
-from query.locking.messages import LOCKS, Ask, Granted, LetGo
+from query.locking.messages import LOCKS, FromKeeper, Granted, Permitted, ToKeeper, WantsPermit
 
 logger = logging.getLogger(__name__)
 
@@ -36,7 +36,12 @@ class TunnelEnds:
     @property
     def keeps_any(self) -> bool:
         """Whether another node's transaction has locks here: the process has to stay."""
-        return any(keeper.holders for keeper in self._keepers.values())
+        return any(keeper.holders or keeper.permits for keeper in self._keepers.values())
+
+    def tick(self) -> None:
+        """To be called every few seconds."""
+        if self._locks.keeper is not None:
+            self._locks.keeper.permits.tick()
 
     def take(self, message: AboutLocks) -> None:
         """What the daemon says."""
@@ -59,16 +64,24 @@ class TunnelEnds:
         locks.are_handed_on = bool(self._keepers)
 
     def _hear(self, tunnel: int, payload: bytes) -> None:
-        if tunnel == self._to_keeper and self._locks.keeper is not None:
-            self._locks.keeper.take(LOCKS.decode(payload, Granted))
-            return
         said: object = LOCKS.decode(payload)
-        if not isinstance(said, Ask | LetGo):
+        if tunnel == self._to_keeper and self._locks.keeper is not None:
+            if isinstance(said, Granted):
+                self._locks.keeper.take(said)
+            elif isinstance(said, Permitted):
+                self._locks.keeper.permits.take(said)
+            else:
+                raise ProtocolError("a question came from the keeper")
+            return
+        if not isinstance(said, ToKeeper):
             raise ProtocolError("an answer came where nothing was asked")
         if tunnel not in self._keepers:
             self._keepers[tunnel] = Keeper(self._locks, self._access, partial(self._pass, tunnel))
         self.heard += 1
-        self._keepers[tunnel].take(said)
+        if isinstance(said, WantsPermit):
+            self._keepers[tunnel].permits.take(said)
+        else:
+            self._keepers[tunnel].take(said)
 
-    def _pass(self, tunnel: int, said: Ask | LetGo | Granted) -> None:
+    def _pass(self, tunnel: int, said: ToKeeper | FromKeeper) -> None:
         self._say(Passed(tunnel, LOCKS.encode(said)))

@@ -1,0 +1,102 @@
+"""A permit lets a node insert into a table without asking the keeper, by statements that are transactions of their own.
+
+It is given while nobody has what such an insert would wait for: the table, or a value of one of its keys, or of a key
+that it refers to. Whoever wants one of these waits until the permit is back, behind the inserts that are under way.
+Those wait for no lock, so a permit is part of no cycle.
+
+Source: Franklin, Carey, Livny, "Transactional Client-Server Cache Consistency" (TODS 22, 1997): callback locking.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+
+from query.execution.holders import Holder, Permit, Scope
+from query.execution.locks import RowLocks
+from query.locking.messages import Permitted, WantsPermit
+
+STREAM = 16
+"""With so many inserts between two ticks a node asks, once: a permit costs the next who locks a round trip."""
+
+PERMITS_MAX = 256
+"""Of one node."""
+
+
+class PermitsHeld:
+    """Those of a node that does not lead, for as long as one tunnel lasts."""
+
+    def __init__(self, say: Callable[[WantsPermit], None]) -> None:
+        self._say = say
+        self._held: set[Scope] = set()
+        self._returning: set[Scope] = set()
+        self._under_way: dict[Holder, Scope] = {}
+        self._inserts = Counter[Scope]()  # since the last tick
+
+    def use(self, holder: Holder, scope: Scope) -> bool:
+        """Whether this transaction may insert without asking. Nothing may follow then but its commit."""
+        self._inserts[scope] += 1
+        if scope in self._held:
+            self._under_way[holder] = scope
+            return True
+        if self._inserts[scope] == STREAM:
+            self._say(WantsPermit(scope, True))
+        return False
+
+    def release(self, holder: Holder) -> None:
+        """Its transaction has ended."""
+        if (scope := self._under_way.pop(holder, ())) in self._returning:
+            self._give_back(scope)
+
+    def take(self, said: Permitted) -> None:
+        """One is given, or called back; that may cross its return."""
+        if said.holds:
+            self._held.add(said.scope)
+        elif said.scope in self._held:
+            self._give_back(said.scope)
+
+    def tick(self) -> None:
+        """Some seconds have passed: those that were hardly used go back."""
+        for scope in [each for each in self._held if self._inserts[each] < STREAM]:
+            self._give_back(scope)
+        self._inserts.clear()
+
+    def _give_back(self, scope: Scope) -> None:
+        self._held.discard(scope)
+        if scope in self._under_way.values():
+            self._returning.add(scope)
+        else:
+            self._returning.discard(scope)
+            self._say(WantsPermit(scope, False))
+
+
+class PermitsGiven:
+    """The same at the keeper."""
+
+    def __init__(self, locks: RowLocks, say: Callable[[Permitted], None]) -> None:
+        self._locks, self._say = locks, say
+        self._given: dict[Scope, Permit] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._given)
+
+    def take(self, said: WantsPermit) -> None:
+        """One is asked for, or comes back. A refusal is not told: nobody waits for it."""
+        scope = said.scope
+        if not said.wants:
+            self._end(scope)
+        elif scope not in self._given and len(self._given) < PERMITS_MAX and self._locks.may_permit(scope):
+            permit = self._given[scope] = Permit(scope, partial(self._say, Permitted(scope, False)))
+            self._locks.permits.append(permit)
+            self._say(Permitted(scope, True))
+
+    def end(self) -> None:
+        """The tunnel is gone."""
+        for scope in list(self._given):
+            self._end(scope)
+
+    def _end(self, scope: Scope) -> None:
+        if (permit := self._given.pop(scope, None)) is not None:
+            self._locks.permits.remove(permit)
+            self._locks.release(permit)

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
 
-import trio
-
 
 class Holder:
     """A transaction, as far as others wait for it."""
@@ -19,8 +17,6 @@ class Holder:
     """How often it has asked a keeper that was lost before it answered."""
 
     def __init__(self) -> None:
-        self.ended: trio.Event | None = None
-        """Set when it has ended, if somebody waits for that."""
         self.layers: list[dict[tuple[int, int], AbstractSet[int]]] = [{}]
         """Its rows, by their table and the lock's strength; those behind a savepoint are a layer of their own."""
         self.noted: list[tuple[tuple[int, int], int]] = []
@@ -36,7 +32,7 @@ class Holder:
         """What that was of the one who has refused this one last: whoever has let go since is not waited for."""
         self.waits_for: Holder | None = None
         self.waiting: list[Callable[[], None]] = []
-        """Whoever has no task, and is called when it has ended."""
+        """Called when it has let go."""
 
     def save(self) -> int:
         """What `RowLocks.release` is to keep, to come back to this moment."""

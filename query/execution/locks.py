@@ -228,15 +228,20 @@ class RowLocks:
         if self.are_handed_on and holder.refused is not None:
             await self._wait_in_turn(holder, *holder.refused)
             return
-        if holder.is_waited_for(other):
+        ended = trio.Event()
+
+        def wake() -> None:
+            holder.waits_for = None  # now: the other one may want something of this one before this task runs
+            ended.set()
+
+        if not self.call_when_ended(holder, other, wake):
             raise deadlock()
-        holder.waits_for = other
-        if other.ended is None:
-            other.ended = trio.Event()
         try:
-            await other.ended.wait()
+            await ended.wait()
         finally:
-            holder.waits_for = None
+            if not ended.is_set():
+                holder.waits_for = None
+                other.waiting.remove(wake)
 
     async def _wait_in_turn(self, holder: Holder, what: Rows | int, how: int | str) -> None:
         def attempt() -> Holder | None:
@@ -279,9 +284,6 @@ class RowLocks:
                 self.tables.release(holder)
             else:
                 self.tables.go_back(holder)
-        if holder.ended is not None:
-            holder.ended.set()
-            holder.ended = None
         if holder.waiting:
             waiting, holder.waiting = holder.waiting, []
             for call in waiting:

@@ -15,6 +15,8 @@ import trio
 from query.backend import Row
 from query.channel.messages import Closed, KeeperAt, Passed
 from query.errors import SqlError
+from query.execution.holders import Holder
+from query.execution.locks import UPDATE, RowLocks
 from query.locking.messages import LAYERS_MAX, LOCKS, Ask, Granted, LetGo, Want
 from query.locking.tunnels import TunnelEnds
 from query.session.session import SqlSession
@@ -297,3 +299,14 @@ async def test_what_no_node_says_ends_its_tunnel(tmp_path: Path) -> None:
     for payload in (b"?", *map(LOCKS.encode, (*asks, Granted(1, 1), LetGo(1, 0, LAYERS_MAX + 1, False)))):
         nodes.ends[0].take(Passed(1, payload))
         assert nodes.said.pop() == Closed(1)
+
+
+async def test_who_gives_a_key_back_and_at_once_wants_a_row_of_its_waiter_is_in_no_deadlock() -> None:
+    """Both messages of another node's upsert may come in one turn of the loop."""
+    locks, one, other = RowLocks(), Holder(), Holder()
+    assert [locks.take_keys(each, {UPDATE: {2: {7}}}, is_last=False) for each in (one, other)] == [None, one]
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(locks.wait, other, one)
+        await trio.testing.wait_all_tasks_blocked()
+        locks.release(one, kept=0)
+        assert not one.is_waited_for(other)

@@ -11,6 +11,8 @@ class Holder:
 
     refused: tuple[Mapping[int, AbstractSet[int]], int] | tuple[int, str] | None = None
     """What it was refused last: rows and a strength, or a table and a mode. None: keys, which are not handed on."""
+    in_the_way: tuple[object, Mapping[Holder, int]] | None = None
+    """`refused`, when that was a table; and all who had it, with their `times_let_go`."""
     merged: int | None = None
     """The lowest layer that others were merged into since the keeper was last told."""
     lapses = 0
@@ -75,8 +77,27 @@ class Holder:
         """Whether the other one waits for this one, or for somebody who does."""
         step: Holder | None = other
         while step is not None and step is not self:
+            if step.in_the_way is not None:
+                return self._is_reached(step)
             step = step.waits_for
         return step is not None
+
+    def _is_reached(self, first: Holder) -> bool:
+        seen, left = {first}, [first]
+        while left:
+            new = left.pop().awaited() - seen
+            seen |= new
+            left += new
+        return self in seen
+
+    def awaited(self) -> set[Holder]:
+        """All that have to let go before it goes on. Of those who share a row only one counts, as in PostgreSQL."""
+        first, others = self.waits_for, self.in_the_way  # once: a statement's thread may ask
+        if first is None:
+            return set()
+        if others is None or others[0] is not self.refused:
+            return {first}
+        return {first, *(each for each, times in others[1].items() if each.times_let_go == times)}
 
 
 Scope = tuple[int, ...]

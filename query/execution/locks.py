@@ -21,7 +21,7 @@ from mesh.waiting import Waiting
 from query.errors import SqlError
 from query.execution.holders import Holder, Permit, Scope, Waiter
 from query.execution.row_numbers import RowNumbers
-from query.execution.table_locks import AGAINST_WRITING, TableLocks
+from query.execution.table_locks import AGAINST_WRITING, TableLocks, has_rows_of
 
 if TYPE_CHECKING:
     from query.locking.asking import KeeperElsewhere
@@ -177,17 +177,20 @@ class RowLocks:
         if mode in AGAINST_WRITING and (permit := self._call_back(holder, (table,))) is not None:
             return permit
         with self._lock:
-            if mode in AGAINST_WRITING:
-                rows = (each for (whose, _), each in self._holders.items() if whose == table)
-                holders = [*(other for each in rows for other in each), *self._large]
-                for other in holders:
-                    if other is not holder and any(key[0] == table for layer in other.layers for key in layer):
-                        holder.refused_at = other.times_let_go
-                        return other
-            who = self.tables.take(holder, table, mode)
-            if who is not None:
-                holder.refused_at = who.times_let_go
+            others = self._with_rows_of(table, holder) if mode in AGAINST_WRITING else []
+            who = others[0] if others else self.tables.take(holder, table, mode)
+            if who is None:
+                holder.in_the_way = None
+                return None
+            others += self.tables.against(holder, table, mode)
+            who = next(filter(holder.is_waited_for, others), who)  # a cycle is not to hide behind somebody who is idle
+            holder.in_the_way = holder.refused, {each: each.times_let_go for each in others}
+            holder.refused_at = who.times_let_go
             return who
+
+    def _with_rows_of(self, table: int, but: Holder) -> list[Holder]:
+        noted = (other for (whose, _), each in self._holders.items() if whose == table for other in each)
+        return [each for each in dict.fromkeys(noted) | self._large if each is not but and has_rows_of(each, table)]
 
     def may_permit(self, scope: Scope) -> bool:
         """Whether no insert would have to wait. A value that is only referred to is there, and keeps nobody waiting."""

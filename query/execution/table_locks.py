@@ -92,11 +92,16 @@ class TableLocks:
             for other, closed in self._closing.items():
                 if closed == table and other is not holder:
                     return other
-        for other, tables in self._modes.items():
+        who = next(self.against(holder, table, mode), None)
+        if who is None:
+            self.give(holder, table, mode)
+        return who
+
+    def against(self, holder: Holder, table: int, mode: str) -> Iterator[Holder]:
+        """All others who have the table in a mode that excludes this one."""
+        for other, tables in list(self._modes.items()):  # a statement's thread may ask while the loop adds one
             if other is not holder and not EXCLUDED[mode].isdisjoint(tables.get(table, ())):
-                return other
-        self.give(holder, table, mode)
-        return None
+                yield other
 
     def give(self, holder: Holder, table: int, mode: str) -> None:
         """It has the table, whoever else has."""

@@ -310,3 +310,19 @@ async def test_who_gives_a_key_back_and_at_once_wants_a_row_of_its_waiter_is_in_
         await trio.testing.wait_all_tasks_blocked()
         locks.release(one, kept=0)
         assert not one.is_waited_for(other)
+
+
+@pytest.mark.parametrize("is_lock_first", [True, False])
+async def test_a_cycle_through_a_table_is_seen_though_its_first_writer_is_idle(
+    tmp_path: Path, places: Sequence[int], is_lock_first: bool
+) -> None:
+    nodes = await three(tmp_path)
+    locker, writer, idle = [await nodes.at(node) for node in (*places, 0)]
+    await do(idle, "CREATE TABLE u AS SELECT 1 AS n", "BEGIN", ADD + "1")
+    await do(writer, "SET lock_timeout = '2s'", "BEGIN", ADD + "2")
+    await do(locker, "SET lock_timeout = '2s'", "BEGIN", "DELETE FROM u")
+    steps = [(locker, "LOCK t"), (writer, "DELETE FROM u")]
+    first, last = steps if is_lock_first else steps[::-1]
+    async with waiting(*first):
+        assert await refusal(*last) == "40P01"
+        await do(idle, "COMMIT")

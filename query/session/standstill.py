@@ -54,16 +54,18 @@ def _shape(table: Table) -> list[int]:
     return [column.number for column in table.columns if not column.dropped]
 
 
-async def stop_writers(state: SessionState, transaction: Transaction, table: int, mode: str = MODE) -> None:
+async def stop_writers(
+    state: SessionState, transaction: Transaction, table: int, mode: str = MODE, *, wait: bool = True
+) -> None:
     """Lock a table as soon as those are done who have begun to change it; nobody else begins meanwhile."""
     locks = state.tools.locks.tables
     if locks.has(transaction.holder, table, mode):
         return
     if locks.are_elsewhere:  # the keeper does all that follows
-        await take_table(transaction, table, mode)
+        await take_table(transaction, table, mode, wait=wait)
         return
     with locks.closing(transaction.holder, table, writers(state.shared.known, table)):
-        await take_table(transaction, table, mode)
+        await take_table(transaction, table, mode, wait=wait)
     if any(each.state.is_active for each in state.shared.known.values() if each.state is not state):
         with harmless("the table could not be locked"):  # an empty entry, behind commits that are on their way
             await state.shared.access.propose(SQL.encode(Commit((), ())), deadline=trio.current_time() + COMMIT_S)

@@ -90,8 +90,8 @@ async def lock(state: SessionState, statement: commands.Lock) -> Execution:
         privileges = TO_LOCK.get(statement.mode, "wdD")
         if not any(may(draft.catalog, draft.context.role, table, letter) for letter in privileges):
             raise SqlError("42501", f"permission denied for table {table.name}")
-        if statement.mode in AGAINST_WRITING and not statement.nowait:
-            await stop_writers(state, transaction, table.oid, statement.mode)
+        if statement.mode in AGAINST_WRITING:
+            await stop_writers(state, transaction, table.oid, statement.mode, wait=not statement.nowait)
         await take_table(transaction, table.oid, statement.mode, wait=not statement.nowait)
         if statement.mode not in OTHERS_MAY_WRITE:
             transaction.lock([table.oid])

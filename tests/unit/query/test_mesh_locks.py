@@ -326,3 +326,11 @@ async def test_a_cycle_through_a_table_is_seen_though_its_first_writer_is_idle(
     async with waiting(*first):
         assert await refusal(*last) == "40P01"
         await do(idle, "COMMIT")
+
+
+async def test_nowait_meets_who_has_only_inserted(tmp_path: Path) -> None:
+    nodes = await three(tmp_path)
+    one, other = await nodes.at(0), await nodes.at(0)
+    await do(one, "BEGIN", "INSERT INTO t VALUES (4, 40)")
+    await do(other, "BEGIN")
+    assert await refusal(other, "LOCK t NOWAIT") == "55P03"

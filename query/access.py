@@ -12,6 +12,7 @@ import trio
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
 
 CATCH_UP_S = 0.5
+NEWEST_S = 10.0
 
 
 class Access(Protocol):
@@ -68,6 +69,12 @@ class Access(Protocol):
             OutcomeUnknown: It may have been applied, or not (08007).
             UnavailableError: Nothing happened.
         """
+
+
+async def see_newest(access: Access) -> None:
+    """Have new read transactions see all that was acknowledged anywhere. Raises as `Access.read_barrier`."""
+    if not access.is_newest():
+        await access.read_barrier(deadline=trio.current_time() + NEWEST_S)
 
 
 async def catch_up(access: Access) -> None:

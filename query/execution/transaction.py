@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from dataclasses import field
 from functools import partial
 
+from query.access import see_newest
 from query.backend import Row
 from query.bind.locking import STRENGTHS
 from query.catalog import Catalog
@@ -381,6 +382,8 @@ class Transaction:
             SqlError: 40001 if others were quicker; a rule that the store has found broken.
         """
         try:
+            if self.timing.put_off:  # what they refer to may have come since the last statement
+                await see_newest(self.tools.access)
             if self._direct is not None and len(self._direct.outcome.rows) <= FEW_ROWS:
                 rows = self._rows()
             else:

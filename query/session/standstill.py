@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from query.access import harmless
+from query.access import harmless, see_newest
 from query.backend import Standing
 from query.catalog import Catalog
 from query.defining.planned import Planned, Verify
@@ -69,6 +69,8 @@ async def stop_writers(
     if any(each.state.is_active for each in state.shared.known.values() if each.state is not state):
         with harmless("the table could not be locked"):  # an empty entry, behind commits that are on their way
             await state.shared.access.propose(SQL.encode(Commit((), ())), deadline=trio.current_time() + COMMIT_S)
+    else:  # an insert that was answered meanwhile may not be shown yet (decisions/deferred-commits.md)
+        await see_newest(state.shared.access)
 
 
 def writers(sessions: Mapping[int, SqlSession], table: int) -> Iterator[Holder]:

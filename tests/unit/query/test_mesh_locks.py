@@ -334,3 +334,23 @@ async def test_nowait_meets_who_has_only_inserted(tmp_path: Path) -> None:
     await do(one, "BEGIN", "INSERT INTO t VALUES (4, 40)")
     await do(other, "BEGIN")
     assert await refusal(other, "LOCK t NOWAIT") == "55P03"
+
+
+async def test_a_deferred_reference_finds_a_row_that_came_behind_the_last_statement(tmp_path: Path) -> None:
+    nodes = await three(tmp_path)
+    one, other = await nodes.at(0), await nodes.at(1)
+    await do(other, "CREATE TABLE c (t int REFERENCES t INITIALLY DEFERRED)", "BEGIN", "INSERT INTO c VALUES (4)")
+    await do(one, "INSERT INTO t VALUES (4, 40)")
+    assert await refusal(other, "COMMIT") == ""
+
+
+async def test_who_has_got_a_table_sees_what_was_answered_meanwhile_and_not_shown(tmp_path: Path) -> None:
+    nodes = await three(tmp_path)
+    one, other, unseen = [await nodes.at(node) for node in (0, 0, 1)]
+    nodes.cut_off(1)
+    await do(one, "BEGIN", ADD + "1")
+    await do(other, "BEGIN")
+    async with waiting(other, "LOCK t"):
+        await do(unseen, "INSERT INTO t VALUES (4, 40)")
+        await do(one, "ROLLBACK")
+    await do(other, ADD + "4", "COMMIT")

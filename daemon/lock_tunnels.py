@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import count
+from math import inf
 
 import trio
 
@@ -57,10 +58,13 @@ class _End:
         self.scope = trio.CancelScope()
         self.is_known = False
         """To the process."""
+        self.first_said_at = inf
         self._unsent = bytearray()
         self._has_unsent = trio.Event()
 
     def put(self, said: bytes) -> None:
+        if self.first_said_at == inf:
+            self.first_said_at = trio.current_time()
         if len(self._unsent) > UNSENT_BYTES_MAX:
             self.scope.cancel()
         else:
@@ -144,6 +148,10 @@ class LockTunnels:
                     say(KeeperAt(end.number))
                 pause_s, has_failed = FIRST_PAUSE_S, False
                 await self._carry(end, tunnel)
+            if not end.is_known and trio.current_time() - end.first_said_at > HAND_OVER_S / 2:
+                logger.info("locks hold within this node alone for now: the leader's process does not answer")
+                say(KeeperAt(0))
+                pause_s, has_failed = LAST_PAUSE_S, True
 
     async def _serve(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         if self._ledger.leader != self._me:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from math import inf
 from pathlib import Path
 
+import pytest
 import trio
 
 from daemon.lock_tunnels import LockTunnels
@@ -54,4 +55,19 @@ async def test_a_node_keeps_its_own_locks_for_as_long_as_the_leader_knows_no_suc
         assert [await asker.receive(), await asker.receive()] == [KeeperAt(1), KeeperAt(0)]
         tunnels_of(leader)
         assert await asker.receive() != KeeperAt(0)
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_node_keeps_its_own_locks_while_the_leader_cannot_start_its_process(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("daemon.lock_tunnels.HAND_OVER_S", 0.1)
+    async with mesh_of(tmp_path, 2, voters=1) as mesh, trio.open_nursery() as nursery:
+        leader, observer = mesh.members
+        await observer.ledger.read_barrier(deadline=soon())
+        tunnels_of(leader)
+        asker = process_at(asking := tunnels_of(observer), nursery)
+        assert await asker.receive() == KeeperAt(1)
+        asking.take(Passed(1, b"may I"))
+        assert await asker.receive() == KeeperAt(0)
         nursery.cancel_scope.cancel()

@@ -15,6 +15,8 @@ class Holder:
     """`refused`, when that was a table; and all who had it, with their `times_let_go`."""
     merged: int | None = None
     """The lowest layer that others were merged into since the keeper was last told."""
+    keys_got = 0
+    """How many values of keys a keeper has granted it."""
     lapses = 0
     """How often it has asked a keeper that was lost before it answered."""
 

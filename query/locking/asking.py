@@ -18,6 +18,9 @@ from query.execution.runner import Runner
 from query.locking.messages import ASKED_BYTES_MAX, LAYERS_MAX, Ask, Granted, LetGo, ToKeeper, Want
 from query.locking.permits import PermitsHeld
 
+KEYS_HELD_MAX = 100_000
+"""With so many values of keys a transaction locks no more: the keeper's memory is that of all the leader's clients."""
+
 LAPSES_MAX = 5
 """So often a transaction's question may be lost with its tunnel."""
 
@@ -55,6 +58,8 @@ class KeeperElsewhere:
         Raises:
             SqlError: 40P01; 40001, no keeper stays; as `Runner.wait_lock`.
         """
+        if holder.keys_got >= KEYS_HELD_MAX:
+            wants = (want for want in wants if not want.is_key)
         left = new = [want for want in wants if not self._has(holder, want)]
         waits, times_let_go = False, holder.times_let_go
         while left:
@@ -103,6 +108,7 @@ class KeeperElsewhere:
         if want.mode:
             self._locks.tables.give(holder, want.oid, want.mode)
         else:
+            holder.keys_got += len(want.numbers) if want.is_key else 0
             self._locks.give(holder, want.rows(), want.strength, are_keys=want.is_key and not is_last)
 
     def release(self, holder: Holder, kept: int | None) -> None:

@@ -354,3 +354,14 @@ async def test_who_has_got_a_table_sees_what_was_answered_meanwhile_and_not_show
         await do(unseen, "INSERT INTO t VALUES (4, 40)")
         await do(one, "ROLLBACK")
     await do(other, ADD + "4", "COMMIT")
+
+
+async def test_a_transaction_locks_only_so_many_keys_at_the_keeper(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("query.locking.asking.KEYS_HELD_MAX", 2)
+    nodes = await three(tmp_path)
+    await do(one := await nodes.at(1), "BEGIN", "INSERT INTO t VALUES (4, 0), (5, 0)")
+    nodes.said.clear()
+    await do(one, "INSERT INTO t VALUES (6, 0)")
+    assert not nodes.said

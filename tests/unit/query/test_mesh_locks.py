@@ -28,6 +28,12 @@ READ = "SELECT n FROM t WHERE id = 1 FOR UPDATE"
 ADD = "UPDATE t SET n = n + 1 WHERE id = "
 UPSERT = "INSERT INTO t VALUES (9, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1"
 NEXT = "SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"
+DANGLING = (
+    "CREATE TABLE c (t int)",
+    "ALTER TABLE c ADD FOREIGN KEY (t) REFERENCES t INITIALLY DEFERRED NOT VALID",  # so its session looks at it, too
+    "BEGIN",
+    "INSERT INTO c VALUES (4)",
+)
 
 
 class Nodes:
@@ -339,7 +345,7 @@ async def test_nowait_meets_who_has_only_inserted(tmp_path: Path) -> None:
 async def test_a_deferred_reference_finds_a_row_that_came_behind_the_last_statement(tmp_path: Path) -> None:
     nodes = await three(tmp_path)
     one, other = await nodes.at(0), await nodes.at(1)
-    await do(other, "CREATE TABLE c (t int REFERENCES t INITIALLY DEFERRED)", "BEGIN", "INSERT INTO c VALUES (4)")
+    await do(other, *DANGLING)
     await do(one, "INSERT INTO t VALUES (4, 40)")
     assert await refusal(other, "COMMIT") == ""
 

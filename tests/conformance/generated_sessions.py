@@ -1,6 +1,6 @@
 """Generated sessions, of definitions and changes in and out of transactions, with PostgreSQL as their judge.
 
-python -m tests.conformance.generated_sessions [--seed 1] [--count 100] [--postgres CONNINFO]
+python -m tests.conformance.generated_sessions [--seed 1] [--count 100] [--postgres CONNINFO] [--worker HOW]
 
 Each statement has to end alike in both: SQLSTATE, or tag and rows. All tables and views have to hold the same, for the
 session and at a second node. A session that differs is cut down until nothing can be left out, and printed as a
@@ -22,6 +22,7 @@ from tempfile import TemporaryDirectory
 from weakref import WeakKeyDictionary
 
 import psycopg
+import pytest
 import trio
 from psycopg import Connection
 from psycopg.pq import TransactionStatus
@@ -30,6 +31,7 @@ from psycopg.pq.abc import PGresult
 from tests.conformance.generated_statements import COUNTED, ELSEWHERE, LOOK, Relation, Statements
 from tests.conformance.served_sessions import USER, serving_twins
 from tests.postgres import asked_database
+from tests.unit.query.worker_within import hand_over_all
 
 STATEMENTS = 70
 FAILURES_KEPT = {"23": 0.4, "21": 1.0, "22": 0.2, "2B": 0.3}
@@ -286,9 +288,12 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1, help="the first")
     parser.add_argument("--count", type=int, default=100, help="of sessions")
     parser.add_argument("--postgres", help="a server that is running; else one is started")
+    parser.add_argument("--worker", choices=("holds", "to-and-fro"), help="it executes all that may leave")
     told = parser.parse_args()
     counts, wrong = Counter[str](), 0
-    with asked_database(told.postgres) as server:
+    with asked_database(told.postgres) as server, pytest.MonkeyPatch.context() as monkeypatch:
+        if told.worker:
+            hand_over_all(monkeypatch, to_and_fro=told.worker == "to-and-fro")
         for script in search(server, range(told.seed, told.seed + told.count), counts):
             print(script, flush=True)
             wrong += 1

@@ -32,3 +32,4 @@ class Terms:
     locked: bytes  # see `LockedRows.packed`
     deferred: tuple[tuple[int, bool], ...]  # see `Timing.said`
     found_free: tuple[str, ...]  # see `Timing`
+    put_off: bytes  # see `Timing.packed`

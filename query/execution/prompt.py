@@ -178,7 +178,7 @@ class PromptTransaction(Transaction):
     def can_move(self) -> bool:
         """Whether it sees what all see, but for rows that it has changed; and is not amid a COPY."""
         is_usual = self.isolation == READ_COMMITTED and not self._objects and self.timing.ahead is None
-        return is_usual and not self.timing.put_off and self.tools.overlay.has_only_rows
+        return is_usual and self.tools.overlay.has_only_rows
 
     async def hand_over(self, version: int) -> tuple[list[MovedRow], Terms]:
         """What somebody needs to go on with it who has its rows up to this version. Raises 57014 if cancelled."""
@@ -187,7 +187,7 @@ class PromptTransaction(Transaction):
         rows = await self.tools.runner.run_between(find, is_long=not overlay.has_few_rows)
         entries = tuple((table.oid, self.stored.entry_of(table.oid)) for table in overlay.tables)
         reads, locked = tuple(self._reads.items()), self.locked.packed()
-        return rows, Terms(overlay.extent, entries, reads, locked, timing.said, tuple(timing.found_free))
+        return rows, Terms(overlay.extent, entries, reads, locked, timing.said, tuple(timing.found_free), timing.packed())
 
     async def take_over(self, version: int, rows: Sequence[MovedRow], terms: Terms, newest: Catalog) -> None:
         """Go on with what `hand_over` has given in another process. If this fails it can be done again.
@@ -214,3 +214,4 @@ class PromptTransaction(Transaction):
         for oid, deferred in terms.deferred:
             self.timing.set([oid] if oid else None, deferred=deferred)
         self.timing.found_free = set(terms.found_free)
+        self.timing.take_over(terms.put_off)

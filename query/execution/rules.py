@@ -250,7 +250,9 @@ class Rules:
 
     def _put_off(self, table: Table, key: Key | ForeignKey, values: Iterable[Row], *, is_left: bool = False) -> None:
         if self._catalog.schema_of(table).name == PG_TEMP or key.oid in table.not_valid:
-            self._timing.put_off.setdefault((key.oid, is_left), {}).update(dict.fromkeys(values))
+            noted = self._timing.put_off.setdefault((key.oid, is_left), {})
+            for each in values:
+                noted.setdefault(each, self._overlay.version)
 
     def check_put_off(self) -> None:
         """Look at what is deferred no longer. Rows and constraints that were noted may be gone by now.

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import msgpack
+
 from query.definitions import ForeignKey, Key
 from query.errors import SqlError
 from query.types import Value
 
 Reference = tuple[ForeignKey, tuple[Value, ...]]
 
-SavedTiming = tuple[bool | None, dict[int, bool], dict[tuple[int, bool], int]]
-"""What was set, and how many keys were put off."""
+SavedTiming = tuple[bool | None, dict[int, bool]]
+"""What was set: for all, and for each."""
 
 
 class Timing:
@@ -22,21 +24,35 @@ class Timing:
         self._each: dict[int, bool] = {}
         self.ahead: list[Reference] | None = None
         """During a COPY, which is many statements here: what its rows refer to in their table, and may still come."""
-        self.put_off: dict[tuple[int, bool], dict[tuple[Value, ...], None]] = {}
-        """Keys that the store does not look at in the end: by constraint, and whether they went rather than came."""
+        self.put_off: dict[tuple[int, bool], dict[tuple[Value, ...], int]] = {}
+        """Keys that the store does not look at in the end: by constraint, and whether they went rather than came.
+        Each has the version of the overlay at which it was noted first; later ones lie behind."""
         self.found_free: set[str] = set()
         """Names of the unique keys that a statement with ON CONFLICT has looked at."""
 
     def save(self) -> SavedTiming:
         """SAVEPOINT."""
-        return self._all, dict(self._each), {which: len(keys) for which, keys in self.put_off.items()}
+        return self._all, dict(self._each)
 
-    def roll_back_to(self, saved: SavedTiming) -> None:
-        """Be as it was then."""
-        self._all, self._each, counts = saved[0], dict(saved[1]), saved[2]
-        for which, keys in self.put_off.items():
-            while len(keys) > counts.get(which, 0):
+    def roll_back_to(self, saved: SavedTiming, version: int) -> None:
+        """Be as it was then, when the overlay had this version."""
+        self._all, self._each = saved[0], dict(saved[1])
+        self.undo(version)
+
+    def undo(self, version: int) -> None:
+        """Forget what was put off behind this version of the overlay."""
+        for keys in self.put_off.values():
+            while keys and next(reversed(keys.values())) > version:
                 keys.popitem()
+
+    def packed(self) -> bytes:
+        """What was put off, for another process that goes on with the transaction."""
+        packed: bytes = msgpack.packb(self.put_off)
+        return packed
+
+    def take_over(self, packed: bytes) -> None:
+        """Go by what was `packed` there."""
+        self.put_off = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
 
     def as_race(self, refusal: SqlError) -> SqlError:
         """What to tell of a refused commit: if another node has taken such a key since, another try would see it."""

@@ -318,6 +318,7 @@ class Transaction:
     def _again(self, version: int) -> None:
         """Be as before the statement, which begins anew."""
         self.tools.overlay.undo(version)
+        self.timing.undo(version)
         self.give_back()
 
     def write(self, table: Table, rows: Several[ChangedRow], touched: frozenset[int] | None = None) -> None:
@@ -365,7 +366,7 @@ class Transaction:
         found = self.savepoints[place]
         del self.savepoints[place + 1 :]
         self.tools.overlay.undo(found.version)
-        self.timing.roll_back_to(found.timing)
+        self.timing.roll_back_to(found.timing, found.version)
         self.tools.locks.release(self.holder, kept=found.locks)
         if self.isolation != SERIALIZABLE:  # there what was read stays read
             self._reads = dict(found.reads)

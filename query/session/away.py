@@ -89,7 +89,8 @@ def _as_asker(state: SessionState, held: HeldRows | None, *, has_looked: bool = 
     began_us = 0 if state.transaction is None else state.began_us
     who = state.process_number, state.database, state.user
     within = (0, 0) if held is None else (held.number, held.version)
-    return Asker(*who, at_start, session, local, began_us, has_looked, state.tools.locks.have_keys, *within)
+    have_keys = state.tools.locks.have_keys or state.tools.locks.keeper is not None
+    return Asker(*who, at_start, session, local, began_us, has_looked, have_keys, *within)
 
 
 def _is_for_the_worker(state: SessionState, text: str) -> bool:

@@ -76,7 +76,7 @@ async def stop_writers(
 def writers(sessions: Mapping[int, SqlSession], table: int) -> Iterator[Holder]:
     """As long as nobody has locked a table they do not say so themselves."""
     for other in (session.state for session in sessions.values()):
-        transaction = other.transaction or other.committing
+        transaction = other.transaction or other.committing or (other.held.transaction if other.held else None)
         if transaction is not None and (transaction.savepoints or other.standing is not Standing.FAILED):
             has_rows = has_rows_of(transaction.holder, table)
             if has_rows or other.tools.overlay.has_written(table):

@@ -10,6 +10,7 @@ import logging
 import os
 import socket
 from collections.abc import Callable
+from functools import partial
 from itertools import count
 
 import msgpack
@@ -247,8 +248,8 @@ class Life:
                 return
             has_waited, statement.waiting = True, trio.CancelScope()
             try:
-                with statement.waiting, statement.runner.waiting("transactionid"):
-                    await self._locks.wait(statement.holder, other)
+                with statement.waiting:
+                    await statement.runner.wait_lock(partial(self._locks.wait, statement.holder, other))
             except SqlError as error:
                 self.line.say(Claimed(claim.number, has_waited, refusal_of(claim.number, error)))
                 return

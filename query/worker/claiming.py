@@ -107,12 +107,19 @@ class ClaimingTransaction(PromptTransaction):
             wanted.add(found, keys)
             if wanted is self._gathered:
                 return found
-            if await self._claim(wanted) and not await races.is_lost_to_any(found):
+            if await self._claim(wanted) and not self._is_redefined(found) and not await races.is_lost_to_any(found):
                 # Who had one of the keys may have committed just before the claim. Many are left to the store.
                 if not (keys and wanted.are_few) or seen in (None, self._data_version()):
                     return found
                 seen = None
             await self._undo(version)
+
+    def _is_redefined(self, found: Sequence[Changed]) -> bool:
+        """Whether a table was altered just before it was claimed. Begun anew, the statement finds its plan old."""
+        if self.has_snapshot:
+            return False
+        newest = self.tools.short_reads.newest_catalog()
+        return any(newest.find(each.table.oid) != each.table for each in found)
 
     def _data_version(self) -> object:
         """Another one whenever something was committed."""

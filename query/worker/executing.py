@@ -66,7 +66,7 @@ class Job:
         self._answered = trio.Event()
         self.refuse_cancelled()
         self._line.say(replace(claim, number=self.number))
-        await self.session.state.tools.runner.wait_lock(self._answered.wait)
+        await self.session.state.tools.runner.wait(self._answered.wait)  # `lock_timeout` counts where the locks are
         assert isinstance(self._told, messages.Claimed), "that is the answer"
         if self._told.refusal is not None:
             raise self._told.refusal.error()

@@ -39,12 +39,12 @@ class HeldRows:
         """The last one that counts, and the last one whose rows this process has."""
         self._whole = whole
         self._last: Statement | None = None
-        self._transaction = transaction
+        self.transaction = transaction
 
     async def begin(self, asker: Asker) -> None:
         """Give the worker what the transaction has done until now."""
         try:
-            for rows, terms in packed_changes(*await self._transaction.hand_over(0)):
+            for rows, terms in packed_changes(*await self.transaction.hand_over(0)):
                 await self._whole.ask(Hold(self.number, asker, rows, terms))
         except BaseException:
             self.close()
@@ -61,7 +61,7 @@ class HeldRows:
         """A statement has done what it changes."""
         assert found.extent is not None, "it is one of this transaction"
         self.version = found.extent.version
-        self._transaction.tools.overlay.reach(found.extent)
+        self.transaction.tools.overlay.reach(found.extent)
 
     def go_back(self, version: int) -> None:
         """To a savepoint; the worker hears of it with the next question."""
@@ -82,7 +82,7 @@ class HeldRows:
             has_changed = finished.has_changed
         finally:
             self.close()
-            self._transaction.settle(is_committed=has_changed)
+            self.transaction.settle(is_committed=has_changed)
 
     async def fetch(self, asker: Asker, newest: Callable[[], Catalog]) -> None:
         """Have the transaction hold all rows itself; raises as `PromptTransaction.take_over`, and the worker has them
@@ -94,7 +94,7 @@ class HeldRows:
             assert isinstance(handed, Handed), "that is the answer"
             rows += unpacked_changes(handed.rows)
             terms = handed.terms
-        await self._transaction.take_over(self._here, rows, terms, newest())
+        await self.transaction.take_over(self._here, rows, terms, newest())
 
     def cancel(self) -> None:
         """What the worker does for the transaction ends soon."""

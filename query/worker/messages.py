@@ -47,7 +47,7 @@ class Asker:
     local: Texts
     began_us: int  # the transaction that it is a part of; 0: it is one by itself
     has_looked: bool  # it has seen to it that this node's copy is as new as the statement wants it
-    have_keys: bool  # see `RowLocks`
+    have_keys: bool  # see `RowLocks`; or another node keeps the locks, and alone knows
     held: int  # the number of its transaction, if the worker holds that; else 0
     version: int  # of that one's overlay: what came behind it has failed, or was rolled back
 

@@ -36,9 +36,11 @@ class WorkerReading(Reading):
         while not self._is_over and (wanted is None or wanted > 0):
             count = ROWS_MAX if wanted is None else wanted
             try:
+                self._runner.refuse_cancelled()  # the worker has heard of it when it had nothing to end
                 found = await self._statement.ask(More(self._statement.number, count))
             except SqlError as error:  # for who wants these rows, not for the statements that follow, such as ROLLBACK
                 self._failure, self._is_over = error, True
+                self._statement.close()
                 return
             assert isinstance(found, Found), "that is the answer"
             self._take(found)

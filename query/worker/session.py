@@ -106,6 +106,7 @@ class WorkerSession(SqlSession):
         """Have nothing of the transaction that came behind this."""
         overlay = self.state.tools.overlay
         if version != overlay.version:
+            self.held.timing.undo(version)
             await self.state.tools.runner.run_between(partial(overlay.undo, version), is_long=True)
 
     async def go_on(self) -> None:

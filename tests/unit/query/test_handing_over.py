@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from random import Random
 
@@ -14,9 +15,12 @@ from query.errors import SqlError
 from query.execution import overlay
 from query.session.session import SqlSession
 from query.worker import messages
+from query.worker.asking import Life, Statement
 from query.worker.feeding import Feeding
+from query.worker.holding import HeldRows
 from tests.unit.query import test_conversations as conversations
 from tests.unit.query.clients import refusal, say, sessions_at
+from tests.unit.query.test_mesh_locks import do, three, waiting
 from tests.unit.query.worker_within import hand_over_all
 
 SEEDS = 4
@@ -130,3 +134,93 @@ async def test_rows_of_a_table_that_is_another_by_now_are_refused(
         await say(one, text)
     await say(elsewhere, "ALTER TABLE t DROP a, ADD c int")
     assert await refusal(one, following) == "40001"
+
+
+@pytest.mark.parametrize("to_and_fro", [False, True])
+@pytest.mark.parametrize(
+    ("following", "told"),
+    [
+        ("SET CONSTRAINTS ALL IMMEDIATE", "23503"),
+        ("ALTER TABLE p ADD n int; COMMIT", "23503"),
+        ("SAVEPOINT b; LOCK p; ROLLBACK TO b; INSERT INTO p VALUES (2); SET CONSTRAINTS ALL IMMEDIATE", "23503"),
+        ("ROLLBACK TO a; COMMIT", ""),
+        ("LOCK p; ROLLBACK TO a; COMMIT", ""),
+    ],
+)
+async def test_deferred_checks_go_with_their_rows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, following: str, told: str, to_and_fro: bool
+) -> None:
+    hand_over_all(monkeypatch, to_and_fro=to_and_fro)
+    (one,) = await sessions_at(tmp_path, 1)
+    *texts, last = (
+        "CREATE TABLE p (id int PRIMARY KEY); CREATE TABLE c (p int); INSERT INTO c VALUES (7);"
+        "ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES p INITIALLY DEFERRED NOT VALID;"
+        f"BEGIN; INSERT INTO p VALUES (1); SAVEPOINT a; INSERT INTO c VALUES (7); {following}"
+    ).split(";")
+    for text in texts:
+        await say(one, text)
+    assert await refusal(one, last) == told
+
+
+async def test_a_query_is_cancelled_while_its_rows_are_sent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    hand_over_all(monkeypatch, to_and_fro=False)
+    (one,) = await sessions_at(tmp_path, 1)
+    rows = await one.execute(await one.prepare("SELECT * FROM generate_series(1, 5000)", ()), (), is_last=True)
+    one.cancel()
+    with pytest.raises(SqlError, match="user request"):
+        await rows.fetch(1000)
+
+
+def before_the_next_claim(monkeypatch: pytest.MonkeyPatch, act: Callable[[], Awaitable[object]]) -> None:
+    as_it_is = Life._claim
+
+    async def late(life: Life, statement: Statement, claim: messages.Claim) -> None:
+        monkeypatch.setattr(Life, "_claim", as_it_is)
+        await act()
+        await as_it_is(life, statement, claim)
+
+    monkeypatch.setattr(Life, "_claim", late)
+
+
+@pytest.mark.parametrize(
+    ("first", "meanwhile"), [("SET lock_timeout = 1", "SELECT pg_sleep(0.02)"), ("BEGIN", "ALTER TABLE t ADD m int")]
+)
+async def test_a_claim_that_comes_late_harms_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: str, meanwhile: str
+) -> None:
+    hand_over_all(monkeypatch, to_and_fro=False)
+    one, other = await sessions_at(tmp_path, 2)
+    for text in ("CREATE TABLE t (n int)", "INSERT INTO t VALUES (1)", first):
+        await say(one, text)
+    before_the_next_claim(monkeypatch, lambda: say(other, meanwhile))
+    for text in ("UPDATE t SET n = n + 1", "COMMIT"):
+        await say(one, text)
+    assert list(await say(other, "SELECT n FROM t")) == [(2,)]
+
+
+async def test_a_statement_by_itself_waits_for_a_key_of_another_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hand_over_all(monkeypatch, to_and_fro=False)
+    nodes = await three(tmp_path)
+    one, other = await nodes.at(1), await nodes.at(2)
+    await do(one, "BEGIN", "INSERT INTO t VALUES (9, 1)")
+    async with waiting(other, "INSERT INTO t VALUES (9, 2)", "23505"):
+        await do(one, "COMMIT")
+
+
+async def test_a_definition_waits_for_new_rows_that_are_being_committed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hand_over_all(monkeypatch, to_and_fro=False)
+    one, other = await sessions_at(tmp_path, 2)
+    await do(one, "CREATE TABLE t (n int)", "BEGIN", "INSERT INTO t VALUES (1)")
+    as_it_is = HeldRows.commit
+
+    async def late(held: HeldRows, asker: messages.Asker) -> None:
+        async with waiting(other, "ALTER TABLE t ADD m int DEFAULT 2"):
+            await as_it_is(held, asker)
+
+    monkeypatch.setattr(HeldRows, "commit", late)
+    await say(one, "COMMIT")
+    assert list(await say(other, "SELECT * FROM t")) == [(1, 2)]

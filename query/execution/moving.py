@@ -28,7 +28,7 @@ class Terms:
 
     extent: Extent
     entries: tuple[tuple[int, int], ...]  # that the definitions of the rows' tables are from
-    reads: tuple[tuple[int, int], ...]  # see `Transaction.lock`
+    has_snapshot: bool
     locked: bytes  # see `LockedRows.packed`
     deferred: tuple[tuple[int, bool], ...]  # see `Timing.said`
     found_free: tuple[str, ...]  # see `Timing`

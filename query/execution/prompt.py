@@ -31,7 +31,7 @@ from query.execution.sequences import NoValueLeft
 from query.execution.settling import Changed, strength_of
 from query.execution.short_reads import ShortRead
 from query.execution.small_changes import SmallChange
-from query.execution.transaction import READ_COMMITTED, Transaction
+from query.execution.transaction import Transaction
 from query.settings import Moment
 from query.store.entries import CATALOG, SQL, Commit, TableRead
 from query.types import Value
@@ -176,9 +176,13 @@ class PromptTransaction(Transaction):
 
     @property
     def can_move(self) -> bool:
-        """Whether it sees what all see, but for rows that it has changed; and is not amid a COPY."""
-        is_usual = self.isolation == READ_COMMITTED and not self._objects and self.timing.ahead is None
-        return is_usual and self.tools.overlay.has_only_rows
+        """Whether it has changed nothing but rows, and is not amid a COPY."""
+        return not self._objects and self.timing.ahead is None and self.tools.overlay.has_only_rows
+
+    @property
+    def reads(self) -> dict[int, int]:
+        """See `lock`. The client's own session notes them all, wherever the rows are."""
+        return self._reads
 
     async def hand_over(self, version: int) -> tuple[list[MovedRow], Terms]:
         """What somebody needs to go on with it who has its rows up to this version. Raises 57014 if cancelled."""
@@ -186,8 +190,8 @@ class PromptTransaction(Transaction):
         find = partial(overlay.rows_behind, version)
         rows = await self.tools.runner.run_between(find, is_long=not overlay.has_few_rows)
         entries = tuple((table.oid, self.stored.entry_of(table.oid)) for table in overlay.tables)
-        reads, locked = tuple(self._reads.items()), self.locked.packed()
-        return rows, Terms(overlay.extent, entries, reads, locked, timing.said, tuple(timing.found_free), timing.packed())
+        locked, free = self.locked.packed(), tuple(timing.found_free)
+        return rows, Terms(overlay.extent, entries, self.has_snapshot, locked, timing.said, free, timing.packed())
 
     async def take_over(self, version: int, rows: Sequence[MovedRow], terms: Terms, newest: Catalog) -> None:
         """Go on with what `hand_over` has given in another process. If this fails it can be done again.
@@ -209,7 +213,6 @@ class PromptTransaction(Transaction):
             await self.tools.runner.run_between(write, is_long=True)
         finally:
             overlay.reach(terms.extent)
-        self._reads = dict(terms.reads)
         self.locked.take_over(terms.locked)
         for oid, deferred in terms.deferred:
             self.timing.set([oid] if oid else None, deferred=deferred)

@@ -44,11 +44,16 @@ def _reads_as_others(state: SessionState) -> bool:
     return state.transaction is not None and not state.has_own and state.transaction.isolation == READ_COMMITTED
 
 
-def _may_go_within(state: SessionState, *, only_reads: bool) -> bool:
-    """Whether the worker can execute a statement of the transaction under way."""
+def _may_go_within(state: SessionState, plan: Plan | None = None, *, only_reads: bool) -> bool:
+    """Whether the worker can execute a statement of the transaction under way; without a plan it may read anything."""
     transaction = state.transaction
     if not _has_nothing(state) or not isinstance(transaction, PromptTransaction) or state.standing is Standing.FAILED:
         return False
+    if transaction.isolation != READ_COMMITTED or transaction.has_snapshot:
+        if plan is None or not transaction.has_snapshot or transaction.granted is not None:
+            return False
+        if only_reads if state.held is None else not state.held.sees_alike(plan):
+            return False
     is_allowed = only_reads or not transaction.is_read_only
     return is_allowed and transaction.can_move and state.came_back is not transaction.holder
 
@@ -59,9 +64,10 @@ def may_go(state: SessionState, prepared: PreparedStatement, *, is_alone: bool) 
     Args:
         is_alone: It is a transaction by itself.
     """
-    if prepared.stays or not may_leave(prepared.plan):
+    plan = prepared.plan
+    if prepared.stays or not may_leave(plan):
         return False
-    return _has_nothing(state) if is_alone else _may_go_within(state, only_reads=prepared.plan.only_reads)
+    return _has_nothing(state) if is_alone else _may_go_within(state, plan, only_reads=plan.only_reads)
 
 
 async def execute_text(
@@ -129,12 +135,14 @@ async def executed(
     only_reads = prepared.reads_away if prepared.is_away else prepared.plan.only_reads
     is_apart = state.transaction is None or (only_reads and _reads_as_others(state))
     if (statement := _begin_away(state) if is_apart else await _begin_within(state, prepared)) is None:
+        prepared.stays |= is_apart
         return None
     statement.lender = Lender(state)
     asker, text = _as_asker(state, state.held, has_looked=has_looked), prepared.text.encode()
     types, columns, sent = prepared.types, prepared.columns, packed([tuple(inputs)])
     found = await statement.ask(Execute(statement.number, asker, text, types, columns, sent, FIRST_ROWS))
     if isinstance(found, Stays):
+        prepared.stays = True
         return None
     assert isinstance(found, Found), "that is the answer"
     state.notices += found.notices
@@ -155,7 +163,10 @@ async def copied(state: SessionState, here: CopyIn, insert: Prepared) -> CopyIn 
         insert: What it does with a row.
     """
     assert isinstance(insert, PreparedStatement), "this session has made it"
-    state.own_transaction().has_begun = True
+    transaction = state.own_transaction()
+    transaction.has_begun = True
+    if transaction.isolation != READ_COMMITTED:
+        transaction.begin_statement(state.stored_catalog())
     if not may_go(state, insert, is_alone=False) or (statement := await _begin_within(state, insert)) is None:
         return None
     assert state.held is not None, "it has begun within that"
@@ -169,7 +180,7 @@ async def copied(state: SessionState, here: CopyIn, insert: Prepared) -> CopyIn 
 
 
 async def _begin_within(state: SessionState, prepared: PreparedStatement) -> Statement | None:
-    """A statement of the transaction under way, which goes there if it has not yet; None: there is no worker."""
+    """A statement of the transaction under way, which goes there if it has not yet; None: it stays from now on."""
     transaction = state.transaction
     assert isinstance(transaction, PromptTransaction), "sessions have no others"
     for part in prepared.plan.parts if prepared.has_rows and state.tools.locks.tables else ():
@@ -177,9 +188,14 @@ async def _begin_within(state: SessionState, prepared: PreparedStatement) -> Sta
             await take_table(transaction, part.does.table, WRITING)
     if state.held is None:
         if (whole := _begin_away(state, transaction)) is None:
+            state.came_back = transaction.holder
             return None
         held = HeldRows(whole, transaction)
         await held.begin(_as_asker(state, None))
+        if not held.sees_alike(prepared.plan):
+            held.close()
+            state.came_back = transaction.holder
+            return None
         state.held, state.has_own, state.away = held, True, None
     state.tools.runner.refuse_cancelled()  # the worker may have heard of it between two questions
     return state.held.statement()

@@ -215,7 +215,6 @@ class SqlSession:
                 transactions.abandon(self.state)
         if (given := await away.executed(self.state, prepared, parameters, has_looked=True)) is not None:
             return given
-        prepared.stays = True
         return await self._execute_any(prepared, parameters, is_last=is_last)
 
     async def _execute_any(

@@ -125,7 +125,7 @@ class SessionState:
         self.held: HeldRows | None = None
         """What the transaction has changed, as long as the worker has it: no rows are changed here meanwhile."""
         self.came_back: Holder | None = None
-        """The last transaction that had to fetch many rows from there: they do not go to and fro."""
+        """The last transaction that has fetched many rows from there, or went there in vain: it does not go again."""
         self.committing: PromptTransaction | None = None
         """Others are about to agree to it, and the client waits for that."""
         self.waits: tuple[Tell, PromptTransaction] | None = None

@@ -249,10 +249,16 @@ class Life:
             has_waited, statement.waiting = True, trio.CancelScope()
             try:
                 with statement.waiting:
-                    await statement.runner.wait_lock(partial(self._locks.wait, statement.holder, other))
+                    await self._wait(statement, other)
             except SqlError as error:
                 self.line.say(Claimed(claim.number, has_waited, refusal_of(claim.number, error)))
                 return
+
+    async def _wait(self, statement: Statement, other: Holder) -> None:
+        if statement.block is not None:
+            await statement.block.wait_for(other)
+        else:
+            await statement.runner.wait_lock(partial(self._locks.wait, statement.holder, other))
 
     async def _claim_at(self, keeper: KeeperElsewhere, statement: Statement, claim: Claim, rows: Rows) -> Claimed:
         """The same where another node keeps the locks. Keys are a layer of their own, which is given back when the

@@ -33,6 +33,7 @@ from query.worker import messages
 from query.worker.leaving import may_leave
 from query.worker.messages import Execute, Found, More, Stays, Understand, Understood, WorkLine, packed, unpacked
 from query.worker.session import WorkerSession
+from query.worker.snapshots import last_changes
 
 SESSIONS_KEPT = 4
 """For the next statements."""
@@ -189,10 +190,11 @@ class Executing:
                 return await self._fed(job, question.payload)
             case messages.Hold():
                 job.came += messages.unpacked_changes(question.rows)
-                if question.terms is not None:
-                    await session.hold(job.came, question.terms)
-                    job.came = []
-                return messages.Holding(job.number)
+                if question.terms is None:
+                    return messages.Holding(job.number)
+                await session.hold(job.came, question.terms)
+                job.came = []
+                return messages.Holding(job.number, tuple(last_changes(session.held).items()))
             case messages.HandOver():
                 if job.going is None:
                     await session.go_back(question.asker.version)
@@ -201,6 +203,7 @@ class Executing:
                 return messages.Handed(job.number, *next(job.going))
             case messages.Finish():
                 await session.go_back(question.asker.version)
+                session.held.reads.update(question.reads)
                 return messages.Finished(job.number, await session.commit_held())
         if question.asker.held:
             await session.go_back(question.asker.version)

@@ -7,9 +7,11 @@ copy of them, and those of all later versions.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from query.catalog import Catalog
 from query.execution.moving import MovedRow
+from query.execution.plans import Plan
 from query.execution.prompt import PromptTransaction
 from query.worker.asking import Statement
 from query.worker.messages import (
@@ -20,9 +22,11 @@ from query.worker.messages import (
     Handed,
     HandOver,
     Hold,
+    Holding,
     packed_changes,
     unpacked_changes,
 )
+from query.worker.snapshots import last_changes, looked_at
 
 
 class HeldRows:
@@ -40,15 +44,27 @@ class HeldRows:
         self._whole = whole
         self._last: Statement | None = None
         self.transaction = transaction
+        self._unlike: set[int] = set()  # in the two snapshots
+        self._has_snapshot = transaction.has_snapshot
 
     async def begin(self, asker: Asker) -> None:
         """Give the worker what the transaction has done until now."""
+        runner = self.transaction.tools.runner
         try:
+            here = await runner.run_between(partial(last_changes, self.transaction), is_long=False)
             for rows, terms in packed_changes(*await self.transaction.hand_over(0)):
-                await self._whole.ask(Hold(self.number, asker, rows, terms))
+                told = await self._whole.ask(Hold(self.number, asker, rows, terms))
         except BaseException:
             self.close()
             raise
+        assert isinstance(told, Holding), "that is the answer"
+        self._unlike = {oid for oid, _ in here.items() ^ told.last_changes}
+
+    def sees_alike(self, plan: Plan) -> bool:
+        """Whether a statement finds there what it would find here."""
+        if self.transaction.has_snapshot != self._has_snapshot:  # a BEGIN amid a pipeline has changed the level
+            return False
+        return not self._unlike or self._unlike.isdisjoint(looked_at(plan, self.transaction.catalog))
 
     def statement(self) -> Statement:
         """The next one of the transaction."""
@@ -77,7 +93,7 @@ class HeldRows:
         has_changed = False
         try:
             statement = self.statement()
-            finished = await statement.ask(Finish(statement.number, asker))
+            finished = await statement.ask(Finish(statement.number, asker, tuple(self.transaction.reads.items())))
             assert isinstance(finished, Finished), "that is the answer"
             has_changed = finished.has_changed
         finally:

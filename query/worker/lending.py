@@ -36,7 +36,7 @@ class Lender:
     @property
     def catalog(self) -> Catalog:
         """At least as new as the one that the worker goes by."""
-        return self._state.stored_catalog()
+        return self._state.tools.short_reads.newest_catalog()
 
     async def lend(self, asked: Borrow, catalog: Catalog) -> Lent:
         """What the worker is answered; the session may have ended by then."""

@@ -112,6 +112,7 @@ class Holding:
     """It has them."""
 
     number: int
+    last_changes: tuple[tuple[int, int], ...] = ()  # behind the last ones; see `worker.snapshots`
 
 
 @WORK.message("finish")
@@ -121,6 +122,7 @@ class Finish:
 
     number: int
     asker: Asker
+    reads: tuple[tuple[int, int], ...]  # see `Transaction.lock`
 
 
 @WORK.message("finished")

@@ -100,6 +100,9 @@ class WorkerSession(SqlSession):
         held = state.transaction = state.new_transaction()
         held.isolation, held.is_read_only = READ_COMMITTED, False  # whatever is usual there; it sends what is allowed
         state.standing = Standing.OPEN
+        if terms.has_snapshot:
+            held.isolation = "repeatable read"  # what SERIALIZABLE has more comes with `Finish`
+            held.begin_statement(state.stored_catalog())
         await held.take_over(0, rows, terms, state.stored_catalog())
 
     async def go_back(self, version: int) -> None:

@@ -23,7 +23,7 @@ from tests.unit.query.clients import refusal, say, sessions_at
 from tests.unit.query.test_mesh_locks import do, three, waiting
 from tests.unit.query.worker_within import hand_over_all
 
-SEEDS = 4
+SEEDS = 8
 
 TABLES = (
     "CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n < 40), word text, bits bytea, share float8)",
@@ -79,6 +79,8 @@ async def test_generated_transactions_come_to_the_same(
         for text in texts:
             assert await answer(there, text) == await answer(here, text), text
 
+    if seed & 4:
+        await both("SET default_transaction_isolation = serializable")
     await both("BEGIN", *TABLES, "COMMIT", "BEGIN", "SAVEPOINT s0")
     for _ in range(120):
         step = rng.choice(RARE if rng.random() < 0.04 else STEPS)

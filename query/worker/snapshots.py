@@ -1,0 +1,35 @@
+"""A snapshot cannot leave its connection. The worker takes a later one, which is as good for each statement whose
+tables nobody has changed between the two (decisions/worker.md)."""
+
+from __future__ import annotations
+
+from query.catalog import Catalog
+from query.definitions import Table
+from query.emit.changes import WrittenChange
+from query.execution.overlay import tables_of
+from query.execution.plans import Plan
+from query.execution.rules import references_to
+from query.execution.transaction import Transaction
+from query.store.entries import CATALOG
+
+
+def last_changes(transaction: Transaction) -> dict[int, int]:
+    """The entry that has changed each table last, and the catalog, in its snapshot; nothing if it has none."""
+    if not transaction.has_snapshot:
+        return {}
+    return dict(transaction.tools.connection.sqlite.execute("SELECT oid, entry FROM main.changed"))
+
+
+def looked_at(plan: Plan, catalog: Catalog) -> set[int]:
+    """All that a statement may read: the catalog, the tables that it names, and those of references and cascades."""
+    found = {CATALOG, *(relation for relation, _, _ in plan.privileges)}
+    found.update(*(tables_of(part.does.text) for part in plan.parts))
+    written = [part.does.table for part in plan.parts if isinstance(part.does, WrittenChange)]
+    done: set[int] = set()
+    while written:
+        table = catalog.find(written.pop())
+        if isinstance(table, Table) and table.oid not in done:
+            done.add(table.oid)
+            found.update(key.target for key in table.foreign_keys)
+            written += [referred.table.oid for referred in references_to(catalog, table)]
+    return found | done

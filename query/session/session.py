@@ -244,7 +244,7 @@ class SqlSession:
     async def _command(self, prepared: PreparedStatement, given: Arguments) -> Execution:
         state, statement = self.state, prepared.plan.statement
         asks = state.bearings.read_level in NEWEST and isinstance(statement, AboutTables | Copy)
-        if asks or isinstance(statement, Definition):
+        if asks or isinstance(statement, Definition) or (isinstance(statement, Copy) and statement.is_from):
             await self._see_newest()
         if state.held is not None and commands.needs_rows(statement):
             await away.fetch_held(state)

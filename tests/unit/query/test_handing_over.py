@@ -226,3 +226,14 @@ async def test_a_definition_waits_for_new_rows_that_are_being_committed(
     monkeypatch.setattr(HeldRows, "commit", late)
     await say(one, "COMMIT")
     assert list(await say(other, "SELECT * FROM t")) == [(1, 2)]
+
+
+async def test_a_copy_goes_by_the_newest_rows_at_any_read_level(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hand_over_all(monkeypatch, to_and_fro=False)
+    nodes = await three(tmp_path)
+    one, other = await nodes.at(0), await nodes.at(1)
+    await do(other, "TABLE t", "SET freecloud.read_level = 'local'", "BEGIN", "INSERT INTO t VALUES (9, 9)")
+    await do(one, "DELETE FROM t")
+    assert await answer(other, "COPY t FROM STDIN") == "COPY 1"

@@ -41,6 +41,10 @@ STATEMENTS: Mapping[str, tuple[str, frozenset[str]]] = {
         f"SELECT v FROM {TABLE} WHERE id = 1; COMMIT",
         frozenset(("00000",)),
     ),
+    "snapshot": (
+        f"ROLLBACK; BEGIN ISOLATION LEVEL SERIALIZABLE; UPDATE {TABLE} SET v = v + 1; COMMIT",
+        frozenset(("00000", "40001")),
+    ),
     "insert": (f"INSERT INTO {NOTES} (v) SELECT v FROM {TABLE} WHERE id <= 100000", frozenset(("00000",))),
     "values": (f"INSERT INTO {NOTES} (v) VALUES " + ", ".join([f"('{1:>90}')"] * 10_000), frozenset(("00000",))),
     "pattern": (

@@ -26,5 +26,7 @@ def die_with(lifeline: int) -> None:
     fcntl.fcntl(lifeline, fcntl.F_SETOWN, os.getpid())
     fcntl.fcntl(lifeline, F_SETSIG, signal.SIGKILL)
     fcntl.fcntl(lifeline, fcntl.F_SETFL, fcntl.fcntl(lifeline, fcntl.F_GETFL) | os.O_ASYNC)
-    if select.select([lifeline], [], [], 0)[0]:  # it was closed before the kernel was asked
+    poll = select.poll()  # select(2) knows no descriptors from 1024 on, and a busy daemon hands over such ones
+    poll.register(lifeline, select.POLLIN)
+    if poll.poll(0):  # it was closed before the kernel was asked
         os.kill(os.getpid(), signal.SIGKILL)

@@ -8,9 +8,10 @@ import subprocess
 import sys
 
 BUSY = """
-import re, sys
+import os, re, resource, sys
 from query.channel.lifeline import die_with
-die_with(int(sys.argv[1]))
+resource.setrlimit(resource.RLIMIT_NOFILE, (2048, 2048))
+die_with(os.dup2(int(sys.argv[1]), 1024))  # as from a daemon with a thousand connections
 print("ready", flush=True)
 re.match("(a+)+$", "a" * 64 + "b")  # for years, without a moment for another thread
 """

@@ -103,6 +103,8 @@ async def _next(listener: socket.socket, shedder: Shedder | None = None) -> tupl
             if shedder is not None:
                 shedder.caught_up()
             await trio.lowlevel.wait_readable(listener)
+            # Woken and cancelled in one turn: the connection stays in the queue, for whoever has the listener next.
+            await trio.lowlevel.checkpoint_if_cancelled()
         except OSError as error:
             if error.errno not in OUT_OF_RESOURCES | CONNECTION_ERRORS:
                 raise

@@ -2,7 +2,9 @@
 
 One daemon holds a table of 500,000 rows. A client reads one row after the other, alone and while others do harm
 (`bench.sql_hostile`): they change all rows, compute for ever, want all memory, say a megabyte of SQL, read nothing of
-what they asked for, guess passwords, or come by the thousand. Each has to be told what PostgreSQL would say.
+what they asked for, guess passwords, or come by the thousand. Each has to be told what PostgreSQL would say. Then the
+same beside a client that inserts into a table of its own. A client that waits asks nothing meanwhile, so that a
+percentile hides a standstill: the longest wait is told, too.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import psycopg
@@ -38,14 +41,16 @@ MEMORY_MIB_MAX = 1024
 RESET_PEAK = "5"
 """See proc(5), `clear_refs`."""
 
-READ = f"SELECT v FROM {TABLE} WHERE id = %s"
+HONEST = {"reads": f"SELECT v FROM {TABLE} WHERE id = %s", "writes": "INSERT INTO own (v) VALUES (%s)"}
+
+Connection = psycopg.Connection[tuple[object, ...]]
 
 
 @dataclass(slots=True)
 class Seen:
     """How long others waited, in seconds."""
 
-    reads: list[float] = field(default_factory=list)
+    statements: list[float] = field(default_factory=list)
     daemon: list[float] = field(default_factory=list)
 
 
@@ -60,13 +65,15 @@ def measure(run: Run) -> None:
             by_tcp = f"postgresql://freecloud@{node.addresses['sql']}/freecloud"
             with psycopg.connect(url, autocommit=True) as honest:
                 _fill(honest)
-                _look(honest, node, _after(SECONDS / 4), Seen())
+                for text in HONEST.values():
+                    _look(honest, text, node, _after(SECONDS / 4), Seen())
                 for kind in run.parts:
                     run.note(kind)
                     _measure_kind(run, kind, honest, node, url, by_tcp)
 
 
-def _fill(honest: psycopg.Connection[tuple[object, ...]]) -> None:
+def _fill(honest: Connection) -> None:
+    honest.execute("CREATE TABLE own (id bigserial PRIMARY KEY, v int)")
     honest.execute(f"CREATE TABLE {TABLE} (id int PRIMARY KEY, v int, name text)")
     honest.execute(f"CREATE TABLE {NOTES} (id bigserial PRIMARY KEY, v int)")
     for first in range(1, ROWS, ROWS // 10):
@@ -74,23 +81,22 @@ def _fill(honest: psycopg.Connection[tuple[object, ...]]) -> None:
         honest.execute(f"INSERT INTO {TABLE} SELECT n, n, md5(n::text) FROM {numbers} n".encode())
 
 
-def _measure_kind(
-    run: Run, kind: str, honest: psycopg.Connection[tuple[object, ...]], node: Daemon, url: str, by_tcp: str
-) -> None:
-    spared, attacked, told = Seen(), Seen(), Counter[str]()
+def _measure_kind(run: Run, kind: str, honest: Connection, node: Daemon, url: str, by_tcp: str) -> None:
+    told, answers = Counter[str](), list[float]()
     _take_peak_mib(node)
-    for _ in range(run.count):
-        _look(honest, node, _after(SECONDS / 2), spared)
-        with harmed(kind, url, by_tcp, told) as is_over:
-            # Who guesses is made to wait for his last answer, and those quiet seconds would flatter the figure.
-            _look(honest, node, _after(SECONDS) if kind == "guesses" else is_over, attacked)
-    memory_mib = _take_peak_mib(node)
-    basis = f"{len(attacked.reads)} reads"
-    quiet_ms, harmed_ms = (1000 * percentile(seen.reads, 0.99) for seen in (spared, attacked))
-    peer, target = Peer("without", quiet_ms), TIMES_MAX * quiet_ms
-    run.figure(Figure(f"{kind}: p99 of others", harmed_ms, "ms", basis, target, peer))
-    longest_ms = 1000 * max(attacked.daemon)
-    run.figure(Figure(f"{kind}: the daemon's longest answer", longest_ms, "ms", basis, BLOCKED_MS_MAX))
+    for name, text in HONEST.items():
+        spared, attacked = Seen(), Seen(daemon=answers)
+        for _ in range(run.count):
+            _look(honest, text, node, _after(SECONDS / 2), spared)
+            with harmed(kind, url, by_tcp, told) as is_over:
+                # Who guesses is made to wait for his last answer, and those quiet seconds would flatter the figure.
+                _look(honest, text, node, _after(SECONDS) if kind == "guesses" else is_over, attacked)
+        basis = f"of {len(attacked.statements)}, the longest {1000 * max(attacked.statements):.0f} ms"
+        quiet_ms, harmed_ms = (1000 * percentile(seen.statements, 0.99) for seen in (spared, attacked))
+        peer, target = Peer("without", quiet_ms), TIMES_MAX * quiet_ms
+        run.figure(Figure(f"{kind}: p99 of others' {name}", harmed_ms, "ms", basis, target, peer))
+    memory_mib, longest_ms = _take_peak_mib(node), 1000 * max(answers)
+    run.figure(Figure(f"{kind}: the daemon's longest answer", longest_ms, "ms", f"of {len(answers)}", BLOCKED_MS_MAX))
     run.figure(Figure(f"{kind}: memory of a process", memory_mib, "MiB", "the highest peak", MEMORY_MIB_MAX))
     wrong = sorted(told.keys() - ANSWERS[kind])
     run.figure(Figure(f"{kind}: wrong answers", len(wrong), "", " ".join(sorted(told)), 1, counted=True))
@@ -101,15 +107,13 @@ def _after(seconds: float) -> Callable[[], bool]:
     return lambda: time.monotonic() >= until
 
 
-def _look(
-    honest: psycopg.Connection[tuple[object, ...]], node: Daemon, is_over: Callable[[], bool], seen: Seen
-) -> None:
-    """Read until then, and ask the daemon something every few milliseconds."""
+def _look(honest: Connection, text: str, node: Daemon, is_over: Callable[[], bool], seen: Seen) -> None:
+    """Say this until then, and ask the daemon something every few milliseconds."""
     with _asking(node, seen.daemon):
         number = 0
         while not is_over():
             number = (number + 7919) % ROWS
-            seen.reads.append(_took(lambda: honest.execute(READ, [number + 1], prepare=True).fetchone()))  # noqa: B023  # at once
+            seen.statements.append(_took(partial(honest.execute, text.encode(), [number + 1], prepare=True)))
 
 
 @contextmanager
@@ -154,7 +158,7 @@ def _take_peak_mib(node: Daemon) -> int:
     return max(map(int, peaks)) // 1024
 
 
-CLAIM = Claim("sql_harm", __doc__ or "", measure, smoke=1, full=5, parts=tuple(ANSWERS))
+CLAIM = Claim("sql_harm", __doc__ or "", measure, smoke=1, full=3, parts=tuple(ANSWERS))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -75,6 +75,7 @@ class Harm:
 
     def __init__(self) -> None:
         self.told: Counter[str] = Counter()
+        self.has_come = threading.Event()  # the whole crowd
         self.over = threading.Event()
 
     def ask(self, kind: str, conninfo: str) -> None:
@@ -110,7 +111,7 @@ class Harm:
         connections = []
         for _ in range(CROWD):
             self.told[_answer(lambda: connections.append(psycopg.connect(conninfo, autocommit=True)))] += 1
-        print("ready", flush=True)
+        self.has_come.set()
         self.over.wait()
         for connection in connections:
             connection.close()
@@ -145,8 +146,9 @@ def main() -> None:
         threads = [threading.Thread(target=harm.ask, args=(kind, conninfo)) for _ in range(CLIENTS)]
     for thread in threads:
         thread.start()
-    if kind != "crowd":
-        print("ready", flush=True)
+    if kind == "crowd":
+        harm.has_come.wait()
+    print("ready", flush=True)
     time.sleep(SECONDS)
     harm.over.set()
     for thread in threads:

@@ -162,6 +162,19 @@ def lower_priority() -> None:
     os.setpriority(os.PRIO_PROCESS, thread, max(NICENESS, os.getpriority(os.PRIO_PROCESS, thread)))  # never up
 
 
+def spare_a_processor() -> None:
+    """Keep the calling thread, and those that it starts, off one processor of several.
+
+    Priorities do not count against the kernel's threads, or those of another login: while all processors compute, the
+    end of a write to the disk waits for the next tick.
+    """
+    allowed = sorted(os.sched_getaffinity(0))
+    if len(allowed) > 1:
+        del allowed[os.getpid() % len(allowed)]  # not the same one for all nodes of a machine
+        with suppress(PermissionError):  # some sandboxes forbid it, and it is only a courtesy
+            os.sched_setaffinity(0, allowed)
+
+
 def _raise(thread: int) -> None:
     """Between two steps of Python in that thread."""
     ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(apsw.InterruptError))

@@ -26,7 +26,7 @@ from query.errors import SqlError, told_of
 from query.execution.connection import Connection
 from query.execution.moving import Extent, MovedRow, Terms
 from query.execution.plans import LONG_PLANS, PreparedStatement, are_alike
-from query.execution.turns import lower_priority
+from query.execution.turns import lower_priority, spare_a_processor
 from query.parse.command_tree import Copy
 from query.sessions import Sessions
 from query.worker import messages
@@ -281,6 +281,7 @@ def work(lease: Lease, descriptors: Sequence[int]) -> None:
     node, statements, lifeline = descriptors
     die_with(lifeline)
     lower_priority()
+    spare_a_processor()
     run(_work, Line(socket.socket(fileno=node)), WorkLine(socket.socket(fileno=statements)), lease)
 
 

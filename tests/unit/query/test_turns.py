@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -17,7 +19,7 @@ import trio
 from query.errors import SqlError
 from query.execution.runner import Runner, TakesLong
 from query.execution.sqlite_errors import translated
-from query.execution.turns import PASSES, Aside, Turns
+from query.execution.turns import PASSES, Aside, Turns, spare_a_processor
 from query.session.session import SqlSession
 from query.sessions import Sessions
 from query.store.alone import Alone
@@ -203,3 +205,13 @@ def test_what_has_ended_an_aggregate_is_told_though_sqlite_went_on() -> None:
 
     with pytest.raises(apsw.InterruptError):
         translated(job)
+
+
+def test_who_computes_for_long_leaves_one_processor_to_others_but_not_the_last() -> None:
+    def left() -> int:
+        spare_a_processor()
+        return len(os.sched_getaffinity(0))
+
+    count = len(os.sched_getaffinity(0))
+    with ThreadPoolExecutor(1) as thread:
+        assert [thread.submit(left).result() for _ in range(count)] == [*range(count - 1, 0, -1), 1]

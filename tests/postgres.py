@@ -61,8 +61,12 @@ def postgres() -> Iterator[Postgres]:
 
 
 @contextmanager
-def started() -> Iterator[Postgres]:
-    """A server with the locale C.UTF-8, stopped and gone on leaving the `with`."""
+def started(port: int | None = None) -> Iterator[Postgres]:
+    """A server with the locale C.UTF-8, stopped and gone on leaving the `with`.
+
+    Args:
+        port: For clients with a password that know TCP alone. Those of its socket have to name it, too.
+    """
     where = programs()
     assert where is not None, "no PostgreSQL server on this machine (tests/system-packages.sh)"
     # Not pytest's own folder: the server's user may not enter that, and a socket's path is short.
@@ -84,10 +88,13 @@ def started() -> Iterator[Postgres]:
         assert done.returncode == 0, told.read_text()
 
     try:
-        run("initdb", "--username=postgres", "--auth=trust", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync")
+        logins = "--auth-local=trust", "--auth-host=scram-sha-256"
+        run("initdb", "--username=postgres", *logins, "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync")
         with (cluster / "postgresql.auto.conf").open("a") as configuration:
             configuration.writelines(f"{name} = '{value}'\n" for name, value in PARAMETERS.items())
             configuration.write(f"unix_socket_directories = '{folder}'\n")
+            if port is not None:
+                configuration.write(f"listen_addresses = '127.0.0.1'\nport = {port}\n")
         run("pg_ctl", "start", "--wait", f"--timeout={START_S_MAX}", f"--log={folder / 'server.log'}")
         try:
             yield Postgres(folder, where)

@@ -27,7 +27,9 @@ ROOT = Path(__file__).parents[3]
 
 DJANGO = "5.2.20"
 
-PACKAGES = ("sqlalchemy==2.1.10", "asgiref==3.14.0", "sqlparse==0.6.1", "tblib==3.2.2", "asyncpg==0.32.0")
+FOR_DJANGO = ("asgiref==3.14.0", "sqlparse==0.6.1")
+
+PACKAGES = ("sqlalchemy==2.1.10", *FOR_DJANGO, "tblib==3.2.2", "asyncpg==0.32.0")
 
 SUITES = (
     "sqlalchemy",
@@ -88,6 +90,11 @@ def fetch_packages(folder: Path) -> None:
     """The clients alone; raises as `fetch` does."""
     if not (folder / "packages").exists():
         _pip("install", "--target", str(folder / "packages"), *PACKAGES)
+
+
+def install(folder: Path, *packages: str) -> None:
+    """For one test, which soon knows if there is no network; raises as `fetch` does."""
+    _pip("install", "--retries=1", "--no-compile", "--target", str(folder), *packages)
 
 
 def _pip(verb: str, *arguments: str) -> None:

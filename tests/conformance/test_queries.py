@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,6 +11,7 @@ import psycopg
 import pytest
 
 from tests.conformance import counts, data_sets, generated, regression, regression_statements, sqllogictest
+from tests.conformance.clients import suites
 from tests.conformance.mirrored import Answer, Mirror
 from tests.conformance.open_errors import BY_A_PART, BY_A_PLAN, Proofs
 from tests.postgres import Postgres
@@ -19,6 +19,8 @@ from tests.postgres import Postgres
 SHARED = Path(__file__).parents[3] / "shared/data"
 
 GENERATED = 5000
+
+TPCH_GENERATOR = "tpchgen-cli==4.0.0"
 
 SMALL_FILES = ("select", "select_having", "select_distinct", "case", "int8", "union", "text")
 """Of the regression files: `python -m tests.conformance.regression` asks all."""
@@ -106,8 +108,11 @@ def test_a_shop_and_an_airport_get_postgresqls_answers(mirror: Mirror) -> None:
 
 def test_tpch_gets_postgresqls_answers(mirror: Mirror, tmp_path: Path) -> None:
     outside("tpch")
-    program = shutil.which("tpchgen-cli")
-    if program is None:
-        pytest.skip("no tpchgen-cli on this machine (pip install tpchgen-cli)")
-    data_sets.load_tpch(mirror, program, tmp_path)
-    assert not data_sets.differences(mirror, data_sets.questions("tpch"))
+    try:
+        suites.install(tmp_path, TPCH_GENERATOR)
+    except suites.NotFetchedError as error:
+        pytest.skip(f"the package index does not give {TPCH_GENERATOR}: {error}")
+    data_sets.load_tpch(mirror, str(tmp_path / "bin/tpchgen-cli"), tmp_path)
+    questions = data_sets.questions("tpch")
+    assert [mirror.judge(each).sqlstate for each in questions] == [""] * 22, "equal errors would be no difference"
+    assert not data_sets.differences(mirror, questions)

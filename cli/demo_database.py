@@ -135,7 +135,7 @@ class Visitors:
             self.unknown.append((name, number))
             raise
         except FreecloudError as error:
-            if error.code == UNKNOWN:
+            if error.stable_code == UNKNOWN:
                 self.unknown.append((name, number))
             else:
                 self.refused += 1

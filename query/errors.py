@@ -52,6 +52,12 @@ class SqlError(FreecloudError):
         return SqlError(self.sqlstate, self.what, detail=self.detail, hint=self.hint, position=position, fields=fields)
 
 
+class SqlUnavailable(SqlError):
+    """What a client has heard, if the mesh is to blame and not the statement."""
+
+    kind = Kind.UNAVAILABLE
+
+
 def aborted() -> SqlError:
     """The transaction has failed, and this does not end it."""
     return SqlError("25P02", "current transaction is aborted, commands ignored until end of transaction block")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from daemon.documents.problem import Problem
-from mesh.errors import HTTP_STATUS, FreecloudError, ManifestError
+from mesh.errors import HTTP_STATUS, FreecloudError, Kind, ManifestError
 from query.errors import SqlError
 
 MEDIA_TYPE = "application/problem+json"
@@ -43,6 +43,6 @@ def problem(error: FreecloudError) -> Problem:
 
 
 def _status(error: FreecloudError) -> int:
-    if isinstance(error, SqlError) and error.sqlstate != NOT_ALLOWED:
-        return 400  # of the statement alone; what the mesh is to blame for has its own errors
+    if isinstance(error, SqlError) and error.kind is Kind.REFUSED and error.sqlstate != NOT_ALLOWED:
+        return 400  # of the statement alone
     return STATUS_OF_CODE.get(error.stable_code, HTTP_STATUS[error.kind])

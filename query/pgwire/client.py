@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 import trio
 
 from mesh.http.streams import BROKEN, ByteStream
-from query.errors import SqlError
+from query.errors import SqlError, SqlUnavailable
 from query.pgwire import requests
 from query.pgwire.client_protocol import (
     ClientProtocol,
@@ -183,4 +183,4 @@ class PgClient:
 
 
 def _gone() -> SqlError:
-    return SqlError("08006", "server closed the connection unexpectedly")
+    return SqlUnavailable("08006", "server closed the connection unexpectedly")

@@ -13,10 +13,13 @@ from struct import error as struct_error
 
 from mesh.dataclass import dataclass
 from query.backend import Notice, ResultColumn, Standing
-from query.errors import SqlError
+from query.errors import SqlError, SqlUnavailable
 from query.pgwire import requests
 from query.pgwire.framing import MessageReader, broken
 from query.pgwire.scram import PLAIN, ScramClient
+
+UNAVAILABLE = ("57P01", "57P03", "08007")
+"""The node stops; no leader is reached; the outcome is unknown."""
 
 MESSAGE_BYTES_MAX = 256 * 1024 * 1024
 COLUMN = Struct("!IhIhih")
@@ -194,7 +197,7 @@ def _fields(body: bytes) -> dict[str, str]:
 def _failed(_: ClientProtocol, body: bytes) -> Failed:
     fields = _fields(body)
     known = {letter: fields.pop(letter, "") for letter in "SVCMDHP"}
-    error = SqlError(
+    error = (SqlUnavailable if known["C"] in UNAVAILABLE else SqlError)(
         known["C"],
         known["M"],
         detail=known["D"],

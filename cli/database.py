@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from cli import migrate, output
 from cli.dialects import takes_dialect, translated
 from cli.options import client_of, verb, verbs
-from cli.statements import common_to_sql, mistake_in, place_of
+from cli.statements import common_to_sql, mistake_in, place_of, read_any_bytes
 from mesh.errors import FreecloudError, UsageError
 
 if TYPE_CHECKING:
@@ -55,6 +55,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def query(options: argparse.Namespace) -> int:
+    read_any_bytes()
     text = translated(sys.stdin.read() if options.sql == "-" else options.sql, options.dialect)
     if options.csv and options.json:
         raise UsageError("--csv and --json exclude each other")

@@ -44,13 +44,13 @@ class Step:
 def configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("folder", metavar="DIR", type=Path, help="its files that end in .sql, by their names")
     takes_dialect(parser)
-    parser.add_argument("--plan", action="store_true", help="say what would be done")
+    parser.add_argument("--plan", "--dry-run", action="store_true", help="say what would be done")
 
 
 def run(options: argparse.Namespace) -> int:
     steps = steps_in(options.folder)
     if not options.plan:
-        carry_out(options, CREATE)
+        _make_table(options)
     left = left_of(steps, _done(options))
     scripts = [as_one_transaction(step.name, translated(step.text, options.dialect)) for step in left]
     for step, (begin, text) in zip(left, scripts, strict=True):
@@ -73,7 +73,7 @@ def steps_in(folder: Path) -> list[Step]:
         UsageError: There are none, or one is no text.
     """
     try:
-        found = [Step(path.name, path.read_text("utf-8")) for path in sorted(folder.glob("*.sql"))]
+        found = [Step(path.name, path.read_text("utf-8-sig")) for path in sorted(folder.glob("*.sql"))]
     except UnicodeDecodeError as error:
         raise UsageError(f"a file in {folder} is not UTF-8 text", why=str(error)) from error
     if not found:
@@ -124,6 +124,14 @@ def as_one_transaction(name: str, text: str) -> tuple[str, str]:
     return " ".join(("BEGIN", *next(iter(modes), ()))), "".join(kept)
 
 
+def _make_table(options: argparse.Namespace) -> None:
+    try:
+        carry_out(options, CREATE)
+    except FreecloudError as error:
+        if error.stable_code != "sql.42P07":  # IF NOT EXISTS does not see one that another run makes at this moment
+            raise
+
+
 def _done(options: argparse.Namespace) -> dict[str, str]:
     try:
         return {str(name): str(checksum) for name, checksum in carry_out(options, ASK)}
@@ -141,6 +149,7 @@ def _do(options: argparse.Namespace, step: Step, begin: str, text: str) -> None:
     except FreecloudError as error:
         if error.stable_code == TAKEN and step.name in error.why:
             raise ConflictError(f"somebody else does {step.name} now", hint="run it again when he is done") from error
+        output.note(f"in {step.name}:")
         if not options.dialect and (position := position_of(error)) > len(before):
-            output.note(f"{step.name}, {mistake_at(step.text, position - len(before))}", as_is=True)
+            output.note(mistake_at(step.text, position - len(before)), as_is=True)
         raise

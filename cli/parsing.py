@@ -70,6 +70,8 @@ class Parser(argparse.ArgumentParser):
                 continue
             flag, separator, _ = word.partition("=")
             action = parser._option_string_actions.get(flag)
+            if action is None and " " in flag:  # a value to argparse, too: SQL that begins with a comment
+                continue
             if action is None:
                 raise UsageError(f"{parser.prog} knows no {flag}", hint=_hint(flag, flags_of(parser), parser.prog))
             if action.nargs == argparse.REMAINDER:

@@ -17,10 +17,11 @@ ROWS_MEASURED = 1_000
 
 
 class ResultTable:
-    """Prints the parts of results as they come; numbers stand at the right."""
+    """Prints the parts of results as they come."""
 
     def __init__(self) -> None:
         self.rows = 0  # of this result
+        self._has_ended = False
         self._names: list[str] = []
         self._waiting: list[list[str]] = []
         self._widths: list[int] = []
@@ -29,14 +30,21 @@ class ResultTable:
         """Print what can be printed of it; `tag` ends a result."""
         for notice in part["notices"]:
             output.note(notice)
-        if part["columns"] is not None:
+        if self._has_ended:
             self.rows, self._widths = 0, []
+        self._has_ended = part["tag"] is not None
+        if part["columns"] is not None:
             self._names = [output.clean(column["name"]) for column in part["columns"]]
         self.rows += len(part["rows"])
+        if not self._names:  # the lines of COPY … TO STDOUT, or rows without columns
+            lines = "".join(f"{line}\n" for row in part["rows"] for line in row)
+            sys.stdout.write(output.clean(lines) if sys.stdout.isatty() else lines)
+            sys.stdout.flush()
+            return
         self._waiting += [[_cell(value) for value in row] for row in part["rows"]]
-        if len(self._waiting) >= ROWS_MEASURED or (part["tag"] is not None and self._names):
+        if len(self._waiting) >= ROWS_MEASURED or self._has_ended:
             self._print()
-        if part["tag"] is not None:
+        if self._has_ended:
             self._names = []
 
     def _print(self) -> None:

@@ -7,6 +7,7 @@ those who have no psql at hand, and knows three of its commands.
 from __future__ import annotations
 
 import argparse
+import io
 import re
 import signal
 import sys
@@ -20,11 +21,12 @@ from cli.backup import OWNER, session_of
 from cli.database import TABLES
 from cli.options import home_of
 from cli.result_table import ResultTable
-from cli.statements import mistake_in
+from cli.scripts import statements_in
+from cli.statements import mistake_in, read_any_bytes
 from daemon.home import Home
 from daemon.query_parts import READERS, Parts
 from daemon.sql_session import SqlSession
-from mesh.errors import FreecloudError
+from mesh.errors import FreecloudError, RefusedError, UsageError
 
 HISTORY_LINES = 2_000
 
@@ -34,8 +36,10 @@ HELP = r"""A statement ends with a semicolon, and may have many lines. Ctrl-C en
   \q        leave; so does Ctrl-D"""
 
 COLUMNS = """\
-SELECT column_name AS name, data_type AS type, is_nullable AS nullable, column_default AS default
-FROM information_schema.columns WHERE table_name = '{}' ORDER BY ordinal_position"""
+SELECT attname AS name, format_type(atttypid, atttypmod) AS type,
+    CASE WHEN attnotnull THEN 'NO' ELSE 'YES' END AS nullable, pg_get_expr(adbin, adrelid) AS default
+FROM pg_attribute LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+WHERE attrelid = '{}'::text::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum"""
 
 NAMES = """\
 SELECT table_name FROM information_schema.tables WHERE table_schema <> 'pg_catalog'
@@ -51,8 +55,8 @@ WORDS = """
     UPDATE USING VALUES VIEW WHEN WHERE WITH"""
 """What is offered besides names; whoever types small letters gets small ones."""
 
-CLOSED = re.compile(r"""'(?:[^']|'')*'|"[^"]*"|\$(\w*)\$.*?\$\1\$|--[^\n]*|/\*.*?\*/""", re.DOTALL)
-OPEN = re.compile(r"""['"]|/\*|\$\w*\$""")
+NO_TEXT = re.compile(r"[\0\ud800-\udfff]")
+"""What the protocol cannot carry: a zero, and Python's marks for bytes that are not UTF-8."""
 
 STANDING = {"I": "=", "T": "*", "E": "!"}
 """In the prompt, as psql has it: no transaction, one that is open, one that has failed."""
@@ -60,12 +64,13 @@ STANDING = {"I": "=", "T": "*", "E": "!"}
 
 def is_complete(text: str) -> bool:
     """Whether the text ends with a statement's end, and not within a string, a name or a comment."""
-    rest = CLOSED.sub(" ", text).rstrip()
-    return rest.endswith(";") and not OPEN.search(rest)
+    *whole, rest = statements_in(io.StringIO(text))
+    return bool(whole) and not rest.words
 
 
 def run_shell(options: argparse.Namespace) -> int:
     """Until the person leaves; the status tells whether the last statement failed."""
+    read_any_bytes()
     shell = _Shell(options)
     with _line_editing(Home(home_of(options)).sql / "history", shell) if sys.stdin.isatty() else nullcontext():
         return shell.run()
@@ -91,13 +96,14 @@ class _Shell:
                 continue
             if line is None:
                 break
-            if not text and line.lstrip().startswith("\\"):
+            if line.lstrip().startswith("\\") and not any(each.words for each in statements_in(io.StringIO(text))):
+                text = ""  # comments at most
                 if line.strip() == "\\q":
                     break
                 status = self._command(line.strip())
                 continue
             text += line + "\n"
-            if is_complete(text):
+            if (";" in line or "*/" in line) and is_complete(text):
                 status = self._carry_out(text)
                 text = ""
             elif not text.strip():
@@ -105,6 +111,8 @@ class _Shell:
         if text:
             status = self._carry_out(text)
         self._session.close()
+        if self._session.standing != "I":
+            raise RefusedError("the transaction was left open, and is rolled back", hint="end it with COMMIT")
         return status
 
     def _read(self, begun: str) -> str | None:
@@ -118,14 +126,19 @@ class _Shell:
             return None
 
     def _command(self, line: str) -> int:
-        word, _, name = line.partition(" ")
+        word, _, name = line.rstrip("; ").partition(" ")
         if word == "\\d":
             return self._carry_out(COLUMNS.format(name.replace("'", "''")) if name else TABLES)
         output.note(HELP, as_is=True)
         return 0 if word == "\\?" else 2
 
     def _carry_out(self, text: str) -> int:
-        """Print what it gives, and how long that took."""
+        """Print what it gives, and how long that took. A script ends rather than do half of a transaction."""
+        if NO_TEXT.search(text):
+            refusal = UsageError("the statement is not UTF-8 text")
+            if not self._is_person:
+                raise refusal
+            return output.fail(refusal)
         self._names = None
         began, status, table, parts = time.monotonic(), 0, ResultTable(), Parts(READERS)
         try:
@@ -142,6 +155,8 @@ class _Shell:
                         if part["tag"] and self._is_person:
                             output.note(f"{part['tag']}, {(time.monotonic() - began) * 1000:.1f} ms")
         except FreecloudError as error:
+            if not self._is_person:
+                raise
             status = output.fail(error)
             self._session = session_of(self._options)
             output.note("a new session has begun; what was not committed is lost")

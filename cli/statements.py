@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import argparse
+import io
+import sys
 
 from cli.options import client_of
 from mesh.errors import FreecloudError
@@ -15,6 +17,12 @@ def common_to_sql(parser: argparse.ArgumentParser) -> None:
 
 def place_of(options: argparse.Namespace) -> dict[str, str]:
     return {name: value for name in ("role", "database") if (value := getattr(options, name)) is not None}
+
+
+def read_any_bytes() -> None:
+    """Have stdin mark what is no text, in every locale: the statement is then refused in words."""
+    if isinstance(sys.stdin, io.TextIOWrapper):
+        sys.stdin.reconfigure(errors="surrogateescape")
 
 
 def carry_out(options: argparse.Namespace, text: str) -> list[list[str | int | float | bool | None]]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -15,7 +17,7 @@ import pytest
 from daemon.api.database import ARROW
 from mesh.errors import FreecloudError
 from tests.conformance.test_backup import SHOP
-from tests.e2e.cluster import Cluster, cluster
+from tests.e2e.cluster import COMMAND, WAIT_S, Cluster, cluster
 from tests.e2e.sql import ask, psql
 from tests.e2e.terminal import in_terminal
 from tests.postgres import Postgres
@@ -58,6 +60,35 @@ def test_a_transaction_of_the_shell_lasts_from_one_line_to_the_next(mesh: Cluste
     assert "answer\n42\n" in text
     assert 'relation "tried" does not exist' in text
     assert "freecloud*> " in text
+
+
+def test_the_shell_completes_names_tells_times_and_remembers(mesh: Cluster) -> None:
+    arrow_up = "\x1b[A"
+    for typed in ("CREATE TABLE zebras AS SELECT 6 * 7 AS n;\nTABLE zeb\t;\n", f"{arrow_up * 2}\n"):
+        shown = in_terminal("db", "shell", home=mesh.nodes[0].home, prompt="freecloud=> ", typed=f"{typed}\\q\n")
+        assert re.search(r"\n42\nSELECT 1, [\d.]+ ms", "\n".join(shown.lines))
+
+
+def test_the_shell_describes_the_table_that_a_statement_would_mean(mesh: Cluster) -> None:
+    made = "CREATE SCHEMA far; CREATE TABLE far.twin (a int NOT NULL DEFAULT 1); CREATE TABLE twin (b text);"
+    done = mesh.nodes[0].run("db", "shell", stdin=f"{made}\n-- both\n\\d far.twin\n\\d Twin;\n\\d none\n")
+    rows = [line.split() for line in done.out.splitlines()[1::2]]
+    assert rows == [["a", "integer", "NO", "1"], ["b", "text", "YES", "NULL"]]
+    assert done.err == 'freecloud: relation "none" does not exist\n'
+
+
+@pytest.mark.parametrize(
+    ("line", "status"),
+    [(b"SELECT pg_terminate_backend(pg_backend_pid());", 5), (b"SELECT '\xe4';", 2), (b"\\q", 4)],
+    ids=["its session ends", "no UTF-8", "left open"],
+)
+def test_a_script_of_the_shell_does_no_half_of_a_transaction(mesh: Cluster, line: bytes, status: int) -> None:
+    script = b"BEGIN;\n%b\nSELECT 1;\nCREATE TABLE half (a int);\nCOMMIT;\n" % line
+    command = [*COMMAND, "db", "shell", "--home", str(mesh.nodes[0].home)]
+    strict = os.environ | {"PYTHONIOENCODING": "utf-8:strict"}  # as in most locales
+    done = subprocess.run(command, input=script, env=strict, capture_output=True, timeout=WAIT_S)
+    assert done.returncode == status, done.stderr
+    assert mesh.nodes[0].client.post("/v1/db/query", {"sql": "SELECT to_regclass('half')"})["rows"] == [[None]]
 
 
 def test_a_backup_of_one_node_is_restored_through_another(mesh: Cluster, tmp_path: Path) -> None:
@@ -114,6 +145,23 @@ def test_a_step_that_fails_behind_its_own_commit_is_not_done(mesh: Cluster, tmp_
         (tmp_path / "1.sql").write_text(f"BEGIN; CREATE TABLE m1 (a int); COMMIT; BEGIN; SELECT 1/{divisor}; COMMIT;")
         done = mesh.nodes[0].run("db", "migrate", str(tmp_path))
         assert done.status == status, done.err
+        assert "1.sql" in (done.err if status else done.out)
+
+
+def test_migrations_through_two_nodes_at_once_are_done_once_and_a_dry_run_not_at_all(
+    mesh: Cluster, tmp_path: Path
+) -> None:
+    place = "--database", "raced"
+    ask(mesh.nodes[0], "CREATE DATABASE raced")
+    ask(mesh.nodes[0], "CREATE TABLE runs (n int)", *place)
+    (tmp_path / "1.sql").write_text("INSERT INTO runs SELECT 1 FROM pg_sleep(0.3)", "utf-8-sig")
+    words = "db", "migrate", str(tmp_path), *place
+    assert mesh.nodes[0].run(*words, "--dry-run").out == "would do 1.sql\n"
+    runs = [node.begin(*words) for node in mesh.nodes]
+    loser, winner = sorted(run.communicate(timeout=WAIT_S) for run in runs)
+    assert winner[0] == "done 1.sql\n"
+    assert "somebody else does 1.sql" in loser[1] or "nothing to do" in loser[1]
+    assert ask(mesh.nodes[1], "TABLE runs", "--csv", *place) == "n\n1\n"
 
 
 @pytest.fixture(scope="module")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cli.main import parser_of
 from cli.result_table import ROWS_MEASURED, ResultTable
 from cli.sql_shell import is_complete
 from cli.statements import mistake_in
@@ -26,6 +27,8 @@ from daemon.documents.database import QueryResult
         ("SELECT $1;", True),
         ("-- don't\nSELECT 1;", True),
         ("", False),
+        (r"SELECT E'it\'s';", True),
+        ("DELETE FROM t /* /* */ ;", False),
     ],
 )
 def test_a_statement_is_asked_when_its_semicolon_is_no_part_of_a_string(text: str, is_whole: bool) -> None:
@@ -48,6 +51,21 @@ def test_rows_are_shown_before_the_last_one_has_come(capsys: pytest.CaptureFixtu
     assert capsys.readouterr().out.count("\n") == ROWS_MEASURED + 1
     table.take(result([3, 4], first=False))
     assert capsys.readouterr().out == "3  4\n"
+
+
+def test_lines_of_copy_are_printed_as_they_are_and_each_result_counts_its_own(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    table = ResultTable()
+    table.take(result(["1\tAda"], tag="COPY 1", first=False))
+    table.take(result([3, 4]))
+    assert capsys.readouterr().out == "1\tAda\na  b\n3  4\n"
+    table.take(result(tag="DELETE 1", first=False))
+    assert table.rows == 0
+
+
+def test_sql_that_begins_with_a_comment_is_no_flag() -> None:
+    assert parser_of("db").parse(["query", "-- one\nSELECT 1"]).sql == "-- one\nSELECT 1"
 
 
 def test_a_mistake_is_shown_where_it_is() -> None:

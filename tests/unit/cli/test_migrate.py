@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from cli.main import run
 from cli.migrate import Step, as_one_transaction, left_of, steps_in
 from mesh.errors import ConflictError, MissingError, UsageError
+from query.errors import SqlError
 
 STEPS = [Step(f"{number:03}.sql", f"SELECT {number}") for number in (1, 2, 3)]
 DONE = {step.name: step.checksum for step in STEPS[:2]}
@@ -65,3 +67,14 @@ def test_a_step_keeps_its_isolation_and_cannot_be_rolled_back() -> None:
     assert begin == "BEGIN isolation level serializable"
     with pytest.raises(UsageError, match="ROLLBACK"):
         as_one_transaction("1.sql", "SELECT 1; ABORT; SELECT 2")
+
+
+def test_it_goes_on_if_another_run_has_just_made_its_table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def carry_out(options: object, text: str) -> list[list[str]]:
+        if text.startswith("CREATE TABLE IF NOT EXISTS"):
+            raise SqlError("42P07", 'relation "freecloud_migrations" already exists')
+        return []
+
+    monkeypatch.setattr("cli.migrate.carry_out", carry_out)
+    (tmp_path / "1.sql").write_text("SELECT 1")
+    assert run(["db", "migrate", str(tmp_path)]) == 0

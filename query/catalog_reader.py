@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from contextlib import closing
 
 import apsw
 
@@ -25,13 +26,16 @@ class CatalogReader:
 
     def read(self, connection: apsw.Connection) -> Catalog:
         """The catalog that this connection sees now; within a read transaction, the one of its rows."""
-        row = connection.execute("SELECT entry FROM changed WHERE oid = 0").fetchone()
+        # A query that has not ended keeps SQLite at one state, while another process goes on applying entries.
+        snapshot = connection.execute("SELECT entry FROM changed WHERE oid = 0")
+        row = snapshot.fetchone()
         assert row is not None and isinstance(row[0], int), "a store is born with its first catalog"
         version, known = row[0], self._catalog
         if known is not None and known.version == version:
             return known
         before = known.objects if known is not None else {}
-        found = Catalog(dict(_objects(connection, before)), version)
+        with closing(snapshot):
+            found = Catalog(dict(_objects(connection, before)), version)
         if known is None or known.version < version:
             self._catalog = found
         return found

@@ -25,10 +25,9 @@ class LastChanges:
     def of(self, table: int) -> int:
         """The last one; 0: there is no such table."""
         self._look()
-        if table in self._new:
-            return self._new[table]
         row = self._state.row("SELECT entry FROM changed WHERE oid = ?", (table,))
-        return row[0] if row is not None and isinstance(row[0], int) else 0
+        # Not by `_new` alone: that still has a table which this batch has dropped, and other nodes have other batches.
+        return self._new.get(table, row[0]) if row is not None and isinstance(row[0], int) else 0
 
     def _look(self) -> None:
         if self._generation != self._state.generation:  # that batch came to nothing

@@ -73,6 +73,8 @@ class Overlay:
         self._is_changed = False
         self.lays_late = False
         """Many rows stay in memory until `lay_many`, or until they are looked at: often the commit comes first."""
+        self.is_query_open = False
+        """SQLite drops no table meanwhile."""
 
     @property
     def version(self) -> int:
@@ -132,7 +134,7 @@ class Overlay:
         for oid in tables_of(text):
             if oid in self._unseen:
                 self._lay(oid)
-            elif oid in self._unused:
+            elif oid in self._unused and not self.is_query_open:
                 self._unused[oid] += 1
                 if self._unused[oid] > IN_VAIN_MAX:
                     self._drop(oid)

@@ -110,6 +110,7 @@ class Settling:
         # A query that has not ended keeps SQLite at the state that it has read first.
         snapshot = self._connection.sqlite.execute("SELECT 1 FROM main.changed UNION ALL SELECT 2")
         try:
+            self._overlay.is_query_open = True
             for part in parts:
                 if isinstance(part.does, Written):
                     returned[part.number] = list(self._connection.run(part.does, inputs))
@@ -121,6 +122,7 @@ class Settling:
                     self._overlay.undo(before)
         finally:
             snapshot.close()
+            self._overlay.is_query_open = False
         _refuse_twice(found)
         return self._settle(found, [self._show(each) for each in found])
 

@@ -7,9 +7,11 @@ from pathlib import Path
 import pytest
 
 from query.errors import SqlError
+from query.execution.overlay import IN_VAIN_MAX
 from query.session.session import SqlSession
 from query.sessions import Sessions
 from query.store.alone import Alone
+from tests.unit.query.clients import say, sessions_at
 
 
 async def ask(session: SqlSession, text: str) -> list[tuple[object, ...]]:
@@ -80,3 +82,13 @@ async def test_what_postgresql_refuses_is_refused(tmp_path: Path, statement: str
     with pytest.raises(SqlError) as caught:
         await session.prepare(statement, ())
     assert caught.value.sqlstate == "0A000"
+
+
+async def test_a_table_that_an_earlier_transaction_has_changed_is_read_again_and_again(tmp_path: Path) -> None:
+    """What the overlay has kept of it is dropped at some time, which SQLite refuses beside a query that is open."""
+    (session,) = await sessions_at(tmp_path, 1)
+    for text in ("CREATE TABLE a (n int)", "CREATE TABLE b (n int)", "BEGIN", "INSERT INTO a VALUES (1)", "TABLE a"):
+        await say(session, text)
+    await say(session, "COMMIT")
+    for _ in range(2 * IN_VAIN_MAX):
+        assert await say(session, "WITH i AS (INSERT INTO b TABLE a RETURNING n) TABLE i") == [(1,)]

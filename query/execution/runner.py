@@ -68,7 +68,7 @@ class Runner:
         self.lock_limit_s = NEVER
         """For one wait: `lock_timeout`."""
         self._ends = NEVER  # the time of the job at work
-        self._is_cancelled = False
+        self._is_cancelled = self._is_aside = False
         self._statement = 0
         self.was_aside = False
         """The last job was done in a thread: others have gone on meanwhile."""
@@ -204,13 +204,13 @@ class Runner:
                 self._turns.was_long(self._statement)
         if may_leave is not None and (not is_long or not self._turns.gives(self._statement)) and may_leave():
             raise TakesLong
-        self._ends, self.was_aside = ends, True
+        self._ends, self.was_aside, self._is_aside = ends, True, True
         try:
             return await self._in_thread(partial(translated, job))
         except apsw.InterruptError as error:
             raise self._ended() from error
         finally:
-            self._ends = NEVER
+            self._ends, self._is_aside = NEVER, False
             if may_leave is not None and self._aside.used_s > self.turn_s:
                 self._turns.was_long(self._statement)
 
@@ -240,5 +240,10 @@ class Runner:
         self._aside.end()
 
     def has_to_stop(self) -> bool:
-        """Whether the job's time is up, or somebody has cancelled it."""
-        return self._is_cancelled or time.monotonic() > min(self._until, self._ends)
+        """Whether the job's time is up, or somebody has cancelled it.
+
+        Never between the jobs: what ends a transaction, or follows its commit, has to be done whatever was cancelled.
+        """
+        if self._is_cancelled:
+            return self._is_aside or self._until != NEVER
+        return time.monotonic() > min(self._until, self._ends)

@@ -148,7 +148,7 @@ async def executed(
     state.notices += found.notices
     if state.held is not None:
         state.held.note(found)
-    rows = WorkerReading(state.tools.runner, statement, found)
+    rows = WorkerReading(state.tools.runner, statement, found, is_committed=is_apart and not only_reads)
     if only_reads:
         state.reading = rows
         return rows

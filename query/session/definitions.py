@@ -183,6 +183,7 @@ async def _define_with(state: SessionState, made: Sequence[Index], statement: De
     except BaseException:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + GONE_S):
             fail(state)
+            state.tools.runner.begin_statement()  # else a cancel would end this as well
             state.begun().define(gone)
             await finish(state)
         raise

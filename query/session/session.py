@@ -9,6 +9,7 @@ from math import inf
 
 import trio
 
+from mesh.errors import OutcomeUnknown
 from query.backend import Execution, Notice, Prepared, Row, Standing, Tell
 from query.catalog import Catalog
 from query.copying.transfer import ROWS_IN
@@ -81,8 +82,14 @@ class SqlSession:
 
     # --- understanding ----------------------------------------------------------------------------------------
 
+    def _forget_cancel(self) -> None:
+        """One that came too late for the last statement does not mean the next."""
+        if not self.state.is_active:
+            self.state.tools.runner.begin_statement()
+
     async def split(self, script: str) -> Sequence[str]:
         state = self.state
+        self._forget_cancel()
         if "\\" in script and state.parameters.value("standard_conforming_strings") == "off":
             script = setting.in_standard_form(state, script)
         if len(script) > SHORT_TEXT and _is_one(script):
@@ -99,10 +106,12 @@ class SqlSession:
             statement = parse(text)
             if statement is not None and not isinstance(statement, commands.ENDS):
                 raise aborted()
+        self._forget_cancel()
         before = state.shared.catalogs.newest if state.transaction is None else state.transaction.catalog
         try:
             return await self.understood(text, parameter_types)
         except SqlError as error:
+            self._raise_unknown()
             if error.sqlstate[:2] not in NOT_THERE or error.sqlstate == "42601" or state.standing is Standing.FAILED:
                 raise
             if state.bearings.read_level not in NEWEST:
@@ -169,7 +178,14 @@ class SqlSession:
 
     async def renew(self, prepared: Prepared) -> None:
         assert isinstance(prepared, PreparedStatement), "this session has made it"
+        self._raise_unknown()
+        self._forget_cancel()
         await self._plan(prepared, self.state.catalog)
+
+    def _raise_unknown(self) -> None:
+        """What `done_now` has proposed is understood again: an error of that would say that nothing has happened."""
+        if isinstance(self.state.untold, OutcomeUnknown):
+            raise self.state.untold
 
     # --- execution --------------------------------------------------------------------------------------------
 

@@ -19,11 +19,12 @@ class WorkerReading(Reading):
         runner: Of the session.
         statement: That the worker has.
         first: What it has answered.
+        is_committed: They are what a change returns that has happened: it is too late to cancel that.
     """
 
-    def __init__(self, runner: Runner, statement: Statement, first: Found) -> None:
+    def __init__(self, runner: Runner, statement: Statement, first: Found, *, is_committed: bool) -> None:
         super().__init__(runner, lambda: iter(()), first.columns or ())
-        self._statement = statement
+        self._statement, self._is_committed = statement, is_committed
         self._take(first)
 
     def _take(self, found: Found) -> None:
@@ -36,7 +37,8 @@ class WorkerReading(Reading):
         while not self._is_over and (wanted is None or wanted > 0):
             count = ROWS_MAX if wanted is None else wanted
             try:
-                self._runner.refuse_cancelled()  # the worker has heard of it when it had nothing to end
+                if not self._is_committed:
+                    self._runner.refuse_cancelled()  # the worker has heard of it when it had nothing to end
                 found = await self._statement.ask(More(self._statement.number, count))
             except SqlError as error:  # for who wants these rows, not for the statements that follow, such as ROLLBACK
                 self._failure, self._is_over = error, True

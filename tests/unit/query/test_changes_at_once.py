@@ -10,6 +10,7 @@ import pytest
 import trio
 import trio.testing
 
+from mesh.errors import OutcomeUnknown
 from query.backend import Prepared, Standing
 from query.errors import SqlError
 from query.session.asked import activity_of
@@ -296,3 +297,21 @@ async def test_a_row_that_takes_the_usual_defaults_is_inserted_at_once(tmp_path:
     await say(mine, insert)
     assert await now(mine, insert) == "INSERT 0 1"
     assert await say(mine, "select count(made) from t") == [(2,)]
+
+
+async def test_an_unknown_outcome_is_told_though_the_statement_means_nothing_by_then(tmp_path: Path) -> None:
+    """The wire has it understood again before it comes to `execute`, and any other error says that nothing happened."""
+    log = Log(random.Random(1), 0.0)
+    node = Sessions(Replica(tmp_path, log))
+    mine, other = [await node.begin("freecloud", "freecloud", {}) for _ in range(2)]
+    await say(mine, "create table t (n int)")
+    prepared = await mine.prepare("insert into t values (1)", ())
+    log.unanswered = "sql.commit"
+    assert await now(mine, prepared.text) is None
+    log.unanswered = ""
+    await say(other, "alter table t rename to u")
+    assert await say(other, "table u") == [(1,)]
+    with pytest.raises(OutcomeUnknown):
+        await mine.renew(prepared)
+    assert await refusal(mine, prepared.text) == "08007"
+    assert await refusal(mine, prepared.text) == "42P01"

@@ -86,6 +86,13 @@ class Plan:
         assert last is not None, "it reads or it changes"
         return [*self.steps, Part(0, last)]
 
+    @property
+    def relations_read(self) -> list[int]:
+        """Those whose rows it goes by. ON CONFLICT DO NOTHING does so without the privilege to read."""
+        changes = (part.does for part in self.parts if isinstance(part.does, WrittenChange))
+        met = [change.table for change in changes if change.conflict is not None]
+        return met + [relation for relation, privilege, _ in self.privileges if privilege[0] == "r"]
+
     def tag(self, count: int) -> str:
         """What a client is told of a statement that has concerned so many rows."""
         verb = self.change.kind.upper() if self.change is not None else "SELECT"

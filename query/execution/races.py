@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 
 import apsw
 
+from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.locked_rows import LOOKED_UP_MAX
 from query.execution.settling import Changed
@@ -16,6 +17,9 @@ from query.execution.tools import Tools
 
 RACES_MAX = 3
 """So often a statement is computed anew for rows that are changed through other nodes; then its commit is refused."""
+
+DUPLICATES_MAX = 20
+"""For so many of its keys an upsert begins anew; then it is told 23505."""
 
 
 class Races:
@@ -31,6 +35,7 @@ class Races:
         self._tables = tuple(tables)
         self._entries: list[int] = []
         self._lost = 0
+        self._duplicates: tuple[str, ...] = ()  # one that is met again is none of a race
         self._outdated: set[tuple[int, int, int]] = set()
         self._has_looked_twice = False
         self.has_asked = False
@@ -83,6 +88,14 @@ class Races:
             return False
         self._has_looked_twice = True
         return True
+
+    def may_have_missed_conflict(self, changes: Sequence[WrittenChange], error: SqlError) -> bool:
+        """Whether the error may be about a row that was applied when ON CONFLICT had just looked for it."""
+        if error.sqlstate != "23505" or all(each.conflict is None for each in changes):
+            return False
+        is_new = error.detail not in self._duplicates and len(self._duplicates) < DUPLICATES_MAX
+        self._duplicates += (error.detail,)
+        return is_new and self._entries != self._last_entries()
 
     def _last_entries(self) -> list[int]:
         return [self._tools.connection.changed_by(table) for table in self._tables]

@@ -110,6 +110,8 @@ class Transaction:
         if self.has_snapshot:  # sequences and privileges are no part of it
             self.tools.sequences.follow_all(now := self.tools.short_reads.newest_catalog())
             self.granted = None if now.version == newest.version else self._with_own(self.tools.temporary.over(now))
+            if newest.version == self.stored.version:  # an old one is read anew each time, and would seem another
+                newest = self.stored
         self.know(newest)
 
     def know(self, newest: Catalog) -> None:
@@ -156,10 +158,10 @@ class Transaction:
         shared = (each for each in self.taken if self.own_sequences(each[0]) is None)
         return not newest.plans_as(self.stored) or any(self.tools.sequences.is_void(each, newest) for each in shared)
 
-    def note_read(self, tables: Several[int]) -> None:
-        """These are read: SERIALIZABLE means that nobody changes them meanwhile."""
+    def note_read(self, plan: Plan) -> None:
+        """This is executed: SERIALIZABLE means that nobody changes meanwhile what it reads."""
         if self.isolation == SERIALIZABLE:
-            self.lock(tables)
+            self.lock(plan.relations_read)
 
     def lock(self, tables: Several[int]) -> None:
         """The transaction can only be committed if nobody else changes these from now on."""
@@ -285,6 +287,9 @@ class Transaction:
                 try:
                     found = await self.tools.runner.run(find, again=partial(self._again, version))
                 except SqlError as raised:
+                    if races.may_have_missed_conflict(changes, raised):
+                        self._again(version)
+                        continue
                     error = raised
                 self.check_plan(error)
                 other = await take_changed(self, found, settling.keys, races, is_last=is_last)

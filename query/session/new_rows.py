@@ -60,6 +60,7 @@ async def fill(state: SessionState, transaction: Transaction, step: Fill, place:
         plan = make_plan(statement, (), transaction.catalog.with_changes([(table.oid, table)]), place)
         assert plan.change is not None, "it changes rows"
         state.require(transaction, [need for need in plan.privileges if need[0] != step.table])
+        transaction.note_read(plan)
         try:
             return (await transaction.change(replace(plan.change, concerns_others=False), (), is_last=False)).count
         except OldPlan:

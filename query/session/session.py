@@ -342,7 +342,7 @@ class SqlSession:
         plan = await self._plan(prepared, transaction.catalog)
         state.connection.begin(partial(state.moment, state.statement_us))
         state.require(transaction, plan.privileges)
-        transaction.note_read([relation for relation, privilege, _ in plan.privileges if privilege[0] == "r"])
+        transaction.note_read(plan)
         if state.held is not None and (given := await away.beside_held(state, prepared, parameters)) is not None:
             return given
         if plan.read is None or plan.steps:

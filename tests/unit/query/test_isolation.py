@@ -131,3 +131,26 @@ async def test_only_an_unknown_commit_has_an_unknown_outcome(tmp_path: Path) -> 
         assert await refusal(session, statement) == told, entry
         log.unanswered = ""
         assert await say(session, "SELECT count(*) FROM t") == [(2000 if entry == "sql.commit" else 0,)]
+
+
+@pytest.mark.parametrize(
+    "reads",
+    [
+        "INSERT INTO a VALUES (1) ON CONFLICT DO NOTHING",
+        "WITH i AS (INSERT INTO a VALUES (1) ON CONFLICT DO NOTHING) SELECT 1",
+        "CREATE TABLE c AS TABLE a",
+        "CREATE TEMPORARY TABLE c AS TABLE a",
+        "DECLARE c CURSOR FOR TABLE a",
+        "COPY a TO STDOUT",
+        "EXPLAIN ANALYZE TABLE a",
+    ],
+)
+async def test_write_skew_is_refused_however_a_table_was_read(tmp_path: Path, reads: str) -> None:
+    one, other = await sessions_at(tmp_path, 1, 1)
+    begin = "BEGIN ISOLATION LEVEL SERIALIZABLE"
+    for text in ("CREATE TABLE a (n int UNIQUE)", "CREATE TABLE b (n int)", "INSERT INTO a VALUES (1)", begin, reads):
+        await say(one, text)
+    for text in (begin, "DELETE FROM a WHERE n NOT IN (TABLE b)", "COMMIT"):
+        await say(other, text)
+    await say(one, "INSERT INTO b VALUES (1)")
+    assert await refusal(one, "COMMIT") == "40001"

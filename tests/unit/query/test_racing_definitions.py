@@ -175,3 +175,13 @@ async def test_a_database_in_use_is_only_dropped_by_force(tmp_path: Path, monkey
     assert await refusal(owner, "DROP DATABASE d") == "55006"
     await say(owner, "DROP DATABASE d WITH (FORCE)")
     assert ended.is_set()
+
+
+async def test_a_table_is_altered_within_a_snapshot_whose_catalog_is_not_the_newest(tmp_path: Path) -> None:
+    one, other = await sessions_at(tmp_path, 2)
+    for text in ("CREATE TABLE t AS SELECT 1 AS n", "BEGIN ISOLATION LEVEL REPEATABLE READ", "TABLE t"):
+        await say(one, text)
+    await say(other, "CREATE TABLE u ()")
+    await say(one, "ALTER TABLE t ADD m int DEFAULT 2")
+    await say(one, "COMMIT")
+    assert await say(other, "TABLE t") == [(1, 2)]

@@ -54,7 +54,7 @@ def kill_amid_work(mesh: Cluster, kills: int, *, sessions_every: int, note: Call
         wait_until("pgbench at each node", lambda: all(each.done for each in outcome.pgbenches))
         for number in range(kills):
             if number % sessions_every == 0:
-                wait_until("sessions to kill", lambda: _kill_sessions(rng.choice(nodes)))
+                wait_until("sessions to kill", lambda: kill_sessions(rng.choice(nodes)))
                 outcome.killed["sessions"] += 1
                 note(f"{number} daemons killed")
                 _see_work(mesh.leader(), outcome.tellers)
@@ -71,7 +71,7 @@ def kill_amid_work(mesh: Cluster, kills: int, *, sessions_every: int, note: Call
     return outcome
 
 
-def _kill_sessions(node: Daemon) -> bool:
+def kill_sessions(node: Daemon) -> bool:
     """Whether this daemon had such a process beside it."""
     daemon = node.pid
     for entry in Path("/proc").glob("[0-9]*"):

@@ -1,8 +1,9 @@
 """Claim: the SQL database keeps up with PostgreSQL: half of its reads and durable writes, from the same clients.
 
 Three daemons beside a PostgreSQL 15 with one synchronous standby, on the same disk, both with fsync; pgbench with
-prepared statements and 1, 16 and 64 clients: one row read, one row inserted, TPC-B's transaction. Then psycopg, as most
-programs come, and how long a read takes at the node that leads and at another one. All by unix sockets.
+prepared statements and 1, 16 and 64 clients: one row read, one row inserted, TPC-B's transaction. Then the same
+through psycopg, as most programs come, with an aggregate of 100,000 rows besides; and how long a read takes at the node
+that leads and at another one. All by unix sockets.
 
 TPC-B's tables have 64 branches here, so that 64 clients do not all wait for one row, and 100,000 accounts in all.
 """
@@ -13,10 +14,10 @@ import json
 import re
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 
 import psycopg
@@ -26,11 +27,10 @@ from bench.machine import ROOT
 from bench.meshes import leader_of, mesh, scratch
 from bench.postgres import PostgresPair, missing_postgres
 from bench.samples import NotMeasuredError, median
-from bench.sql_readers import ACCOUNTS
+from bench.sql_clients import ACCOUNTS, ACTS, BRANCHES
 
 PEER = "PostgreSQL"
 CLIENTS = (1, 16, 64)
-BRANCHES = 64
 
 SECONDS = 3
 
@@ -66,8 +66,6 @@ INSERT INTO pgbench_history (tid, bid, aid, delta, mtime) VALUES (:tid, :bid, :a
 END;
 """
 
-AGGREGATE = "SELECT bid, count(*), sum(abalance), avg(aid), min(aid), max(aid) FROM pgbench_accounts GROUP BY bid"
-
 RATE = re.compile(r"^tps = ([\d.]+)", re.MULTILINE)
 FAILED = re.compile(r"^number of failed transactions: (\d+)", re.MULTILINE)
 
@@ -87,7 +85,7 @@ LOADS = (
     Load("tpc-b", TPC_B, (0.25, 0.25, 0.25)),
 )
 
-PSYCOPG_SHARE, PSYCOPG_CLIENTS = 0.8, 16
+PSYCOPG_SHARES = {("reads", 16): 0.8}
 LEADER_P50_S, ELSEWHERE_P50_S = 0.001, 0.002
 
 
@@ -108,10 +106,9 @@ def measure(run: Run) -> None:
             if load.name in run.parts:
                 _measure_load(run, folder, load, here, theirs)
         if "psycopg" in run.parts:
-            _measure_psycopg(run, here, there, theirs)
-        if "aggregate" in run.parts:
-            took = alternate(run.count, [_aggregate(here), _aggregate(theirs)])
-            run.medians("an aggregate of 100,000 rows", took[0], peer=(PEER, took[1]))
+            _measure_psycopg(run, here, theirs)
+        if "latency" in run.parts:
+            _measure_latency(run, here, there, theirs)
 
 
 def _measure_load(run: Run, folder: Path, load: Load, here: str, theirs: str) -> None:
@@ -121,10 +118,10 @@ def _measure_load(run: Run, folder: Path, load: Load, here: str, theirs: str) ->
         _tell(run, f"{load.name}, {_count(clients)}", share, *alternate(run.count, sides))
 
 
-def _tell(run: Run, name: str, share: float, ours: Sequence[float], theirs: Sequence[float]) -> None:
+def _tell(run: Run, name: str, share: float | None, ours: Sequence[float], theirs: Sequence[float]) -> None:
     mine, peers = median(ours), median(theirs)
-    basis = f"median of {len(ours)}"
-    run.figure(Figure(name, mine, "a second", basis, share * peers, Peer(PEER, peers), at_least=True))
+    basis, target = f"median of {len(ours)}", None if share is None else share * peers
+    run.figure(Figure(name, mine, "a second", basis, target, Peer(PEER, peers), at_least=True))
 
 
 def _count(clients: int) -> str:
@@ -147,43 +144,36 @@ def _pgbench(folder: Path, load: Load, clients: int, conninfo: str) -> Callable[
     return take
 
 
-def _measure_psycopg(run: Run, here: str, there: str, theirs: str) -> None:
-    run.note("psycopg")
-    sides = [_readers(conninfo, PSYCOPG_CLIENTS) for conninfo in (here, theirs)]
-    ours, postgres = ([one["reads"] for one in side] for side in alternate(run.count, sides))
-    _tell(run, f"reads through psycopg, {_count(PSYCOPG_CLIENTS)}", PSYCOPG_SHARE, ours, postgres)
-    sides = [_readers(conninfo, 1) for conninfo in (here, there, theirs)]
+def _measure_psycopg(run: Run, here: str, theirs: str) -> None:
+    """What has no target is measured once."""
+    for load, clients in product(ACTS, CLIENTS):
+        name, share = f"{load} through psycopg, {_count(clients)}", PSYCOPG_SHARES.get((load, clients))
+        run.note(name)
+        sides = [_psycopg(load, conninfo, clients) for conninfo in (here, theirs)]
+        ours, postgres = ([one["rate"] for one in side] for side in alternate(run.count if share else 1, sides))
+        _tell(run, name, share, ours, postgres)
+
+
+def _measure_latency(run: Run, here: str, there: str, theirs: str) -> None:
+    sides = [_psycopg("reads", conninfo, 1) for conninfo in (here, there, theirs)]
     leads, follows, postgres = ([one["p50_s"] for one in side] for side in alternate(run.count, sides))
     run.medians("p50 of a read where the leader is", leads, target=LEADER_P50_S, peer=(PEER, postgres))
     run.medians("p50 of a read elsewhere", follows, target=ELSEWHERE_P50_S, peer=(PEER, postgres))
 
 
-def _readers(conninfo: str, clients: int) -> Callable[[], dict[str, float]]:
+def _psycopg(load: str, conninfo: str, clients: int) -> Callable[[], dict[str, float]]:
     def take() -> dict[str, float]:
-        command = [sys.executable, "-m", "bench.sql_readers", conninfo, str(clients), str(SECONDS)]
+        command = [sys.executable, "-m", "bench.sql_clients", load, conninfo, str(clients), str(SECONDS)]
         done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
         if done.returncode:
-            raise NotMeasuredError(f"the readers failed: {done.stderr.strip()[-300:]}")
+            raise NotMeasuredError(f"the clients failed: {done.stderr.strip()[-300:]}")
         told: dict[str, float] = json.loads(done.stdout)
         return told
 
     return take
 
 
-def _aggregate(conninfo: str) -> Callable[[], float]:
-    """Seconds."""
-
-    def take() -> float:
-        with psycopg.connect(conninfo, autocommit=True) as connection:
-            connection.execute(AGGREGATE).fetchall()  # the first one has to be understood
-            began = time.perf_counter()
-            connection.execute(AGGREGATE).fetchall()
-            return time.perf_counter() - began
-
-    return take
-
-
-PARTS = (*(load.name for load in LOADS), "psycopg", "aggregate")
+PARTS = (*(load.name for load in LOADS), "psycopg", "latency")
 CLAIM = Claim("sql", __doc__ or "", measure, smoke=3, full=5, parts=PARTS)
 
 if __name__ == "__main__":

@@ -58,7 +58,7 @@ def measure(run: Run) -> None:
     with scratch() as folder:
         home = folder / "mesh" / "n1"
         home.mkdir(parents=True)
-        (home / "freecloud.toml").write_text(f"[limits]\nsql_connections = {CROWD}\n")
+        (home / "freecloud.toml").write_text(f"[limits]\nsql_connections = {CROWD + 1}\n")
         with mesh(folder, 1) as ours:
             (node,) = ours.nodes
             url = node.run("db", "url").out.strip()
@@ -98,8 +98,10 @@ def _measure_kind(run: Run, kind: str, honest: Connection, node: Daemon, url: st
     memory_mib, longest_ms = _take_peak_mib(node), 1000 * max(answers)
     run.figure(Figure(f"{kind}: the daemon's longest answer", longest_ms, "ms", f"of {len(answers)}", BLOCKED_MS_MAX))
     run.figure(Figure(f"{kind}: memory of a process", memory_mib, "MiB", "the highest peak", MEMORY_MIB_MAX))
-    wrong = sorted(told.keys() - ANSWERS[kind])
-    run.figure(Figure(f"{kind}: wrong answers", len(wrong), "", " ".join(sorted(told)), 1, counted=True))
+    wrong = sum(told[answer] for answer in told.keys() - ANSWERS[kind])
+    if kind == "crowd":  # the last one of each is refused, and nobody else
+        wrong += abs(told["53300"] - run.count * len(HONEST))
+    run.figure(Figure(f"{kind}: wrong answers", wrong, "", " ".join(sorted(told)), 1, counted=True))
 
 
 def _after(seconds: float) -> Callable[[], bool]:

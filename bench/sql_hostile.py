@@ -34,7 +34,7 @@ TIMEOUT = "SET statement_timeout = '2s'"
 """What runs for ever says nothing about how it ends."""
 
 STATEMENTS: Mapping[str, tuple[str, frozenset[str]]] = {
-    "update": (f"UPDATE {TABLE} SET v = v + 1", frozenset(("00000", "40001"))),
+    "update": (f"UPDATE {TABLE} SET v = v + 1", frozenset(("00000",))),
     "block": (f"BEGIN; UPDATE {TABLE} SET v = v + 1; COMMIT", frozenset(("00000",))),
     "later": (
         f"BEGIN; INSERT INTO {NOTES} (v) VALUES (1); UPDATE {TABLE} SET v = v + 1; "
@@ -57,7 +57,7 @@ STATEMENTS: Mapping[str, tuple[str, frozenset[str]]] = {
     "long": ("SELECT " + "1 + " * 250_000 + "1", frozenset(("54001", "57014"))),
     "many": (
         f"SELECT count(*) FROM {TABLE} WHERE id IN ({', '.join(str(7 * n) for n in range(10_000))})",
-        frozenset(("00000", "57014")),
+        frozenset(("00000",)),
     ),
 }
 """What is said again and again, and what may be answered."""
@@ -109,7 +109,7 @@ class Harm:
     def crowd(self, conninfo: str) -> None:
         """Many who ask for nothing, and one more than may."""
         connections = []
-        for _ in range(CROWD):
+        for _ in range(CROWD + 1):
             self.told[_answer(lambda: connections.append(psycopg.connect(conninfo, autocommit=True)))] += 1
         self.has_come.set()
         self.over.wait()

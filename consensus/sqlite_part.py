@@ -90,6 +90,7 @@ class SqlitePart(Generic[TablesT]):
         open_state: Opens what lies there.
         tables: Made on an opened state.
         has_others: Whether there are nodes that could give a copy; asked when damage is met, by any thread.
+        stint_s: So long one step of a long entry follows the other before the loop has a turn.
 
     Raises:
         UpgradeNeeded: A newer program wrote the file.
@@ -104,8 +105,10 @@ class SqlitePart(Generic[TablesT]):
         tables: Callable[[SqliteState], TablesT],
         *,
         has_others: Callable[[], bool] = lambda: True,
+        stint_s: float = 0.0,
     ) -> None:
         self.name = name
+        self._stint_s = stint_s
         self._folder, self._aside = folder, folder.with_name(f"{folder.name}.damaged")
         self._has_others = has_others
         if (folder / MARKED).exists() and has_others():
@@ -217,8 +220,11 @@ class SqlitePart(Generic[TablesT]):
             self._long = _Long(context, batch, tables.steps(payload, context))
         long = self._long
         assert long.context == context, "nothing else is applied meanwhile"
+        until = time.monotonic() + self._stint_s
         try:
             next(long.steps)
+            while time.monotonic() < until:
+                next(long.steps)
         except StopIteration as end:
             result: Result = end.value
         except BaseException as error:

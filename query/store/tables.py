@@ -52,6 +52,9 @@ STORE_TABLES = Tables(1, (*ANSWER_TABLES, *first_rows(), *CREATE_SEQUENCES, *CRE
 LONG_BYTES = 64 * 1024
 """Of a commit; two thousand rows, perhaps."""
 
+STINT_S = 0.003
+"""Of each `group_core.REST_S`, for such a commit: all writes and strong reads wait until it is applied."""
+
 _MALFORMED = (
     ProtocolError,
     ValueError,
@@ -73,7 +76,7 @@ _MALFORMED = (
 def open_store(folder: Path, key: bytes, *, has_others: Callable[[], bool] = lambda: True) -> SqlitePart[StoreTables]:
     """The part of the ledger that is kept there; blocks. For `has_others` and what is raised see `SqlitePart`."""
     opened = partial(SqliteState, key=key, tables=STORE_TABLES)
-    return SqlitePart(PART, folder, opened, StoreTables, has_others=has_others)
+    return SqlitePart(PART, folder, opened, StoreTables, has_others=has_others, stint_s=STINT_S)
 
 
 def _has_rows_alone(commit: Commit) -> bool:

@@ -52,6 +52,12 @@ def test_it_takes_many_steps_and_is_seen_whole(script: Script) -> None:
     assert steps >= MANY / 1000
 
 
+def test_steps_follow_each_other_while_their_stint_lasts(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(script.store.part, "_stint_s", 3600.0)
+    entry = SQL.encode(Commit((), (script.insert(NUMBERS, *((number,) for number in range(MANY))),)))
+    assert run(script, entry) == (Done(""), 0)
+
+
 def test_one_that_is_refused_in_the_end_leaves_nothing(script: Script) -> None:
     rows = [*((number,) for number in range(MANY)), (7,)]
     result, _ = run(script, SQL.encode(Commit((), (script.insert(NUMBERS, *rows),))))

@@ -119,9 +119,12 @@ def _measure_load(run: Run, folder: Path, load: Load, here: str, theirs: str) ->
 
 
 def _tell(run: Run, name: str, share: float | None, ours: Sequence[float], theirs: Sequence[float]) -> None:
+    if share is None:
+        run.figure(Figure(name, ours[0], "a second", "one run", peer=Peer(PEER, theirs[0])))
+        return
     mine, peers = median(ours), median(theirs)
-    basis, target = f"median of {len(ours)}", None if share is None else share * peers
-    run.figure(Figure(name, mine, "a second", basis, target, Peer(PEER, peers), at_least=True))
+    basis = f"median of {len(ours)}"
+    run.figure(Figure(name, mine, "a second", basis, share * peers, Peer(PEER, peers), at_least=True))
 
 
 def _count(clients: int) -> str:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 import socket
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field
 from math import inf
@@ -28,11 +29,12 @@ from daemon.limits import NodeLimits
 from daemon.lock_tunnels import LockTunnels
 from daemon.session_calls import SessionCalls
 from mesh.dataclass import dataclass
-from mesh.errors import ProtocolError
+from mesh.errors import LIMIT, ProtocolError
 from mesh.sleep import Sleep
 from query.channel.lease import Lease, new_page
 from query.channel.line import Line
 from query.channel.messages import AboutLocks, Age, Awake, Begin, Closed, Message, Passed, Ping, Propose, ReadBarrier
+from query.pgwire.limits import WireLimits
 from query.store.tables import StoreTables
 
 PACKAGES = Path(__file__).resolve().parents[1]
@@ -113,6 +115,15 @@ class Database:
         self._program = tuple(program)
         self._pid = self._connections = self._failures = self._unanswered = self._wrong_passwords = 0
         self._trouble = ""
+        self._met: Counter[str] = Counter()
+
+    def limits_hit(self) -> dict[str, int]:
+        """By their codes, in all processes since the daemon's start."""
+        return {name: count for name, count in self._met.items() if name.startswith(LIMIT)}
+
+    def limits_reached(self) -> dict[str, int]:
+        """The same of those that refuse nobody, by their names."""
+        return {name: count for name, count in self._met.items() if not name.startswith(LIMIT)}
 
     def statistics(self) -> DatabaseStatistics:
         return DatabaseStatistics(self._pid, self._connections, self._failures, self._trouble, self._wrong_passwords)
@@ -130,6 +141,7 @@ class Database:
             started_at = trio.current_time()
             why = await self._live()
             if not why:
+                self._met["sql_idle_s"] += 1
                 continue
             self._failures, self._trouble = self._failures + 1, why
             if trio.current_time() - started_at > SOUND_S:
@@ -253,7 +265,7 @@ class Database:
             secrets.key,
             secrets.password,
             secrets.pem,
-            limits.sql_connections,
+            wire_limits(limits),
             limits.sql_memory_mib << 20,
             limits.sql_idle_s,
         )
@@ -271,6 +283,7 @@ class Database:
             elif isinstance(message, Awake):
                 self._unanswered, self._connections = 0, message.connections
                 self._wrong_passwords += message.wrong_passwords
+                self._met.update(dict(message.limits_met))
             else:
                 raise ProtocolError(f"the database's process said {type(message).__name__}")
 
@@ -294,6 +307,22 @@ class Database:
             if self._path() != path:
                 return REPLACED
         return f"it did not answer for {PINGS_MAX * PING_EVERY_S:g} s"
+
+
+def wire_limits(limits: NodeLimits) -> WireLimits:
+    """What the owner has set for clients of the database."""
+    return WireLimits(
+        connections_max=limits.sql_connections,
+        connections_a_role_max=limits.sql_connections_a_role,
+        wrong_passwords_max=limits.sql_auth_failures,
+        login_s=float(limits.sql_login_s),
+        message_bytes_max=limits.sql_message_mib << 20,
+        statements_max=limits.sql_prepared,
+        portals_max=limits.sql_portals,
+        stalled_s=float(limits.sql_send_s),
+        idle_transaction_s=float(limits.sql_idle_transaction_s),
+        idle_snapshot_s=float(limits.sql_idle_snapshot_s),
+    )
 
 
 def _environment(own: Mapping[str, str]) -> dict[str, str]:

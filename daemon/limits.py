@@ -24,6 +24,8 @@ RANGES = {
     "link_queue": (64, NUMBER_MAX),  # the ledger's messages come in bursts
     "link_queue_mib": (2, NUMBER_MAX),  # the largest message has to fit
     "raft_batch": (1, 64),  # a follower allows for the headers of so many
+    "sql_message_mib": (1, 512),  # it has to fit a message to the worker
+    "sql_idle_transaction_s": (1, 2_147_483),  # the parameter has milliseconds, in 32 bits
 }
 """Lowest and highest, where not every positive number will do."""
 
@@ -50,7 +52,16 @@ class NodeLimits:
         files_repair_mib_a_second: Of copies that this node gives to those who lack them, or takes over from others.
         guests_asked_after_s: So often a node that is not trusted has to prove that it keeps what it was given.
         sql_connections: To the SQL database through this node; more are refused (53300).
-        sql_memory_mib: Of the process that answers them, and as much of its worker; a statement that needs more fails
+        sql_connections_a_role: Of these for one role; superusers are exempt.
+        sql_auth_failures: Wrong passwords of an address for a role within a minute, before it has to wait.
+        sql_login_s: For a client to log in.
+        sql_message_mib: Of one message: a script, or a statement's parameters.
+        sql_send_s: For a client to read on in a result.
+        sql_prepared: Statements of one session.
+        sql_portals: Of one session, and as many cursors.
+        sql_idle_transaction_s: Of silence in a transaction: the default of `idle_in_transaction_session_timeout`.
+        sql_idle_snapshot_s: The same under REPEATABLE READ and SERIALIZABLE, whatever the session has set.
+        sql_memory_mib: Of the process that answers SQL, and as much of its worker; a statement that needs more fails
             (53200).
         sql_idle_s: When nobody has been connected for so long, that process ends; the next connection starts another.
         http_request_line_kib: Of a request to the API or the ingress, as are the next seven.
@@ -116,7 +127,16 @@ class NodeLimits:
     files_moved_after_s: int = 600
     files_repair_mib_a_second: int = 64
     guests_asked_after_s: int = 600
-    sql_connections: int = 100
+    sql_connections: int = 200
+    sql_connections_a_role: int = 50
+    sql_auth_failures: int = 10
+    sql_login_s: int = 60
+    sql_message_mib: int = 64
+    sql_send_s: int = 300
+    sql_prepared: int = 5000
+    sql_portals: int = 1000
+    sql_idle_transaction_s: int = 60
+    sql_idle_snapshot_s: int = 600
     sql_memory_mib: int = 1024
     sql_idle_s: int = 300
     http_request_line_kib: int = 8

@@ -175,6 +175,8 @@ class Serving:
         await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
         nursery.start_soon(self._database.run)
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
+        self._mesh.refusals.ask_limits(self._database.limits_hit)
+        self._mesh.refusals.ask_reached(self._database.limits_reached)
         nursery.start_soon(Upkeep(self._mesh.store).run)
         nursery.start_soon(self._headroom.watch, self._mesh.ledger)
         nursery.start_soon(self._mesh.refusals.watch)

@@ -200,6 +200,10 @@ class Session(Protocol):
     def idle_s_max(self) -> float:
         """How long a client may say nothing, as the session stands now; inf: for ever."""
 
+    def idle_behind(self) -> int | None:
+        """A number that changes with each statement, while the node's limit on an idle transaction applies, which
+        `idle_s_max` leaves out. None: there is no transaction block, it is at work, or has a limit of its own."""
+
     def statement_s_max(self) -> float:
         """How long one message may be answered with rows that are still being found; inf: for ever, as for those of a
         change, which may be committed by now."""

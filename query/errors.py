@@ -9,6 +9,7 @@ import logging
 from collections.abc import Sequence
 
 from mesh.errors import FreecloudError, Kind
+from query.limits import Limit
 from query.types import Value
 
 logger = logging.getLogger(__name__)
@@ -68,14 +69,19 @@ def unsupported(what: str, *, position: int = 0) -> SqlError:
     return SqlError("0A000", f"{what} is not supported", position=position)
 
 
+def too_deep() -> SqlError:
+    """More is nested than the parser, Python or SQLite can follow."""
+    return SqlError("54001", "stack depth limit exceeded", hint=Limit.DEPTH.hint)
+
+
 def told_of(error: Exception) -> FreecloudError:
     """What a client is told of whatever was raised by its statement."""
     if isinstance(error, FreecloudError):
         return error
     if isinstance(error, RecursionError):
-        return SqlError("54001", "stack depth limit exceeded")
+        return too_deep()
     if isinstance(error, MemoryError):
-        return SqlError("53200", "out of memory")
+        return SqlError("53200", "out of memory", hint=Limit.MEMORY.hint)
     # A mistake in this program costs one client a statement, and nobody else anything.
     logger.error("a statement has failed in a way that it should not", exc_info=error)
     return SqlError("XX000", "internal error", hint="The log of this node has more.")

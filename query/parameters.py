@@ -163,6 +163,10 @@ class Parameters:
         changed = replace(self, session=session, local=local)
         return replace(changed, settings=_settings(changed))
 
+    def over(self, defaults: Texts) -> Parameters:
+        """With a node's own defaults, for what neither the role nor the client has set."""
+        return replace(self, at_start={**defaults, **self.at_start})
+
     def like(self, at_start: Texts, session: Texts, local: Texts) -> Parameters:
         """Those of another session, of which this is known."""
         return replace(self, at_start=at_start)._with(session, local)

@@ -56,7 +56,7 @@ DRAIN_S = 2.0
 """For statements that are under way when the node stops."""
 
 
-SessionsOf = Callable[[Access, Worker], MakeSession]
+SessionsOf = Callable[[Access, Worker, WireLimits], MakeSession]
 """Makes what begins sessions; the worker has their long statements."""
 
 
@@ -96,9 +96,9 @@ async def _serve(
     worker = Worker(forks, replace(begin, password="", pem=""), access)
     ends = TunnelEnds(worker.locks, access, line.say)
     server = PgServer(
-        sessions_of(access, worker),
+        sessions_of(access, worker, begin.limits),
         NodeAccounts(access, begin.password),
-        WireLimits(connections_max=begin.connections_max),
+        begin.limits,
         server_salt=begin.password.encode(),
         tls=_tls(begin.pem) if begin.pem else None,
     )
@@ -132,10 +132,11 @@ async def _hear(line: Line, access: NodeAccess, server: PgServer, ends: TunnelEn
             ends.take(message)
         elif isinstance(message, Ping):
             seen = server.statistics()
-            line.say(Awake(seen.connections, seen.wrong_passwords - told))
+            line.say(Awake(seen.connections, seen.wrong_passwords - told, tuple(server.take_limits_met().items())))
             told = seen.wrong_passwords
             ends.tick()
             now = trio.current_time()
+            server.end_idle_transactions(now)
             tidier.look(now - looked_at)  # what a large statement took is given back soon after it
             looked_at = now
         else:
@@ -167,8 +168,8 @@ async def _end_when_idle(server: PgServer, ends: TunnelEnds, idle_s: int) -> Non
 if __name__ == "__main__":
     from query.sessions import Sessions
 
-    def sessions_of(access: Access, worker: Worker) -> MakeSession:
-        sessions = Sessions(access, worker)
+    def sessions_of(access: Access, worker: Worker, limits: WireLimits) -> MakeSession:
+        sessions = Sessions(access, worker, limits=limits)
         sessions.turns.watch()
         return sessions.begin
 

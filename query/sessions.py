@@ -11,6 +11,7 @@ import trio
 
 from query.access import Access, catch_up
 from query.catalog_reader import CatalogReader
+from query.definitions import Role
 from query.errors import SqlError
 from query.execution.connection import Connection
 from query.execution.locks import RowLocks
@@ -19,7 +20,10 @@ from query.execution.runner import THREADS_MAX
 from query.execution.sequences import SequenceValues
 from query.execution.short_reads import ShortReads
 from query.execution.turns import Turns
+from query.limits import Limit
+from query.pgwire.limits import DEFAULT_LIMITS, WireLimits
 from query.privileges import may
+from query.session.roles import is_superuser
 from query.session.session import BARRIER_S, SqlSession
 from query.session.standstill import writers
 from query.session.state import SessionState
@@ -33,9 +37,17 @@ class Sessions:
         access: To the node.
         worker: For long statements; None: they are executed here.
         long_plans: See `Planner`.
+        limits: Of this node.
     """
 
-    def __init__(self, access: Access, worker: Worker | None = None, *, long_plans: int = 0) -> None:
+    def __init__(
+        self, access: Access, worker: Worker | None = None, *, long_plans: int = 0, limits: WireLimits = DEFAULT_LIMITS
+    ) -> None:
+        self.limits = limits
+        self.defaults = {
+            "max_connections": str(limits.connections_max),
+            "idle_in_transaction_session_timeout": str(round(1000 * limits.idle_transaction_s)),
+        }
         self.access = access
         self.worker = worker
         self.catalogs = CatalogReader()
@@ -55,7 +67,7 @@ class Sessions:
 
         Raises:
             SqlError: 3D000 or 28000, there is no such database, or role, or it may not log in; 42501 or another, for an
-                option, or for want of CONNECT.
+                option, or for want of CONNECT; 53300, the role has all its connections.
         """
         await catch_up(self.access)
         connection = Connection(self.access.connect())
@@ -73,7 +85,14 @@ class Sessions:
         if not may(catalog, role, found, "c"):
             detail = "User does not have CONNECT privilege."
             raise SqlError("42501", f'permission denied for database "{database}"', detail=detail)
+        self._check_room(role)
         number = next(self._numbers)
         session = SqlSession(SessionState(self, connection, found.oid, role, number, options))
         self.known[number] = session
         return session
+
+    def _check_room(self, role: Role) -> None:
+        if is_superuser(role):
+            return
+        if sum(each.state.login == role.oid for each in self.known.values()) >= self.limits.connections_a_role_max:
+            raise SqlError("53300", f'too many connections for role "{role.name}"', hint=Limit.CONNECTIONS_A_ROLE.hint)

@@ -16,6 +16,7 @@ from typing import Generic, TypeVar
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, Kind, ProtocolError, rebuild
 from mesh.versioned import Codec, Limits
+from query.pgwire.limits import WireLimits
 
 CHANNEL = Codec(Limits(total_bytes_max=1024 * 1024 + 2048))
 """An entry of the ledger has to fit, and may have 1 MiB."""
@@ -34,7 +35,7 @@ class Begin:
     key: bytes
     password: str  # of this node's owner, for clients that come by TCP
     pem: str  # a key and its certificate, for those from other machines; "": none can come
-    connections_max: int
+    limits: WireLimits
     memory_bytes_max: int
     idle_s: int  # so long nobody has to be connected before the process ends
 
@@ -113,6 +114,7 @@ class Awake:
 
     connections: int
     wrong_passwords: int  # since it last said so
+    limits_met: tuple[tuple[str, int], ...]  # likewise; see `PgServer.take_limits_met`
 
 
 @CHANNEL.message("keeper-at")

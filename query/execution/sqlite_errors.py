@@ -7,7 +7,8 @@ from typing import TypeVar
 
 import apsw
 
-from query.errors import SqlError, unsupported
+from query.errors import SqlError, too_deep, unsupported
+from query.limits import Limit
 
 T = TypeVar("T")
 
@@ -18,11 +19,12 @@ REFUSALS = (
     ("frame starting offset", "22013", "frame starting offset must not be negative"),
     ("frame ending offset", "22013", "frame ending offset must not be negative"),
     ("integer overflow", "22003", "bigint out of range"),
-    ("Expression tree is too large", "54001", "stack depth limit exceeded"),
-    ("parser stack overflow", "54001", "stack depth limit exceeded"),
     ("string or blob too big", "54000", "invalid memory alloc request size"),
 )
 """How SQLite's words begin, and what PostgreSQL says."""
+
+TOO_DEEP = ("Expression tree is too large", "parser stack overflow", "too many terms in compound SELECT")
+TOO_MANY_PARAMETERS = ("variable number must be between", "too many SQL variables")
 
 
 def translated(job: Callable[[], T]) -> T:
@@ -35,6 +37,10 @@ def translated(job: Callable[[], T]) -> T:
         return job()
     except (apsw.SQLError, apsw.TooBigError) as error:
         told = str(error)
+        if any(words in told for words in TOO_DEEP):
+            raise too_deep() from error
+        if any(words in told for words in TOO_MANY_PARAMETERS):
+            raise SqlError("0A000", "so many parameters are not supported", hint=Limit.PARAMETERS.hint) from error
         for begin, sqlstate, what in REFUSALS:
             if begin in told:
                 raise SqlError(sqlstate, what) from error

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NoReturn, TypeVar
 
-from query.errors import SqlError
+from query.errors import SqlError, too_deep
 from query.parse.tokens import Kind, Token
 from query.parse.words import OF_FUNCTIONS, RESERVED
 
@@ -148,7 +148,7 @@ class Reader:
         """What may hold itself again and again."""
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise SqlError("54001", "stack depth limit exceeded", hint=f"{DEPTH_MAX} levels of nesting are allowed")
+            raise too_deep()
         try:
             return read()
         finally:

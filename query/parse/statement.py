@@ -4,18 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import islice
 
 from query.errors import SqlError, unsupported
+from query.limits import Limit
 from query.parse.command_tree import Command
 from query.parse.commands import Commands
 from query.parse.definition_tree import CreateTableAs, Definition
-from query.parse.tokens import Kind, tokens_of
+from query.parse.tokens import Kind, Token, each_token, tokens_of
 from query.parse.tree import Delete, Expression, Insert, Query, Select, Update
 
 Statement = Query | Insert | Update | Delete | Definition | Command
 
 TOKENS_MAX = 250_000
 """Of one statement; it takes Python ten seconds to understand them. A text between quotes is one."""
+
+VALUES_TOKENS_MAX = 1 << 20
+"""Of one with VALUES, which is mostly commas and constants: any mebibyte of them passes, in some 200 MB."""
 
 NOT_HERE = ("call", "do", "import", "load", "security")
 """Statements that this database has not."""
@@ -79,15 +84,23 @@ def parse(text: str) -> Statement | None:
     Raises:
         SqlError: 42601 with its place, or 0A000 for what this database cannot do.
     """
-    tokens = tokens_of(text)
-    if len(tokens) > TOKENS_MAX:
-        hint = "Give the values as parameters, or by COPY."
-        raise SqlError("54001", f"the statement has more than {TOKENS_MAX} words and signs", hint=hint)
-    reader = Statements(text, tokens)
+    reader = Statements(text, _bounded_tokens(text))
     if _is_over(reader):
         return None
     found = reader.statement()
     return found if _is_over(reader) else reader.refuse()
+
+
+def _bounded_tokens(text: str) -> list[Token]:
+    """Those of a statement; raises 54001 at the first one too many."""
+    coming, count_max = each_token(text), TOKENS_MAX
+    tokens = list(islice(coming, count_max + 1))  # its end is one, too
+    if tokens[-1].kind is not Kind.END and any(each.text == "values" and each.kind is Kind.WORD for each in tokens):
+        count_max = VALUES_TOKENS_MAX
+        tokens += islice(coming, count_max - TOKENS_MAX)
+    if tokens[-1].kind is not Kind.END:
+        raise SqlError("54001", f"the statement has more than {count_max} words and signs", hint=Limit.TEXT.hint)
+    return tokens
 
 
 def _is_over(reader: Statements) -> bool:
@@ -106,9 +119,8 @@ def parse_expression(text: str) -> Expression:
 def split(script: str) -> list[str]:
     """The statements of a simple query, without the semicolons; what is not understood comes with the rest."""
     found, start = [], 0
-    tokens = tokens_of(script)
     last = 0
-    for token in tokens:
+    for token in each_token(script):
         if (token.text == ";" and token.kind is Kind.MARK) or token.kind is Kind.END:
             if last > start:
                 found.append(script[start:last])

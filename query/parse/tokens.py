@@ -8,6 +8,7 @@ Source: PostgreSQL 15, section 4.1; `scan.l`, whose names the patterns have.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from enum import Enum
 
 from mesh.dataclass import dataclass
@@ -73,14 +74,17 @@ def tokens_of(text: str) -> list[Token]:
     Raises:
         SqlError: 42601, such as for a string without an end.
     """
-    found: list[Token] = []
+    return list(each_token(text))
+
+
+def each_token(text: str) -> Iterator[Token]:
+    """The same one by one: all of them take a hundred times the text's memory."""
     at = _begin(text, 0)
     while at < len(text):
         token = _token(text, at)
-        found.append(token)
+        yield token
         at = _begin(text, token.end)
-    found.append(Token(Kind.END, "", len(text), len(text)))
-    return found
+    yield Token(Kind.END, "", len(text), len(text))
 
 
 def _begin(text: str, at: int) -> int:
@@ -222,7 +226,7 @@ def cut_names(text: str) -> list[tuple[str, str]]:
     if not any(len(found[0].encode()) > IDENTIFIER_BYTES_MAX for found in _LONG.finditer(text)):
         return []
     found = []
-    for token in tokens_of(text):
+    for token in each_token(text):
         raw = text[token.at : token.end]
         if token.kind is Kind.WORD or (token.kind is Kind.NAME and raw.startswith('"')):
             name = raw[1:-1].replace('""', '"') if raw.startswith('"') else _folded(raw)

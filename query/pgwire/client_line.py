@@ -17,6 +17,10 @@ class ClientGone(Exception):
     """The client has closed the connection, or it broke: nobody is there to be told anything."""
 
 
+class Stalled(ClientGone):
+    """The client has not read on for as long as it was given."""
+
+
 class TooQuiet(Exception):
     """The client has said nothing for as long as it was given."""
 

@@ -16,6 +16,7 @@ from typing import Any
 from mesh.errors import FreecloudError
 from query.backend import CopyIn, CopyOut, Execution, Prepared, Session, Standing
 from query.errors import SqlError, aborted, told_of, unsupported
+from query.limits import Limit
 from query.pgwire import messages, replies, requests
 from query.pgwire.client_line import ClientGone, Line, TooQuiet
 from query.pgwire.framing import FatalError
@@ -125,7 +126,8 @@ class Conversation:
         except TooQuiet:
             is_idle = self._session.standing is Standing.IDLE
             code, what = ("57P05", "session") if is_idle else ("25P03", "in-transaction")
-            raise FatalError(code, f"terminating connection due to idle-{what} timeout") from None
+            hint = Limit.IDLE_SNAPSHOT.hint if not is_idle and seconds == self._limits.idle_snapshot_s else ""
+            raise FatalError(code, f"terminating connection due to idle-{what} timeout", hint=hint) from None
         except (ClientGone, FatalError):
             raise
         except Exception as error:  # asked again, it would fail again: for ever, and before anybody else has a turn
@@ -159,7 +161,7 @@ class Conversation:
         self._protocol.copy(False)
         self._session.fail()
         self._tell_notices()
-        self._say(replies.error_response(error, offset=self._offset))
+        self._protocol.say_error(error, offset=self._offset)
         self._protocol.urgent = True  # whoever waits for Flush waits in vain: it is passed over like the rest
         self._offset = 0
         self._portals.fail()
@@ -306,8 +308,8 @@ class Conversation:
             self._statements.forget("")
         elif name in session.statements:
             raise SqlError("42P05", f'prepared statement "{name}" already exists')
-        if len(session.statements) >= self._limits.statements_max:
-            raise SqlError("53400", f"more than {self._limits.statements_max} prepared statements")
+        else:
+            self._limits.check_statements(session.statements)
         text = message.text
         if not text or ";" in text or "--" in text or "/*" in text or "\\" in text or text.isspace():
             texts = await session.split(text)
@@ -337,8 +339,8 @@ class Conversation:
             portals.close("")
         elif portals.find(name) is not None or name in session.cursors:
             raise SqlError("42P03", f'cursor "{name}" already exists')
-        if len(portals) >= self._limits.portals_max:
-            raise SqlError("53400", f"more than {self._limits.portals_max} portals")
+        else:
+            self._limits.check_portals(portals)
         portal = bind(statement, message, session.settings)
         portals.keep(name, portal)
         self._say(replies.BIND_COMPLETE)

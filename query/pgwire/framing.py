@@ -11,6 +11,7 @@ from __future__ import annotations
 from struct import Struct
 
 from query.errors import SqlError
+from query.limits import Limit
 
 INT32 = Struct("!i")
 HEAD = Struct("!Bi")
@@ -20,9 +21,9 @@ class FatalError(SqlError):
     """An error after which the connection ends."""
 
 
-def broken(what: str) -> FatalError:
+def broken(what: str, *, is_too_long: bool = False) -> FatalError:
     """The client speaks another language, or has lost its place."""
-    return FatalError("08P01", what)
+    return FatalError("08P01", what, hint=Limit.MESSAGE.hint if is_too_long else "")
 
 
 class MessageReader:
@@ -92,7 +93,7 @@ class MessageReader:
         if longest is None:
             raise broken(f"invalid frontend message type {kind}")
         if not 4 <= length <= longest + 4:
-            raise broken("invalid message length")
+            raise broken("invalid message length", is_too_long=length > longest)
         end = at + 1 + length
         if end > len(buffer):
             self._wait(1 + length)
@@ -108,7 +109,7 @@ class MessageReader:
             return None
         (length,) = INT32.unpack_from(buffer, at)
         if not 8 <= length <= longest:
-            raise broken("invalid length of startup packet")
+            raise broken("invalid length of startup packet", is_too_long=length > longest)
         if at + length > len(buffer):
             self._wait(length)
             return None

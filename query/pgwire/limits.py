@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 
 from mesh.dataclass import dataclass
 from query.errors import SqlError
+from query.limits import Limit
 
 
 @dataclass(frozen=True, slots=True)
 class WireLimits:
-    """Of one connection, but for the first."""
+    """Of one connection, but for the first three."""
 
-    connections_max: int = 100  # as PostgreSQL's max_connections; beyond it 53300
+    connections_max: int = 200  # PostgreSQL's max_connections; beyond it 53300
+    connections_a_role_max: int = 50  # but for superusers
+    wrong_passwords_max: int = 10  # within a minute, before anybody has to wait
     login_bytes_max: int = 10_000
     """Of a message before the login is over: PostgreSQL's MAX_STARTUP_PACKET_LENGTH."""
     login_s: float = 60.0  # PostgreSQL's authentication_timeout
@@ -24,6 +27,21 @@ class WireLimits:
     portals_max: int = 1_000
     stalled_s: float = 300.0
     """A client that has not read on for so long is given up: its result holds an old state of the tables."""
+    idle_transaction_s: float = 60.0
+    """What `idle_in_transaction_session_timeout` is where nobody has set it."""
+    idle_snapshot_s: float = 600.0
+    """Whatever was set, in a transaction that goes on seeing an old state: while it does, what is written to the
+    tables can't be brought from SQLite's log into the file, and the log grows."""
+
+    def check_statements(self, statements: Sized) -> None:
+        """Raise 53400 unless there is room for another one with a name."""
+        if len(statements) >= self.statements_max:
+            raise SqlError("53400", f"more than {self.statements_max} prepared statements", hint=Limit.PREPARED.hint)
+
+    def check_portals(self, portals: Sized) -> None:
+        """Likewise; cursors are portals."""
+        if len(portals) >= self.portals_max:
+            raise SqlError("53400", f"more than {self.portals_max} portals", hint=Limit.PORTALS.hint)
 
 
 DEFAULT_LIMITS = WireLimits()

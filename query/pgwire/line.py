@@ -11,7 +11,7 @@ import trio
 
 from mesh.http.reactor import Reactor, ReactorStream
 from mesh.http.streams import BROKEN, ByteStream, SocketByteStream, TlsStream, endpoints_of, send_within
-from query.pgwire.client_line import Answer, ClientGone, TooQuiet
+from query.pgwire.client_line import Answer, ClientGone, Stalled, TooQuiet
 from query.pgwire.framing import FatalError
 from query.pgwire.login import Client
 
@@ -44,6 +44,9 @@ class SocketLine:
         self._stalled_s = stalled_s
         self._waiting: trio.CancelScope | None = None
         self._is_ending = False
+        self._why: FatalError | None = None
+        self.is_receiving = False
+        self.receives = 0  # how often that was begun
         self._on_gone: Callable[[], None] | None = None
         self._came = b""  # while the task slept
         self.closed = trio.Event()
@@ -83,7 +86,7 @@ class SocketLine:
         except BROKEN as error:
             raise ClientGone from error
         if not in_time:
-            raise ClientGone
+            raise Stalled
 
     async def give_way(self) -> None:
         await trio.lowlevel.checkpoint()
@@ -91,6 +94,8 @@ class SocketLine:
     async def receive(self, seconds: float = inf, answer: Answer | None = None) -> bytes:
         piece: bytes | None = None
         deadline = inf if seconds == inf else trio.current_time() + seconds
+        self.is_receiving = True
+        self.receives += 1
         try:
             if self._is_ending:
                 piece = None
@@ -109,10 +114,12 @@ class SocketLine:
                     piece = bytes(await self._stream.receive_some(RECEIVE_BYTES))
         except BROKEN as error:
             raise ClientGone from error
+        finally:
+            self.is_receiving = False
         if piece is None and not self._is_ending:
             raise TooQuiet
         if piece is None:
-            raise FatalError("57P01", "terminating connection due to administrator command")
+            raise self._why or FatalError("57P01", "terminating connection due to administrator command")
         if not piece:
             raise ClientGone
         return piece
@@ -125,9 +132,9 @@ class SocketLine:
             await stream.rest(answering.look, inf)
         self._came = answering.left
 
-    def end(self) -> None:
-        """Whoever waits for the client, now or later, is told that the server ends."""
-        self._is_ending = True
+    def end(self, why: FatalError | None = None) -> None:
+        """Whoever waits for the client, now or later, is told this, or that the server ends."""
+        self._is_ending, self._why = True, why
         if isinstance(self._stream, ReactorStream):
             self._stream.interrupt()
         elif self._waiting is not None:

@@ -8,9 +8,12 @@ Source: PostgreSQL 15, section 55.2; `SocketBackend` in `src/backend/tcop/postgr
 
 from __future__ import annotations
 
+from collections import Counter
 from struct import Struct
 
 from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError
+from query.limits import limit_named
 from query.pgwire import replies
 from query.pgwire.framing import FatalError, MessageReader, broken
 from query.pgwire.limits import WireLimits
@@ -64,9 +67,14 @@ Opening = SslRequest | GssRequest | CancelRequest | Startup
 
 
 class ServerProtocol:
-    """What was received becomes messages; what is said waits here until it is taken."""
+    """What was received becomes messages; what is said waits here until it is taken.
 
-    def __init__(self, limits: WireLimits) -> None:
+    Args:
+        met: Counts the limits that the client is told of, by their codes.
+    """
+
+    def __init__(self, limits: WireLimits, met: Counter[str] | None = None) -> None:
+        self._met = Counter[str]() if met is None else met
         self._limits = limits
         self._reader = MessageReader({ord("p"): limits.login_bytes_max})
         self._skipping = False
@@ -196,6 +204,10 @@ class ServerProtocol:
         """Are these the next messages? Then they are done with; they count as part of the one before."""
         return self._reader.take(expected)
 
+    @property
+    def is_copying(self) -> bool:
+        return self._copying
+
     def copy(self, begins: bool) -> None:
         """COPY takes rows from now on, or no more."""
         self._copying = begins
@@ -210,6 +222,12 @@ class ServerProtocol:
     def say(self, block: bytes) -> None:
         self._said.append(block)
         self.said_bytes += len(block)
+
+    def say_error(self, error: FreecloudError, severity: str = "ERROR", offset: int = 0) -> None:
+        """See `replies.error_response`."""
+        if (limit := limit_named(error.hint)) is not None:
+            self._met[limit.code] += 1
+        self.say(replies.error_response(error, severity, offset))
 
     def take_output(self) -> bytes:
         """What was said since the last call."""

@@ -9,6 +9,7 @@ import hmac
 import logging
 import secrets
 import ssl
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -22,10 +23,12 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from mesh.http.reactor import Reactor, reacting
 from query.backend import Session
+from query.limits import Limit
 from query.pgwire import replies
-from query.pgwire.client_line import ClientGone
+from query.pgwire.client_line import ClientGone, Stalled
 from query.pgwire.conversation import Conversation
 from query.pgwire.framing import FatalError
+from query.pgwire.idleness import IdleWatch
 from query.pgwire.limits import DEFAULT_LIMITS, WireLimits
 from query.pgwire.line import LAST_WORD_S, SocketLine
 from query.pgwire.login import Accounts, Secrets, prove
@@ -65,7 +68,6 @@ class WireStatistics:
     connections: int
     sessions: int
     accepted: int
-    turned_away: int
     refused_logins: int
     wrong_passwords: int  # of these
 
@@ -94,10 +96,12 @@ class PgServer:
         self._reactor: Reactor | None = None
         self._sessions: dict[int, tuple[int, Session]] = {}  # of each session, to cancel what it does
         self._entered = 0
-        self._strangers = Strangers(limits.connections_max)
+        self._met: Counter[str] = Counter()
+        self._watches: set[IdleWatch] = set()
+        self._strangers = Strangers(limits.connections_max, limits.wrong_passwords_max, self._met)
         self._known = KnownWays()
         self._lines: set[SocketLine] = set()
-        self._accepted = self._turned_away = self._refused_logins = self._wrong_passwords = 0
+        self._accepted = self._refused_logins = self._wrong_passwords = 0
         self._accepting = trio.CancelScope()
         self._scope = trio.CancelScope()
         self._empty = trio.Event()
@@ -144,16 +148,26 @@ class PgServer:
             len(self._lines),
             len(self._sessions),
             self._accepted,
-            self._turned_away + self._strangers.sent_away,
             self._refused_logins,
             self._wrong_passwords,
         )
+
+    def take_limits_met(self) -> dict[str, int]:
+        """How often each since the last call: by its code, or by its setting if it only makes somebody wait."""
+        met = dict(self._met)
+        self._met.clear()
+        return met
+
+    def end_idle_transactions(self, now: float) -> None:
+        """To be called every few seconds."""
+        for watch in self._watches:
+            watch.look(now, self._limits.idle_transaction_s)
 
     async def _accept_all(self, listeners: Sequence[trio.SocketListener], nursery: trio.Nursery) -> None:
         def admit(_: trio.SocketListener, stream: trio.SocketStream) -> None:
             self._accepted += 1
             if len(self._lines) >= CROWD * self._limits.connections_max:
-                self._turned_away += 1
+                self._met[Limit.CONNECTIONS.code] += 1
                 stream.socket.close()
             else:
                 nursery.start_soon(self._serve, stream, nursery)
@@ -170,13 +184,15 @@ class PgServer:
             stream.socket.close()
             return
         self._lines.add(line)
-        protocol = ServerProtocol(self._limits)
+        protocol = ServerProtocol(self._limits, self._met)
         try:
             await self._converse(protocol, line, nursery)
+        except Stalled:
+            self._met[Limit.SEND_TIME.code] += 1
         except ClientGone:
             return  # there is nobody to be told
         except FreecloudError as error:
-            protocol.say(replies.error_response(error, "FATAL"))
+            protocol.say_error(error, "FATAL")
             await line.say_last(protocol.take_output())
         finally:
             self._lines.discard(line)
@@ -205,6 +221,8 @@ class PgServer:
         number = session.process_number
         key = secrets.randbits(32)
         self._sessions[number] = key, session
+        watch = IdleWatch(protocol, line, session)
+        self._watches.add(watch)
         session.end_by(line.end)
         line.call_when_gone(partial(nursery.start_soon, self._end_in_vain, line, session))
         try:
@@ -212,13 +230,13 @@ class PgServer:
             await conversation.run(replies.backend_key(number, key))
         finally:
             del self._sessions[number]
+            self._watches.remove(watch)
             with trio.CancelScope(shield=True, deadline=trio.current_time() + LAST_WORD_S):
                 await session.close()
 
     def _check_room(self) -> None:
         if self._entered >= self._limits.connections_max:
-            self._turned_away += 1
-            raise FatalError("53300", "sorry, too many clients already")
+            raise FatalError("53300", "sorry, too many clients already", hint=Limit.CONNECTIONS.hint)
 
     async def _log_in(self, protocol: ServerProtocol, line: SocketLine) -> Startup | None:
         """What a client wants that may log in; None: it wanted something else, which is done."""

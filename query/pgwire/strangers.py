@@ -9,6 +9,7 @@ Source: PostgreSQL's auth_delay, which waits behind a wrong password; OpenSSH's 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from zlib import crc32
@@ -17,9 +18,7 @@ import trio
 
 from mesh.budget import source_of
 from mesh.guesses import Guesses
-
-WRONG_MAX = 10
-"""Within a minute, before anybody has to wait."""
+from query.limits import Limit
 
 PAUSE_S_MAX = 8.0
 """Less than clients wait for a connection."""
@@ -37,14 +36,16 @@ class Strangers:
     Args:
         count_max: Beyond that the oldest one goes, of those from the address that has the most. To log in takes a
             moment, so it hits who has no such intention.
+        wrong_max: Passwords within a minute, before anybody has to wait.
+        met: Counts the limits that they meet.
     """
 
-    def __init__(self, count_max: int) -> None:
+    def __init__(self, count_max: int, wrong_max: int, met: Counter[str]) -> None:
         self._count_max = count_max
         self._count = 0
         self._by_address: dict[str, dict[trio.CancelScope, None]] = {}  # the oldest first
-        self._guesses = Guesses(WRONG_MAX, pause_s_max=PAUSE_S_MAX, remembered_max=REMEMBERED_MAX)
-        self.sent_away = 0
+        self._guesses = Guesses(wrong_max, pause_s_max=PAUSE_S_MAX, remembered_max=REMEMBERED_MAX)
+        self._met = met
 
     @contextmanager
     def staying(self, address: str, seconds: float) -> Iterator[None]:
@@ -54,7 +55,7 @@ class Strangers:
             oldest = next(iter(crowd))
             oldest.cancel()
             self._leave(crowded, oldest)
-            self.sent_away += 1
+            self._met[Limit.LOGINS.code] += 1
         source = source_of(address)
         with trio.move_on_after(seconds) as scope:
             self._by_address.setdefault(source, {})[scope] = None
@@ -63,6 +64,8 @@ class Strangers:
                 yield
             finally:
                 self._leave(source, scope)
+        if scope.cancelled_caught and trio.current_time() >= scope.deadline:
+            self._met[Limit.LOGIN_TIME.code] += 1
 
     def _leave(self, source: str, scope: trio.CancelScope) -> None:
         crowd = self._by_address.get(source, {})
@@ -79,6 +82,7 @@ class Strangers:
         """
         now = trio.current_time()
         if (ready_at := self._guesses.ready_at(_who(address, user), now)) > now:
+            self._met["sql_auth_failures"] += 1
             await trio.sleep_until(ready_at)
 
     def was_wrong(self, address: str, user: str) -> None:

@@ -23,16 +23,18 @@ class Bearings:
     lock_limit_s: float  # to wait for others' rows
     quiet_s: float  # for a client that says nothing
     open_quiet_s: float  # within a transaction
+    is_watched: bool  # there the node's own limit applies instead, which takes no timer (`pgwire.idleness`)
     read_level: str  # see `read_levels`
     isolation: str  # of a transaction that begins without a word about it
     is_read_only: bool
     reported: Mapping[str, str]
 
 
-def bearings(parameters: Parameters, objects: ObjectNames) -> Bearings:
-    """Those of a session that has these parameters."""
+def bearings(parameters: Parameters, objects: ObjectNames, watched_s: float) -> Bearings:
+    """Those of a session that has these parameters, at a node that ends transactions idle for `watched_s`."""
     isolation = parameters.value("default_transaction_isolation") or ""
     role = acting_role(parameters)
+    open_quiet_s = _limit_s(parameters, "idle_in_transaction_session_timeout")
     return Bearings(
         parameters,
         replace(parameters.settings, objects=objects),
@@ -41,7 +43,8 @@ def bearings(parameters: Parameters, objects: ObjectNames) -> Bearings:
         _limit_s(parameters, "statement_timeout"),
         _limit_s(parameters, "lock_timeout"),
         _limit_s(parameters, "idle_session_timeout"),
-        _limit_s(parameters, "idle_in_transaction_session_timeout"),
+        inf if open_quiet_s == watched_s else open_quiet_s,
+        open_quiet_s == watched_s,
         parameters.value("freecloud.read_level") or "",
         "read committed" if isolation == "read uncommitted" else isolation,
         parameters.value("default_transaction_read_only") == "on",

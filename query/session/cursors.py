@@ -38,6 +38,7 @@ async def declare(session: SqlSession, statement: commands.Declare, given: Argum
     source = state.statement
     if statement.name in state.cursors:
         raise SqlError("42P03", f'cursor "{statement.name}" already exists')
+    state.shared.limits.check_portals(state.cursors)
     prepared = await session.prepare_within(statement.text, given.types)
     placed = await _with_places(session, statement.query, given.types) or prepared
     places = len(placed.columns or ()) - len(prepared.columns or ())

@@ -33,10 +33,6 @@ from query.types import Value
 BARRIER_S = 10.0
 TRIES_MAX = 20
 
-SNAPSHOT_IDLE_S = 600.0
-"""For a client that says nothing within a transaction that goes on seeing an old state: while it does, what is written
-to the tables can't be brought from SQLite's log into the file, and the log grows."""
-
 NOT_THERE = ("42", "3F")
 """SQLSTATEs that begin so may be about something that another node has just made, and this one has not heard of."""
 
@@ -395,7 +391,12 @@ class SqlSession:
         if state.standing is Standing.IDLE:
             return state.bearings.quiet_s
         holds = state.transaction is not None and state.transaction.has_snapshot
-        return min(state.bearings.open_quiet_s, SNAPSHOT_IDLE_S) if holds else state.bearings.open_quiet_s
+        return min(state.bearings.open_quiet_s, state.shared.limits.idle_snapshot_s if holds else inf)
+
+    def idle_behind(self) -> int | None:
+        state = self.state
+        is_idle = state.standing is not Standing.IDLE and not state.is_active
+        return state.statement_us if is_idle and state.bearings.is_watched else None
 
     def take_notices(self) -> Sequence[Notice]:
         return setting.take_notices(self.state)

@@ -89,7 +89,7 @@ class SessionState:
         self.connection = connection
         self.database = database
         self.user = user.name
-        self._login: int | None = user.oid  # its name may become another role's
+        self.login: int | None = user.oid  # its name may become another role's
         self.process_number = number
         self.standing = Standing.IDLE
         self.notices: list[Notice] = []
@@ -103,7 +103,7 @@ class SessionState:
         self.tools = Tools(shared.access, connection, overlay, runner, self._row_locks(), values, shared.short_reads)
         self.calls = SequenceCalls(values, shared.access, runner)
         self._begin_work()
-        self._begin_parameters(parameters_at_start(self.catalog, user, options))
+        self._begin_parameters(parameters_at_start(self.catalog, user, options).over(shared.defaults))
 
     def _sequence_values(self) -> SequenceValues:
         return self.shared.sequences
@@ -141,7 +141,9 @@ class SessionState:
         self.last_begun: tuple[Parameters, Modes, Parameters] | None = None
         """How the last transaction block began, and what came of that: most begin like the one before."""
         self._objects = SessionObjects(WeakMethod(self._present))
-        self.bearings = self._other_bearings = bearings(parameters, self._objects)
+        self.bearings = self._other_bearings = bearings(
+            parameters, self._objects, self.shared.limits.idle_transaction_s
+        )
         self._known_place: Place | None = None  # the last one
         self._place_in: Catalog | None = None  # for which it is known, as long as nothing was set
         self.follow_parameters()
@@ -159,7 +161,7 @@ class SessionState:
         # A transaction has parameters of its own, and most of them leave those of before when they end.
         self.bearings, self._other_bearings = self._other_bearings, self.bearings
         if self.bearings.parameters is not self.parameters:
-            self.bearings = bearings(self.parameters, self._objects)
+            self.bearings = bearings(self.parameters, self._objects, self.shared.limits.idle_transaction_s)
         self.settings = self.bearings.settings
         self._place_in = None
         runner = self.tools.runner
@@ -189,7 +191,7 @@ class SessionState:
         if catalog is self._place_in and self._known_place is not None:
             return self._known_place
         role, login = catalog.role(self.bearings.role), catalog.role(self.user)
-        if role is None or (login is not None and self._login not in (None, login.oid)):
+        if role is None or (login is not None and self.login not in (None, login.oid)):
             raise SqlError("28000", "this session's role is gone")
         has_own = catalog.schema(self.database, PG_TEMP) is not None
         path = self.bearings.search_path

@@ -11,6 +11,7 @@ from consensus.ledger_entries import Refused
 from consensus.ledger_facts import refused
 from mesh.errors import FreecloudError
 from query.errors import SqlError
+from query.limits import Limit
 
 CODE = "sql."
 
@@ -44,6 +45,6 @@ def sql_error(error: FreecloudError) -> FreecloudError:
         error.stable_code.removeprefix(CODE),
         error.what,
         detail=error.why,
-        hint=error.hint,
+        hint=Limit.STAGED.hint if error.stable_code == f"{CODE}53400" else error.hint,  # the store's only such limit
         fields={"n": found[1]} if found else None,
     )

@@ -55,7 +55,7 @@ class ActingState(SessionState):
         Args:
             claim, borrow: For the statement that follows.
         """
-        self._login = None  # the session that asks has looked
+        self.login = None  # the session that asks has looked
         self.borrowed.borrow = borrow
         self.calls.forget()
         self._asker, self._claim, self.user = asker, claim, asker.user

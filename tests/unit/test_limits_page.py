@@ -20,14 +20,14 @@ OF_FILES = {"limit.disk", "limit.offers", "limit.quota", "limit.room"}
 
 @cache
 def program(without: str = "") -> str:
-    packages = ("mesh", "gossip", "consensus", "scheduler", "daemon")
+    packages = ("mesh", "gossip", "consensus", "scheduler", "query", "daemon")
     paths = (path for package in packages for path in (ROOT / package).rglob("*.py"))
     return "".join(path.read_text() for path in paths if path.name != without)
 
 
 def test_every_setting_stands_there_with_its_default() -> None:
     told = {(setting, default) for _, default, setting, *_ in ROWS if setting != "fixed"}
-    names = [name for name in LIMITS if not name.startswith(("sql_", "files_", "guests_"))]
+    names = [name for name in LIMITS if not name.startswith(("files_", "guests_"))]
     assert told == {(f"`{name}`", f"{getattr(NodeLimits(), name):,}") for name in names}
 
 

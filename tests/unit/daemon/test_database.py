@@ -20,7 +20,7 @@ from consensus.ledger_entries import ChangeMember, RaiseFeatureLevel
 from consensus.ledger_state import LedgerState
 from consensus.sqlite_part import SqlitePart
 from daemon import database
-from daemon.database import Database, DatabaseSecrets
+from daemon.database import Database, DatabaseSecrets, wire_limits
 from daemon.limits import NodeLimits
 from daemon.lock_tunnels import LockTunnels
 from daemon.session_calls import SessionCalls
@@ -29,7 +29,9 @@ from mesh.linux_calls import process_descriptor
 from query.accounts import NodeAccounts
 from query.channel.line import Line
 from query.channel.messages import Propose
+from query.execution.plans import PLAN_TEXT_MAX
 from query.pgwire.framing import FatalError
+from query.pgwire.limits import WireLimits
 from query.pgwire.login import Client
 from query.store.alone import Alone
 from query.store.catalog import FIRST_OBJECTS
@@ -171,6 +173,7 @@ async def test_an_idle_process_ends_and_nobody_misses_it(tmp_path: Path) -> None
         assert await node.ask("one") == "1"
         await node.wait_end()
         assert await node.ask("one") == "1"
+        assert node.database.limits_reached() == {"sql_idle_s": 1}
         assert node.database.statistics().failures == 0
 
 
@@ -209,7 +212,7 @@ async def test_who_reads_a_file_that_another_has_replaced_gets_no_answer(tmp_pat
 
 async def test_who_wants_too_much_memory_is_refused_and_harms_nobody(tmp_path: Path) -> None:
     async with served(tmp_path, NodeLimits(sql_memory_mib=1024)) as node:
-        with pytest.raises(psycopg.errors.OutOfMemory):
+        with pytest.raises(psycopg.errors.OutOfMemory, match=r"limit\.sql-memory"):
             await node.ask("large")
         assert await node.ask("one") == "1"
         assert node.database.statistics().failures == 0
@@ -223,3 +226,29 @@ async def test_clients_are_told_when_the_node_stops(tmp_path: Path) -> None:
         connection.execute(b"one")
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)
+
+
+def test_sessions_without_a_daemon_have_a_nodes_defaults() -> None:
+    assert wire_limits(NodeLimits()) == WireLimits()
+
+
+async def test_the_owners_limits_hold_in_the_process_and_its_worker_and_are_counted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def exceed() -> None:
+        with node.connect() as idle, node.connect() as other:
+            idle.execute("BEGIN")
+            with pytest.raises(psycopg.errors.ConfigurationLimitExceeded):
+                other.execute("PREPARE a AS SELECT 1; PREPARE b AS SELECT 1")
+            with pytest.raises(psycopg.errors.StatementTooComplex):
+                other.execute(b"SELECT " + b"NOT " * PLAN_TEXT_MAX + b"true")
+            hit = {"limit.sql-prepared": 1, "limit.sql-depth": 1, "limit.sql-idle-transaction": 1}
+            wait_until("all to be counted", lambda: node.database.limits_hit() == hit)
+            with pytest.raises(psycopg.errors.IdleInTransactionSessionTimeout):
+                idle.execute("COMMIT")
+
+    monkeypatch.setattr(database, "PING_EVERY_S", 0.25)
+    monkeypatch.setattr(database, "PINGS_MAX", 120)
+    limits = NodeLimits(sql_prepared=1, sql_idle_transaction_s=1)
+    async with served(tmp_path, limits, program=(sys.executable, "-m", "query.process")) as node:
+        await trio.to_thread.run_sync(exceed)

@@ -10,6 +10,7 @@ import sys
 from query.access import Access
 from query.execution.prompt import PromptTransaction
 from query.execution.turns import Turns
+from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession
 from query.process import main
 from query.session import away
@@ -27,8 +28,8 @@ def not_at_once(*_: object, **__: object) -> None:
     return None
 
 
-def sessions_of(access: Access, worker: Worker) -> MakeSession:
-    sessions = Sessions(access, worker)
+def sessions_of(access: Access, worker: Worker, limits: WireLimits) -> MakeSession:
+    sessions = Sessions(access, worker, limits=limits)
     sessions.turns = NoTurns()
     return sessions.begin
 

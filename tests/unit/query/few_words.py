@@ -22,6 +22,7 @@ from mesh.dataclass import dataclass
 from query.access import Access
 from query.backend import Execution, Notice, Prepared, ResultColumn, Row, Standing
 from query.errors import SqlError
+from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession
 from query.process import main
 from query.settings import DEFAULT_SETTINGS
@@ -106,6 +107,9 @@ class FewWords:
     def statement_s_max(self) -> float:
         return inf
 
+    def idle_behind(self) -> int | None:
+        return None
+
     def idle_s_max(self) -> float:
         return inf
 
@@ -137,7 +141,7 @@ class FewWords:
         pass
 
 
-def sessions_of(access: Access, _worker: Worker) -> MakeSession:
+def sessions_of(access: Access, _worker: Worker, _limits: WireLimits) -> MakeSession:
     async def begin(user: str, database: str, options: Mapping[str, str]) -> FewWords:
         return FewWords(access)
 

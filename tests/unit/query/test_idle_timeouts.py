@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from query.pgwire.client import PgClient
+from query.pgwire.limits import DEFAULT_LIMITS
 from query.pgwire.server import PgServer
-from query.session.session import SNAPSHOT_IDLE_S
 from query.sessions import Sessions
 from query.store.alone import Alone
 from tests.unit.query.test_pipelines import Everybody
@@ -50,7 +50,7 @@ async def test_a_transaction_that_sees_an_old_state_is_not_left_open_for_ever(tm
     await run("rollback")
     await run("begin isolation level repeatable read")
     await run("select 1")
-    assert session.idle_s_max() == SNAPSHOT_IDLE_S
+    assert session.idle_s_max() == DEFAULT_LIMITS.idle_snapshot_s
     await run("rollback")
     assert session.idle_s_max() == inf
     await session.close()

@@ -53,3 +53,21 @@ def test_a_statement_of_too_many_words_is_refused_before_it_is_understood() -> N
     with pytest.raises(SqlError, match="more than") as refused:
         parse("select 1" + "+1" * 125_000)
     assert refused.value.sqlstate == "54001"
+
+
+async def test_a_mebibyte_of_values_is_inserted(tmp_path: Path) -> None:
+    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    rows = ", ".join(f"({number}, 'name {number:>10}', 1)" for number in range(34_000))
+    assert 1_000_000 < len(rows) < 1 << 20
+    for text in ("create table t (id int, name text, v int)", f"insert into t values {rows}"):
+        execution = await session.execute(await session.prepare(text, ()), (), is_last=True)
+    assert execution.tag == "INSERT 0 34000"
+    await session.close()
+
+
+def test_values_have_an_end_too_and_what_lies_behind_it_is_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("query.parse.statement.TOKENS_MAX", 4)
+    monkeypatch.setattr("query.parse.statement.VALUES_TOKENS_MAX", 8)
+    assert parse("values (1), (2)") is not None
+    with pytest.raises(SqlError, match="more than 8"):
+        parse("values (1), (2), ('without an end")

@@ -17,6 +17,7 @@ from query.access import Access
 from query.channel.messages import Begin
 from query.execution.plans import LONG_PLANS
 from query.execution.prompt import PromptTransaction
+from query.pgwire.limits import WireLimits
 from query.session import away
 from query.sessions import Sessions
 from query.worker.asking import Worker
@@ -25,7 +26,7 @@ from query.worker.messages import WorkLine
 from tests.unit.query.always_away import NoTurns, not_at_once
 
 AS_IT_IS = Sessions.__init__
-BEGIN = Begin(path="", key=b"", password="", pem="", connections_max=0, memory_bytes_max=0, idle_s=0)
+BEGIN = Begin(path="", key=b"", password="", pem="", limits=WireLimits(), memory_bytes_max=0, idle_s=0)
 
 
 class Tasks:
@@ -50,10 +51,10 @@ class Tasks:
 def hand_over_all(monkeypatch: pytest.MonkeyPatch, *, to_and_fro: bool) -> None:
     """For sessions that are made from now on; `to_and_fro`: a transaction's rows come back between its statements."""
 
-    def begin(sessions: Sessions, access: Any) -> None:
+    def begin(sessions: Sessions, access: Any, **options: Any) -> None:
         forks: Any = Tasks(access)
         worker = Worker(forks, BEGIN, access)
-        AS_IT_IS(sessions, access, worker)
+        AS_IT_IS(sessions, access, worker, **options)
         sessions.turns = NoTurns()
         trio.lowlevel.spawn_system_task(worker.run)
 

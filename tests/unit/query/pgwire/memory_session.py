@@ -331,6 +331,9 @@ class MemorySession:
     def statement_s_max(self) -> float:
         return inf
 
+    def idle_behind(self) -> int | None:
+        return None
+
     def idle_s_max(self) -> float:
         return inf
 

@@ -10,6 +10,7 @@ import pytest
 from mesh.errors import NoQuorumError, OutcomeUnknown
 from query import types
 from query.backend import ResultColumn, Standing
+from query.limits import Limit
 from query.pgwire import replies
 from query.pgwire.client_line import Answer, ClientGone
 from query.pgwire.conversation import Conversation
@@ -115,10 +116,13 @@ async def test_a_notice_comes_before_the_end_of_its_statement() -> None:
 async def test_statements_and_portals_have_a_limit() -> None:
     limits = WireLimits(statements_max=2, portals_max=2)
     said = b"".join(parse(name, "select 1") for name in "abc") + SYNC
-    refused = "E SERROR VERROR C53400 Mmore than 2 prepared statements"
+    refused = f"E SERROR VERROR C53400 Mmore than 2 prepared statements H{Limit.PREPARED.hint}"
     assert (await converse(said, limits=limits))[-2:] == [refused, "Z I"]
     said = query("begin") + parse("a", "select 1") + b"".join(bind(name, "a") for name in "abc") + SYNC
-    assert (await converse(said, limits=limits))[-2:] == ["E SERROR VERROR C53400 Mmore than 2 portals", "Z E"]
+    assert (await converse(said, limits=limits))[-2:] == [
+        f"E SERROR VERROR C53400 Mmore than 2 portals H{Limit.PORTALS.hint}",
+        "Z E",
+    ]
 
 
 async def test_a_large_result_leaves_in_blocks_and_not_at_once() -> None:

@@ -178,6 +178,7 @@ async def test_who_has_guessed_ten_times_waits_before_each_further_proof_is_look
         assert await guess(served, "alice", "secret") == 8
         assert await guess(served, "alice", "secret", source="127.0.0.2") == 0
         assert served.server.statistics().wrong_passwords == 32
+        assert served.server.take_limits_met() == {"sql_auth_failures": 13}
 
 
 @pytest.mark.autojump
@@ -221,6 +222,7 @@ async def test_who_does_not_log_in_gives_way_to_who_does(tmp_path: Path) -> None
         await other.send_all(requests.SSL_REQUEST)
         assert await crowd[1].receive_some() == await other.receive_some() == b"N"
         await client.close()
+        assert served.server.take_limits_met() == {"limit.sql-logins": 1}
 
 
 async def test_psql_talks_through_tls_with_its_login_bound_to_the_certificate(tmp_path: Path) -> None:
@@ -240,6 +242,7 @@ async def test_who_comes_when_all_places_are_taken_is_told_so(tmp_path: Path) ->
         with pytest.raises(SqlError) as refused:
             await connected(served)
         assert refused.value.sqlstate == "53300"
+        assert served.server.take_limits_met() == {"limit.sql-connections": 1}
         await first.close()
 
 
@@ -250,6 +253,7 @@ async def test_who_says_nothing_is_not_waited_for(tmp_path: Path) -> None:
         began = trio.current_time()
         assert await stream.receive_some() == b""
         assert trio.current_time() - began == pytest.approx(60)
+        assert served.server.take_limits_met() == {"limit.sql-login-time": 1}
 
 
 @pytest.mark.autojump
@@ -271,6 +275,8 @@ async def test_who_does_not_read_on_is_given_up(tmp_path: Path) -> None:
         began = trio.current_time()
         await served.sessions[0].closed.wait()
         assert 300 <= trio.current_time() - began < 310
+        await trio.testing.wait_all_tasks_blocked()
+        assert served.server.take_limits_met() == {"limit.sql-send-time": 1}
 
 
 async def test_an_idle_client_is_told_that_the_server_ends_and_a_busy_one_has_its_answer_first(tmp_path: Path) -> None:

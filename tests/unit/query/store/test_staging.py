@@ -79,6 +79,7 @@ def test_what_is_under_way_has_an_end(script: Script, monkeypatch: pytest.Monkey
         for number in range(1, 10):
             script.stage(ONE, number, script.insert(NUMBERS, (number,)))
     assert error.value.sqlstate == "53400"
+    assert "limit.sql-staged" in error.value.hint
 
 
 def test_rows_pass_their_keys_on_whichever_piece_they_are_in(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -65,6 +65,7 @@ class DatabaseSecrets:
 
     key: bytes = field(repr=False)  # of the tables
     password: str = field(repr=False)  # of this node's owner, for clients that come by TCP
+    salt: Callable[[], bytes] = field(repr=False)  # for `query.pgwire.scram.stand_in`
     pem: str = field(default="", repr=False)  # for TLS with clients from other machines
 
 
@@ -264,6 +265,7 @@ class Database:
             path,
             secrets.key,
             secrets.password,
+            secrets.salt(),
             secrets.pem,
             wire_limits(limits),
             limits.sql_memory_mib << 20,

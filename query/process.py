@@ -93,13 +93,13 @@ async def _serve(
         raise ProtocolError(f"the daemon began with {type(begin).__name__}")
     resource.setrlimit(resource.RLIMIT_DATA, (begin.memory_bytes_max, begin.memory_bytes_max))
     access = NodeAccess(line, partial(connect_to_read, begin.path, begin.key), lease)
-    worker = Worker(forks, replace(begin, password="", pem=""), access)
+    worker = Worker(forks, replace(begin, password="", salt=b"", pem=""), access)
     ends = TunnelEnds(worker.locks, access, line.say)
     server = PgServer(
         sessions_of(access, worker, begin.limits),
         NodeAccounts(access, begin.password),
         begin.limits,
-        server_salt=begin.password.encode(),
+        server_salt=begin.salt,
         tls=_tls(begin.pem) if begin.pem else None,
     )
     async with trio.open_nursery() as nursery:

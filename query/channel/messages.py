@@ -34,6 +34,7 @@ class Begin:
     path: str  # of the file with the tables
     key: bytes
     password: str  # of this node's owner, for clients that come by TCP
+    salt: bytes  # see `query.pgwire.scram.stand_in`
     pem: str  # a key and its certificate, for those from other machines; "": none can come
     limits: WireLimits
     memory_bytes_max: int

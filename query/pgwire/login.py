@@ -14,7 +14,10 @@ from query.pgwire.client_line import Line
 from query.pgwire.framing import broken
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.replies import text
-from query.pgwire.scram import ScramServer, read_verifier
+from query.pgwire.scram import ScramServer, read_verifier, stand_in
+
+NOBODYS = str(stand_in("", b""))
+"""Is read in place of a verifier that is not there, which then takes as long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,8 +65,9 @@ async def prove(
         FatalError: 28P01: it does not, or there is no such user.
         ClientGone: It has left, as psql does to ask for the password.
     """
+    found = read_verifier(verifier or NOBODYS)
     exchange = ScramServer(
-        user, read_verifier(verifier), server_salt=secrets.server_salt, nonce=secrets.nonce, binding=secrets.binding
+        user, found if verifier else None, server_salt=secrets.server_salt, nonce=secrets.nonce, binding=secrets.binding
     )
     ways = b"".join(text(mechanism) for mechanism in exchange.mechanisms) + b"\0"
     first = await _ask(protocol, line, replies.authentication(10, ways))

@@ -92,7 +92,8 @@ class ScramServer:
     ) -> None:
         self._user = user
         self._is_known = verifier is not None
-        self._verifier = verifier or stand_in(user, server_salt)
+        made_up = stand_in(user, server_salt)  # for everybody, or the time would tell
+        self._verifier = verifier or made_up
         self._nonce = _text(nonce)
         self._binding = binding
         self._expected_binding = b""

@@ -15,6 +15,7 @@ Here are 3 (pgbench, psql's `\\watch`), 5, 7, 8, 10 and 11. The others, and more
 from __future__ import annotations
 
 import select
+import socket
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -27,8 +28,10 @@ from bench.idle import MB_A_MIB, TABLES, TARGET_SQL_MB, make_tables, parts_of
 from bench.meshes import scratch
 from bench.processes import pss_mib
 from bench.sql_hostile import STATEMENTS
+from daemon.config import split_address
 from daemon.sql_access import here
 from mesh.errors import FreecloudError
+from query.pgwire import replies, requests
 from query.session.definitions import AHEAD_ROWS_MIN
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.pgbench import pgbench, unbalanced
@@ -243,6 +246,8 @@ def test_one_connection_too_many_is_refused_and_the_others_stay(mesh: Cluster, c
         with pytest.raises(psycopg.OperationalError, match="too many clients"):  # libpq keeps no SQLSTATE of it
             connect(mesh.nodes[1])
         assert {told(client, "SELECT 1") for client in crowd} == {DONE}
+        status = mesh.nodes[1].client.get
+        wait_until("it to be counted", lambda: "limit.sql-connections" in status("/v1/status")["limits_hit"])
 
 
 def test_sixty_hostile_statements_are_refused_to_the_superuser(clients: list[Connection]) -> None:
@@ -298,6 +303,18 @@ def test_a_wrong_name_is_told_what_a_wrong_password_is(follower: Daemon, clients
             log_in(follower, role, "wrong")
         texts.add(str(refused.value).replace(role, ""))
     assert len(texts) == 1
+
+
+def salt_told(node: Daemon, role: str) -> bytes:
+    first = replies.message(b"p", b"SCRAM-SHA-256\0\0\0\0\x09n,,n=,r=x")
+    with socket.create_connection(split_address(here(node.addresses["sql"])), WAIT_S) as line:
+        line.sendall(requests.startup(role, "freecloud", {}) + first + requests.TERMINATE)
+        said = b"".join(iter(lambda: line.recv(4096), b""))
+    return said.split(b",s=")[1].partition(b",")[0]
+
+
+def test_a_name_that_is_nobodys_has_one_salt_at_all_nodes_as_a_role_has(mesh: Cluster) -> None:
+    assert len({salt_told(node, role) for node in mesh.nodes for role in ("one", "another")}) == 2
 
 
 def test_a_role_has_what_it_is_granted_by_wire_api_and_command(mesh: Cluster, clients: list[Connection]) -> None:

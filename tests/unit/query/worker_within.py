@@ -26,7 +26,7 @@ from query.worker.messages import WorkLine
 from tests.unit.query.always_away import NoTurns, not_at_once
 
 AS_IT_IS = Sessions.__init__
-BEGIN = Begin(path="", key=b"", password="", pem="", limits=WireLimits(), memory_bytes_max=0, idle_s=0)
+BEGIN = Begin(path="", key=b"", password="", salt=b"", pem="", limits=WireLimits(), memory_bytes_max=0, idle_s=0)
 
 
 class Tasks:

@@ -41,6 +41,7 @@ from tests.postgres import programs
 from tests.unit.query.forbidden import BELOW, MADE, MAY, REFUSALS, WAYS, each_of
 
 CONNECTIONS = 30
+DEADLOCK_S = 2
 ROWS = AHEAD_ROWS_MIN + 10_000
 DONE = "00000"
 
@@ -179,7 +180,7 @@ def test_a_deadlock_ends_one_of_both(
         both = clients[0], rival
         for number, client in enumerate(both):
             assert told(client, f"BEGIN; {take} {number}") == DONE
-        answers = threads.map(told, both, (f"{take} 1; COMMIT", f"{take} 0; COMMIT"), timeout=WAIT_S)
+        answers = threads.map(told, both, (f"{take} 1; COMMIT", f"{take} 0; COMMIT"), timeout=10 * DEADLOCK_S)
         assert sorted(answers) == [DONE, "40P01"]
     assert value(clients[2], f"SELECT count(*) FROM {forks} WHERE uses = 1") == 2
 

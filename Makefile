@@ -29,7 +29,7 @@ system: ## install the Debian packages that some tests need (root only; those te
 	@sh tests/system-packages.sh
 
 demo: setup ## five daemons, an app, a database, files; kill -9 of the leader; KEEP=1 leaves it running
-	$(BIN)/freecloud demo $(if $(KEEP),--keep)
+	$(BIN)/freecloud demo $(if $(KEEP),--keep) $(addprefix --data ,$(wildcard ../shared/data/relational/nycflights))
 
 test: setup system lint ## the whole suite
 	SIM_SEEDS=$(SEEDS) $(PYTEST) tests -n 3 --dist loadscope --no-loadscope-reorder --hypothesis-profile suite

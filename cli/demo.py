@@ -42,6 +42,7 @@ REQUESTS_A_SECOND = 20
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument("--keep", action="store_true", help="leave it running, and say how to look and how to stop it")
     parser.add_argument("--folder", metavar="DIR", help="where the five homes go (a temporary folder)")
+    parser.add_argument("--data", metavar="DIR", type=Path, help="more to load: schema.sql, and TABLE.csv.gz for each")
     parser.add_argument("--json", action="store_true", help="print the final table as JSON")
     parser.epilog = "example:\n  freecloud demo --keep"
     parser.set_defaults(run=run)
@@ -62,6 +63,7 @@ class Node:
 
 
 def run(options: argparse.Namespace) -> int:
+    data = demo_database.read_data_set(options.data) if options.data else None
     folder = Path(options.folder) if options.folder else Path(tempfile.mkdtemp(prefix="freecloud-demo-"))
     folder.mkdir(parents=True, exist_ok=True)
     if any(folder.iterdir()):
@@ -71,7 +73,7 @@ def run(options: argparse.Namespace) -> int:
     nodes = [Node(name, folder / name) for name in NODES]
     kept = False
     try:
-        document = play(nodes)
+        document = play(nodes, data)
         if options.json:
             output.result(document)
         else:
@@ -86,13 +88,13 @@ def run(options: argparse.Namespace) -> int:
             shutil.rmtree(folder, ignore_errors=True)
 
 
-def play(nodes: list[Node]) -> Demo:
+def play(nodes: list[Node], data: demo_database.DataSet | None) -> Demo:
     """The whole story; returns what the final table shows, every cell read from the API after the kill."""
     for number, node in enumerate(nodes):
         start(node, ZONES[number], nodes[0] if number else None)
         output.note(f"{'joined' if number else 'started'}  {node.name.ljust(8)} {node.addresses['mesh']}")
     _wait("five nodes alive", lambda: _alive(nodes[0]) == len(nodes))
-    rows = demo_database.load(nodes)
+    rows = demo_database.load(nodes) + (demo_database.load_data_set(nodes, data) if data else 0)
     _deploy(nodes)
     answers = {node.name: get(node) for node in nodes}
     output.note("opened through every node: " + ", ".join(f"{name} → {answer}" for name, answer in answers.items()))

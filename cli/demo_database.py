@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import csv
+import gzip
 import io
 import subprocess
 import sys
 import threading
 import unicodedata
+import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -17,7 +19,8 @@ from typing import Any, Protocol
 from cli import output
 from daemon.home import Home
 from daemon.sql_session import SqlSession
-from mesh.errors import FailedError, FreecloudError, UnreachableError
+from mesh.dataclass import dataclass
+from mesh.errors import FailedError, FreecloudError, UnreachableError, UsageError
 
 OWNER = "freecloud"
 
@@ -35,6 +38,8 @@ CODES_END = 0x3000
 
 QUESTION = """
 SELECT word, count(*) FROM characters JOIN kinds ON kind = letter GROUP BY word ORDER BY count(*) DESC, word"""
+
+MADE = "SELECT relname, oid::regclass::text FROM pg_class WHERE relkind = 'r' ORDER BY pg_class.oid"
 
 INSERTS_A_SECOND = 25
 """Through each node."""
@@ -72,6 +77,43 @@ def load(nodes: Sequence[Node]) -> int:
     most, many = wanted[0]
     output.note(f"asked through every node, by that protocol and by `freecloud db query`: {many} are {most}s")
     return len(characters)
+
+
+@dataclass(frozen=True, slots=True)
+class DataSet:
+    """Tables from a folder."""
+
+    schema: str
+    tables: dict[str, str]  # CSV with a header, by the table's name
+
+
+def read_data_set(folder: Path) -> DataSet:
+    """Raises UsageError if there is none in this folder."""
+    try:
+        files = {path.name.removesuffix(".csv.gz"): path.read_bytes() for path in folder.glob("*.csv.gz")}
+        tables = {name: gzip.decompress(packed).decode() for name, packed in files.items()}
+        return DataSet((folder / "schema.sql").read_text(), tables)
+    except (OSError, EOFError, ValueError, zlib.error) as error:
+        hint = "it needs a schema.sql, and a TABLE.csv.gz for each table"
+        raise UsageError(f"{folder} is no data set", why=str(error), hint=hint) from error
+
+
+def load_data_set(nodes: Sequence[Node], data: DataSet) -> int:
+    """Through the last node, in the order of the schema, and count through all; returns how many rows went in."""
+    counts: dict[str, int] = {}
+    with _session(nodes[-1]) as session:
+        _tell(session, data.schema)
+        for name, table in list(session.rows(MADE)):
+            if table and (text := data.tables.get(name or "")):
+                _tell(session, f"COPY {table} FROM STDIN CSV HEADER", text)
+                counts[table] = sum(1 for _ in csv.reader(io.StringIO(text))) - 1
+    for node in nodes:
+        with _session(node) as session:
+            for table, count in counts.items():
+                if list(session.rows(f"SELECT count(*) FROM {table}")) != [(str(count),)]:  # noqa: S608 (it is quoted)
+                    raise FailedError(f"{table} has not its {count} rows through {node.name}")
+    output.note(f"loaded {sum(counts.values())} rows of {', '.join(counts)}; every node counts as many")
+    return sum(counts.values())
 
 
 class Visitors:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import shutil
 import tempfile
@@ -33,8 +34,12 @@ def mesh(folder: Path) -> Iterator[Cluster]:
 
 
 def test_demo_kills_the_leader_and_the_app_answers_throughout(uplink: None, folder: Path) -> None:
-    done = freecloud("demo", "--json", "--folder", str(folder / "demo"), timeout=400)
+    assert "is no data set" in freecloud("demo", "--data", str(folder)).err
+    (folder / "schema.sql").write_text("CREATE TABLE words (word text)")
+    (folder / "words.csv.gz").write_bytes(gzip.compress(b'word\none\n"two\nlines"\n'))
+    done = freecloud("demo", "--json", "--folder", str(folder / "demo"), "--data", str(folder), timeout=400)
     assert done.status == 0, done.err
+    assert "loaded 2 rows of words" in done.err
     told = done.json
     assert not misfits_printed("demo", done.out)
     living = [node for node in told["nodes"] if node["name"] != told["killed"]]

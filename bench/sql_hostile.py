@@ -52,7 +52,7 @@ STATEMENTS: Mapping[str, tuple[str, frozenset[str]]] = {
         frozenset(("57014",)),
     ),
     "product": (f"SELECT count(*) FROM {TABLE} a, {TABLE} b WHERE a.v + b.v < 0", frozenset(("57014",))),
-    "sort": (f"SELECT a.name || b.name FROM {TABLE} a, {TABLE} b ORDER BY 1", frozenset(("57014", "53200"))),
+    "sort": (f"SELECT a.name || b.name FROM {TABLE} a, {TABLE} b ORDER BY 1", frozenset(("57014", "53400", "53100"))),
     "gather": (f"SELECT array_agg(a.name || b.name) FROM {TABLE} a, {TABLE} b", frozenset(("57014", "53200"))),
     "long": ("SELECT " + "1 + " * 250_000 + "1", frozenset(("54001", "57014"))),
     "many": (

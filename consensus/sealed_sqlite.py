@@ -31,6 +31,8 @@ CACHE_BYTES = 1024 * 1024
 CIPHER, OLD_CIPHER = "aegis", "chacha20"
 """As the library calls them; a file keeps the one that it was made with."""
 
+SEALING_VFS = "multipleciphers-unix"
+
 LOG_BYTES_KEPT = 0
 """Of a write-ahead log, when it is begun anew. Its frames lie across the system's pages, so to write over one that the
 system has forgotten is to read it first: the loop stood still for that, behind whatever else the disk had to do."""
@@ -47,28 +49,52 @@ def connect(path: str, key: bytes, *, cache_bytes: int = CACHE_BYTES) -> apsw.Co
 
     Nothing is brought from the write-ahead log into the file but by `wal_checkpoint` (see `state_settling`).
     """
-    return _open(path, key, apsw.SQLITE_OPEN_READWRITE, cache_bytes)
+    return _open(path, key, cache_bytes)
 
 
-def connect_to_read(path: str, key: bytes, *, cache_bytes: int = CACHE_BYTES) -> apsw.Connection:
-    """The same for another process, beside the one that writes; TEMP tables can be written.
+def connect_to_read(path: str, key: bytes, *, vfs: str | None = None) -> apsw.Connection:
+    """The same for another process, beside the one that writes. The file is the database `store` there; `main` and
+    `temp` can be written. Temporary files are made by `vfs`, which has to seal them; without one there are none.
 
     It must not come before the writer has opened the file, who alone can tell whether a crash has left it whole. It
     keeps no lock on the file that `sync` could lose: those on the index of the write-ahead log are all that it needs.
     """
-    return _open(path, key, apsw.SQLITE_OPEN_READONLY, cache_bytes)
+    connection = apsw.Connection(":memory:", apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_URI, vfs)
+    try:
+        connection.pragma("temp_store", "memory" if vfs is None else "file")
+        _attach(connection, path, key)
+    except apsw.Error:
+        connection.close()
+        raise
+    return connection
 
 
-def _open(path: str, key: bytes, mode: int, cache_bytes: int) -> apsw.Connection:
+def _attach(connection: apsw.Connection, path: str, key: bytes) -> None:
+    assert len(key) == KEY_BYTES, "a passphrase would take SQLite 30 ms each time"
+    connection.set_busy_timeout(PATIENCE_MS)
+    connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+
+    def attach(cipher: str) -> None:
+        uri = f"file:{quote(path)}?mode=ro&vfs={SEALING_VFS}&cipher={cipher}"  # without the key: errors quote it
+        connection.execute("ATTACH ? AS store KEY ?", (uri, f"x'{key.hex()}'"), can_cache=False)
+
+    try:
+        attach(CIPHER)
+    except apsw.NotADBError:
+        attach(OLD_CIPHER)
+    connection.pragma("cache_size", -(CACHE_BYTES // 1024), schema="store")
+
+
+def _open(path: str, key: bytes, cache_bytes: int) -> apsw.Connection:
     assert len(key) == KEY_BYTES, "a passphrase would take SQLite 30 ms each time"
     try:
-        return _open_with(CIPHER, path, key, mode, cache_bytes)
+        return _open_with(CIPHER, path, key, cache_bytes)
     except apsw.NotADBError:
-        return _open_with(OLD_CIPHER, path, key, mode, cache_bytes)
+        return _open_with(OLD_CIPHER, path, key, cache_bytes)
 
 
-def _open_with(cipher: str, path: str, key: bytes, mode: int, cache_bytes: int) -> apsw.Connection:
-    connection = apsw.Connection(path, flags=mode | apsw.SQLITE_OPEN_URI)
+def _open_with(cipher: str, path: str, key: bytes, cache_bytes: int) -> apsw.Connection:
+    connection = apsw.Connection(path, flags=apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_URI)
     try:
         connection.set_busy_timeout(PATIENCE_MS)
         connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)

@@ -25,6 +25,7 @@ from consensus.disk import NoSpace
 from consensus.ledger import Ledger
 from consensus.read_indexes import PROMISING
 from consensus.sqlite_part import SqlitePart
+from daemon.headroom import spared_bytes
 from daemon.limits import NodeLimits
 from daemon.lock_tunnels import LockTunnels
 from daemon.session_calls import SessionCalls
@@ -270,6 +271,8 @@ class Database:
             wire_limits(limits),
             limits.sql_memory_mib << 20,
             limits.sql_idle_s,
+            spill_bytes_max=limits.sql_spill_mib << 20,
+            free_bytes_min=spared_bytes(Path(path).parent, limits),
         )
 
     async def _listen(self, line: Line, nursery: trio.Nursery, is_current: Callable[[], bool]) -> None:

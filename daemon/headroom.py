@@ -59,6 +59,14 @@ def disk_in_use(home: Home) -> DiskUse:
     return DiskUse(100 * used / max(1, used + free), free * status.f_frsize, ledger_bytes)
 
 
+def spared_bytes(folder: Path, limits: NodeLimits) -> int:
+    """What is free of a folder's disk at the first of its marks. SQL's temporary files leave so much."""
+    status = os.statvfs(folder)
+    size_bytes = (status.f_blocks - status.f_bfree + status.f_bavail) * status.f_frsize
+    percent = min(limits.disk_copies_percent, limits.disk_writes_percent, limits.disk_lead_percent)
+    return min(ROOMY_BYTES, size_bytes * (100 - percent) // 100)
+
+
 def _sizes(folder: Path) -> list[int]:
     """Of the files that stay: one that is compacted away meanwhile is no news."""
     found = []

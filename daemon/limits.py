@@ -63,6 +63,7 @@ class NodeLimits:
         sql_idle_snapshot_s: The same under REPEATABLE READ and SERIALIZABLE, whatever the session has set.
         sql_memory_mib: Of the process that answers SQL, and as much of its worker; a statement that needs more fails
             (53200).
+        sql_spill_mib: Of the disk, for sorts and cursors of that process, and as much for its worker (53400).
         sql_idle_s: When nobody has been connected for so long, that process ends; the next connection starts another.
         http_request_line_kib: Of a request to the API or the ingress, as are the next seven.
         http_head_kib: The request line and all header fields.
@@ -138,6 +139,7 @@ class NodeLimits:
     sql_idle_transaction_s: int = 60
     sql_idle_snapshot_s: int = 600
     sql_memory_mib: int = 1024
+    sql_spill_mib: int = 1024
     sql_idle_s: int = 300
     http_request_line_kib: int = 8
     http_head_kib: int = 32

@@ -10,6 +10,7 @@ import apsw
 import trio
 
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
+from query.spill.files import Spill
 
 CATCH_UP_S = 0.5
 NEWEST_S = 10.0
@@ -18,8 +19,12 @@ NEWEST_S = 10.0
 class Access(Protocol):
     """The daemon, seen from the process that has the sessions; or a store without a mesh around it."""
 
+    @property
+    def spill(self) -> Spill:
+        """For what does not fit into memory."""
+
     def connect(self) -> apsw.Connection:
-        """A connection that reads the tables of `store` as they are now, and has TEMP tables of its own.
+        """A connection that reads the tables of `store` as they are now, and has some of its own (`spill.connections`).
 
         Each read transaction sees one state. Whoever opened it closes it.
         """

@@ -5,17 +5,22 @@ Source: PostgreSQL 15, `DoPortalRunFetch` in `src/backend/tcop/pquery.c`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import sys
+from collections.abc import Callable, Sequence
+
+import trio
 
 from query.backend import CopyIn, CopyOut, Execution, ResultColumn, Row
 from query.errors import SqlError
+from query.spill.files import Spill
+from query.spill.rows import PORTION, KeptRows, Pace
 from query.types import Value
 
 KEPT_MAX = 10_000
 """Rows behind a cursor that was declared without a word about going back. PostgreSQL lets some of them go back, and
 others not, as the plan has it."""
 
-PORTION = 1_000
+ALL = sys.maxsize
 
 
 class Cursor:
@@ -23,6 +28,7 @@ class Cursor:
 
     Args:
         rows: Of its query.
+        spill: For those that it keeps.
         scroll: May it go back? None: as long as that costs little.
         hold: It outlives its transaction.
         binary: Its rows are to be sent in binary.
@@ -32,7 +38,7 @@ class Cursor:
     copy: CopyIn | CopyOut | None = None
 
     def __init__(
-        self, rows: Execution, *, scroll: bool | None, hold: bool, binary: bool = False, places: int = 0
+        self, rows: Execution, spill: Spill, *, scroll: bool | None, hold: bool, binary: bool = False, places: int = 0
     ) -> None:
         columns = rows.columns or ()
         self._width = len(columns) - places
@@ -54,7 +60,7 @@ class Cursor:
         self.binary = binary
         self._source = rows
         self._scroll = scroll
-        self._kept: list[Row] = []  # that were found, but for the first `_forgotten`
+        self._kept = KeptRows(spill)  # that were found, but for the first `_forgotten`
         self._forgotten = 0
         self._place = 0  # 0: before the first row; behind the last one it is one more than there are
         self._is_over = False
@@ -66,95 +72,99 @@ class Cursor:
 
     async def fetch(self, limit: int) -> Sequence[Row]:
         """The next rows."""
-        rows = await self.go("forward", limit)
+        rows: list[Row] = []
+        try:
+            await self.go("forward", limit, trio.lowlevel.checkpoint, rows.extend)
+        except SqlError as error:
+            error.rows = [*rows, *error.rows]
+            raise
         self.tag = f"{self.verb} {len(rows)}"
         return rows
 
-    async def go(self, direction: str, count: int | None) -> list[Row]:
-        """Move as FETCH says (`parse.command_tree.Fetch`), and give the rows that are passed."""
-        rows = await self._go(direction, count)
-        return [row[: self._width] for row in rows] if self.tables else rows
+    async def go(self, direction: str, count: int | None, pace: Pace, take: Callable[[list[Row]], None]) -> int:
+        """Move as FETCH says (`parse.command_tree.Fetch`); returns how many rows `take` was given, some at a time."""
+        if direction not in ("forward", "backward") or count == 0:
+            assert count is not None  # only those two have ALL
+            rows = await self._jump(direction, count, pace)
+            take(self._shown(rows))
+            return len(rows)
+        is_back = (direction == "backward") != (count is not None and count < 0)
+        steps, passed = ALL if count is None else abs(count), 0
+        if is_back:
+            self._check_kept(max(self._place - steps, 1))
+        while True:
+            portion = min(steps - passed, PORTION)
+            rows = self._back(portion) if is_back else await self._on(portion, pace)
+            take(self._shown(rows))
+            passed += len(rows)
+            if passed == steps or len(rows) < portion:
+                return passed
+            await pace()
 
     def row_of(self, table: int) -> Value:
         """Where the row on which it stands lies in a table, as `ctid` says it; None: it stands on none."""
-        is_there = 0 < self._place <= self._found
-        return self._kept[self._place - 1 - self._forgotten][self.tables[table]] if is_there else None
+        return here[0][self.tables[table]] if (here := self._here()) else None
 
-    async def _go(self, direction: str, count: int | None) -> list[Row]:
-        if direction in ("forward", "backward"):
-            is_back = (direction == "backward") != (count is not None and count < 0)
-            steps = None if count is None else abs(count)
-            if steps == 0:
-                return self._here()
-            return await (self._back(steps) if is_back else self._on(steps))
-        assert count is not None  # only those two have ALL
-        if direction == "relative" and count == 0:
-            return self._here()
-        if direction == "relative":
-            return await self._to(max(self._place + count, 0))
-        if count >= 0:
-            return await self._to(count)
-        if self._scroll is False:
-            raise _only_forward()
-        await self._find(None)
-        return await self._to(max(self._found + 1 + count, 0))
-
-    async def keep(self) -> None:
+    async def keep(self, pace: Pace) -> None:
         """Have all rows: the transaction ends, and the cursor does not."""
-        await self._find(None)
+        await self._find(ALL, pace)
         self.is_kept = True
 
     def close(self) -> None:
         self._source.close()
-        self._kept.clear()
+        self._kept.close()
+        self._place, self._is_over = self._kept.count + 1, True
 
-    @property
-    def _found(self) -> int:
-        return self._forgotten + len(self._kept)
+    def _shown(self, rows: list[Row]) -> list[Row]:
+        return [row[: self._width] for row in rows] if self.tables else rows
 
-    async def _find(self, wanted: int | None) -> None:
-        """Have so many rows found, if there are as many; None: all."""
-        while not self._is_over and (wanted is None or self._found < wanted):
-            portion = PORTION if wanted is None else wanted - self._found
+    async def _jump(self, direction: str, count: int, pace: Pace) -> list[Row]:
+        if direction != "absolute" and count == 0:
+            if here := self._here():
+                self._check_kept(self._place)
+            return here
+        if direction == "relative":
+            return await self._to(max(self._place + count, 0), pace)
+        if count >= 0:
+            return await self._to(count, pace)
+        if self._scroll is False:
+            raise _only_forward()
+        await self._find(ALL, pace)
+        return await self._to(max(self._kept.count + 1 + count, 0), pace)
+
+    async def _find(self, wanted: int, pace: Pace) -> None:
+        """Have so many rows found, if there are as many."""
+        while not self._is_over and self._kept.count < wanted:
+            portion = min(wanted - self._kept.count, PORTION)
             rows = await self._source.fetch(portion)
-            self._kept += rows
             self._is_over = len(rows) < portion
+            self._kept.add(rows)
+            if not self._is_over and self._kept.count < wanted:
+                await pace()
 
-    async def _on(self, steps: int | None) -> list[Row]:
-        await self._find(None if steps is None else self._place + steps)
-        begin = self._place - self._forgotten
-        rows = self._kept[begin:] if steps is None else self._kept[begin : begin + steps]
-        self._place += len(rows)
-        if steps is None or len(rows) < steps:
-            self._place = self._found + 1
+    async def _on(self, steps: int, pace: Pace) -> list[Row]:
+        await self._find(self._place + steps, pace)
+        rows = self._kept.between(self._place, self._place + steps)
+        self._place = min(self._place + steps, self._kept.count + 1)
         self._forget()
         return rows
 
     def _here(self) -> list[Row]:
-        """The row where it stands, once more."""
-        if not 0 < self._place <= self._found:
-            return []
-        self._check_kept(self._place)
-        return [self._kept[self._place - 1 - self._forgotten]]
+        """The row where it stands, if there is one."""
+        return self._kept.between(self._place - 1, self._place) if self._place else []
 
-    async def _back(self, steps: int | None) -> list[Row]:
-        first = 1 if steps is None else max(self._place - steps, 1)
-        self._check_kept(first)
-        if not self._place:
-            return []
-        begin, end = first - 1 - self._forgotten, self._place - 1 - self._forgotten
-        rows = self._kept[begin:end][::-1]
-        self._place = 0 if steps is None else max(self._place - steps, 0)
-        return rows
+    def _back(self, steps: int) -> list[Row]:
+        rows = self._kept.between(max(self._place - 1 - steps, 0), self._place - 1)
+        self._place = max(self._place - steps, 0)
+        return rows[::-1]
 
-    async def _to(self, place: int) -> list[Row]:
+    async def _to(self, place: int, pace: Pace) -> list[Row]:
         """Stand on one row, and give it if it is there."""
         if place < self._place or (place == self._place and place):
             self._check_kept(place)
-        await self._find(place)
-        self._place = min(place, self._found + 1)
-        is_there = 0 < self._place <= self._found
-        return [self._kept[self._place - 1 - self._forgotten]] if is_there else []
+        await self._find(place, pace)
+        self._place = min(place, self._kept.count + 1)
+        return self._here()
 
     def _check_kept(self, first: int) -> None:
         if self._scroll is False or (self._forgotten and first <= self._forgotten):
@@ -162,10 +172,10 @@ class Cursor:
 
     def _forget(self) -> None:
         """Rows that nobody can come back to, but for the one where it stands."""
-        passed = min(self._place, self._found + 1) - 1 - self._forgotten
+        passed = self._place - 1 - self._forgotten
         if passed > 0 and (self._scroll is False or (self._scroll is None and passed > KEPT_MAX)):
-            del self._kept[:passed]
             self._forgotten += passed
+            self._kept.forget(self._forgotten)
 
 
 def _only_forward() -> SqlError:

@@ -26,6 +26,8 @@ class Limit(Enum):
     )
     IDLE_SNAPSHOT = "limit.sql-idle-snapshot", "use READ COMMITTED, or raise sql_idle_snapshot_s"
     MEMORY = "limit.sql-memory", "do less at a time, or raise sql_memory_mib"
+    SPILL = "limit.sql-spill", "sort or keep fewer rows at a time, or raise sql_spill_mib"
+    DISK = "limit.sql-disk", "free some space; what is beyond disk_copies_percent is left to the ledger"
     TEXT = "limit.sql-text", "give the values as arrays, or by COPY"
     DEPTH = "limit.sql-depth", "nest less, and have fewer terms in one expression or UNION"
     PARAMETERS = "limit.sql-parameters", "give the values as arrays, or by COPY"

@@ -22,7 +22,6 @@ from pathlib import Path
 
 import trio
 
-from consensus.sealed_sqlite import connect_to_read
 from mesh.allocator import Tidier, memory_in_use
 from mesh.clock import run
 from mesh.errors import ProtocolError
@@ -34,7 +33,7 @@ from query.channel.lease import Lease
 from query.channel.lifeline import die_with
 from query.channel.line import Line
 from query.channel.messages import AboutLocks, Answer, Awake, Begin, Failure, Message, Ping
-from query.channel.node_access import NodeAccess
+from query.channel.node_access import NodeAccess, access_by
 from query.locking.tunnels import TunnelEnds
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession, PgServer, Tls
@@ -92,7 +91,7 @@ async def _serve(
     if not isinstance(begin, Begin):
         raise ProtocolError(f"the daemon began with {type(begin).__name__}")
     resource.setrlimit(resource.RLIMIT_DATA, (begin.memory_bytes_max, begin.memory_bytes_max))
-    access = NodeAccess(line, partial(connect_to_read, begin.path, begin.key), lease)
+    access = access_by(line, begin, lease)
     worker = Worker(forks, replace(begin, password="", salt=b"", pem=""), access)
     ends = TunnelEnds(worker.locks, access, line.say)
     server = PgServer(

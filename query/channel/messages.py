@@ -39,6 +39,8 @@ class Begin:
     limits: WireLimits
     memory_bytes_max: int
     idle_s: int  # so long nobody has to be connected before the process ends
+    spill_bytes_max: int = 0
+    free_bytes_min: int = 0  # of the disk: nothing spills into them
 
 
 @CHANNEL.message("propose")

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import chain
 from math import inf
+from pathlib import Path
 
 import apsw
 import trio
@@ -20,7 +21,9 @@ from mesh.errors import DeadlineError, ExhaustedError, FreecloudError, OutcomeUn
 from mesh.sleep import Sleep
 from query.channel.lease import Lease
 from query.channel.line import Line
-from query.channel.messages import Age, Answer, Call, Failure, Propose, ReadBarrier
+from query.channel.messages import Age, Answer, Begin, Call, Failure, Propose, ReadBarrier
+from query.spill.connections import Connections
+from query.spill.files import SORT_BYTES, SORTS, Spill, SpillLimits
 from query.store.entries import BEHIND, FEATURE_LEVEL, REFUSED, SQL, TOGETHER_LEVEL, Together, level_of
 from query.store.refusals import sql_error
 
@@ -115,9 +118,11 @@ class NodeAccess:
         line: To the daemon.
         connect: See `Access.connect`.
         lease: Of the daemon.
+        spill: See `Access.spill`.
     """
 
-    def __init__(self, line: Line, connect: Callable[[], apsw.Connection], lease: Lease) -> None:
+    def __init__(self, line: Line, connect: Callable[[], apsw.Connection], lease: Lease, spill: Spill) -> None:
+        self.spill = spill
         self._line = line
         self.connect = connect
         self._lease = lease
@@ -336,3 +341,10 @@ def _check(told: Answer | Failure) -> str:
     if isinstance(told, Failure):
         raise sql_error(told.error())
     return told.detail
+
+
+def access_by(line: Line, begin: Begin, lease: Lease) -> NodeAccess:
+    """That of a process which was told to begin so."""
+    sort_bytes = min(SORT_BYTES, begin.memory_bytes_max // SORTS)
+    spill = Spill(Path(begin.path).parent, SpillLimits(sort_bytes, begin.spill_bytes_max, begin.free_bytes_min))
+    return NodeAccess(line, Connections(begin.path, begin.key, spill).connect, lease, spill)

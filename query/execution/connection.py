@@ -164,11 +164,11 @@ class Connection:
     def size_bytes(self, relation: int) -> int | None:
         """What the pages of a table, or an index, take; 0 means the whole file. None: there is none of this number."""
         if not relation:
-            size = self.sqlite.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
-            return sum(int(str(bytes_)) for (bytes_,) in size)
+            pragma = partial(self.sqlite.pragma, schema="store")
+            return int(pragma("page_count") * pragma("page_size"))
         # Page after page: a large table takes a while, and can be cancelled.
         names = [f"{letter}{relation}" for letter in "tki"]
-        row = self.sqlite.execute("SELECT sum(pgsize) FROM dbstat WHERE name IN (?, ?, ?)", names).fetchone()
+        row = self.sqlite.execute("SELECT sum(pgsize) FROM dbstat('store') WHERE name IN (?, ?, ?)", names).fetchone()
         return row[0] if row is not None and isinstance(row[0], int) else None
 
     def close(self) -> None:

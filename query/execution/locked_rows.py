@@ -128,7 +128,7 @@ class LockedRows:
             self.refuse_old(self._last)
         for table, row, stamp in self._last:
             if not is_snapshot:
-                found = sqlite.execute(f"SELECT _stamp FROM main.t{table} WHERE _id = ?", (row,)).fetchone()
+                found = sqlite.execute(f"SELECT _stamp FROM store.t{table} WHERE _id = ?", (row,)).fetchone()
                 if found is None or found[0] != stamp:
                     if (table, row, stamp) in self._outdated:  # it is as the transaction has changed it: no other comes
                         raise SqlError("40001", "could not serialize access due to concurrent update")

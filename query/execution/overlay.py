@@ -1,6 +1,6 @@
 """What a transaction has changed, and nobody else sees yet: in temporary tables of its own connection.
 
-For a table `t17` there is a temporary one, `x17`, with each version of each row that the transaction has made, and a
+For a table `t17` there is one in memory, `x17`, with each version of each row that the transaction has made, and a
 temporary view `t17` that shows the table with them: to SQLite temporary names come first, so all statements find it by
 themselves. Versions are numbered, and a later one is laid over an earlier one: to go back to a savepoint is to remove
 what came behind it.
@@ -166,26 +166,26 @@ class Overlay:
         It keeps columns that were rolled back. One with values of two types is ANY: else SQLite makes 7 of '007'.
         """
         name, run = f"x{table.oid}", self._sqlite.execute
-        types = {str(row[1]): str(row[2]) for row in run(f"PRAGMA temp.table_info({name})") if str(row[1])[0] == "c"}
+        types = {str(row[1]): str(row[2]) for row in run(f"PRAGMA main.table_info({name})") if str(row[1])[0] == "c"}
         mixed = {}
         for column, wanted in _types_of(table).items():
             if column not in types:
-                self._writes.run(f"ALTER TABLE temp.{name} ADD COLUMN {column} {wanted}")
+                self._writes.run(f"ALTER TABLE main.{name} ADD COLUMN {column} {wanted}")
                 types[column] = wanted
             elif types[column] not in (wanted, "ANY"):
                 mixed[column] = "ANY"
         if mixed:
-            rows = run(f"SELECT * FROM temp.{name}").fetchall()
+            rows = run(f"SELECT * FROM main.{name}").fetchall()
             with self._sqlite:
-                self._writes.run(f"DROP TABLE temp.{name}")
+                self._writes.run(f"DROP TABLE main.{name}")
                 self._create(table, types | mixed)
                 if rows:
-                    self._writes.run_all(f"INSERT INTO temp.{name} VALUES ({', '.join('?' * len(rows[0]))})", rows)
+                    self._writes.run_all(f"INSERT INTO main.{name} VALUES ({', '.join('?' * len(rows[0]))})", rows)
 
     def _view(self, shown: Shown) -> None:
         oid = shown.table.oid
         columns = ", ".join(["_id", "_stamp", *(f"c{column.number}" for column in shown.table.columns)])
-        rows = f"SELECT {columns} FROM temp.x{oid} WHERE _over IS NULL AND NOT _gone"
+        rows = f"SELECT {columns} FROM main.x{oid} WHERE _over IS NULL AND NOT _gone"
         if shown.base is not None and not shown.emptied:
             rows = f"{_base_rows(shown.table, shown.base)} UNION ALL {rows}"
         self._writes.run(f"DROP VIEW IF EXISTS temp.t{oid}")
@@ -196,10 +196,10 @@ class Overlay:
         """What a statement that began anew has left behind is used again."""
         columns = "".join(f", {column} {type_}" for column, type_ in types.items())
         self._writes.run(
-            f"""CREATE TEMP TABLE IF NOT EXISTS x{table.oid} (_n INTEGER PRIMARY KEY, _id INTEGER, _stamp INTEGER,
+            f"""CREATE TABLE IF NOT EXISTS main.x{table.oid} (_n INTEGER PRIMARY KEY, _id INTEGER, _stamp INTEGER,
                 _made INTEGER, _over INTEGER, _gone INTEGER{columns}) STRICT"""
         )
-        self._writes.run(f"CREATE INDEX IF NOT EXISTS temp.x{table.oid}_id ON x{table.oid} (_id)")
+        self._writes.run(f"CREATE INDEX IF NOT EXISTS main.x{table.oid}_id ON x{table.oid} (_id)")
         for key in table.keys:
             self._index(table, key.oid, key.columns)
 
@@ -212,12 +212,12 @@ class Overlay:
 
     def _index(self, table: Table, oid: int, columns: Sequence[int]) -> None:
         parts = ", ".join(compared(table.columns[number - 1], f"c{number}") for number in columns)
-        run = self._writes.run if self._sqlite.in_transaction else self._sqlite.execute  # it may take long
-        run(f"CREATE INDEX IF NOT EXISTS temp.x{table.oid}_{oid} ON x{table.oid} ({parts})")
+        run = self._writes.run_sorting if self._sqlite.in_transaction else self._sqlite.execute  # it may take long
+        run(f"CREATE INDEX IF NOT EXISTS main.x{table.oid}_{oid} ON x{table.oid} ({parts})")
 
     def _drop(self, oid: int) -> None:
         self._writes.run(f"DROP VIEW IF EXISTS temp.t{oid}")  # the last try may have been ended halfway
-        self._writes.run(f"DROP TABLE IF EXISTS temp.x{oid}")
+        self._writes.run(f"DROP TABLE IF EXISTS main.x{oid}")
         self._unused.pop(oid, None)
         del self._shown[oid]
 
@@ -265,11 +265,11 @@ class Overlay:
         for version, rows in unseen.writes:
             if not is_first:
                 self._writes.run_in_time(
-                    f"UPDATE temp.x{oid} SET _over = {version} WHERE _id = ? AND _over IS NULL",
+                    f"UPDATE main.x{oid} SET _over = {version} WHERE _id = ? AND _over IS NULL",
                     [(row.number,) for row in rows],
                 )
             self._writes.run_in_time(
-                f"INSERT INTO temp.x{oid} ({columns}) VALUES ({', '.join('?' * (len(live) + 4))})",
+                f"INSERT INTO main.x{oid} ({columns}) VALUES ({', '.join('?' * (len(live) + 4))})",
                 [(row.number, row.stamp, version, row.values is None, *(row.values or nothing)) for row in rows],
             )
         del self._unseen[oid]
@@ -278,7 +278,7 @@ class Overlay:
         """TRUNCATE: all rows are gone, whatever they are."""
         self.show(table, base)
         self._versions += 1
-        self._writes.run(f"UPDATE temp.x{table.oid} SET _over = ? WHERE _over IS NULL", (self._versions,))
+        self._writes.run(f"UPDATE main.x{table.oid} SET _over = ? WHERE _over IS NULL", (self._versions,))
         self._view(Shown(table, base, self._shown[table.oid].emptied or self._versions))
 
     def undo(self, version: int) -> None:
@@ -296,15 +296,15 @@ class Overlay:
                     self._view(Shown(shown.table, shown.base))
 
     def _undo(self, oid: int, version: int) -> None:
-        self._writes.run(f"DELETE FROM temp.x{oid} WHERE _made > ?", (version,))
-        self._writes.run(f"UPDATE temp.x{oid} SET _over = NULL WHERE _over > ?", (version,))
+        self._writes.run(f"DELETE FROM main.x{oid} WHERE _made > ?", (version,))
+        self._writes.run(f"UPDATE main.x{oid} SET _over = NULL WHERE _over > ?", (version,))
 
     def let_go(self, oid: int) -> bool:
         """Have a table seen as it is stored, if nothing of it has changed; returns whether that is so."""
         if (
             oid in self._unseen
             or self._shown[oid].emptied
-            or self._sqlite.execute(f"SELECT 1 FROM temp.x{oid}").fetchone()
+            or self._sqlite.execute(f"SELECT 1 FROM main.x{oid}").fetchone()
         ):
             return False
         self._drop(oid)
@@ -331,7 +331,7 @@ class Overlay:
 
     def _rows_of(self, table: Table) -> list[ChangedRow]:
         values = "".join(f", c{column.number}" for column in table.columns if not column.dropped)
-        statement = f"SELECT _id, _stamp, _gone{values} FROM temp.x{table.oid} WHERE _over IS NULL ORDER BY _n"
+        statement = f"SELECT _id, _stamp, _gone{values} FROM main.x{table.oid} WHERE _over IS NULL ORDER BY _n"
         found = []
         for number, stamp, gone, *rest in self._sqlite.execute(statement):
             assert isinstance(number, int) and isinstance(stamp, int), "the table is STRICT"
@@ -354,12 +354,12 @@ class Overlay:
         self._touched.clear()
         for oid, shown in list(self._shown.items()) if self._is_changed else ():
             if oid in kept:
-                self._writes.run(f"DELETE FROM temp.x{oid} WHERE _over IS NOT NULL OR _gone")
+                self._writes.run(f"DELETE FROM main.x{oid} WHERE _over IS NOT NULL OR _gone")
                 if shown != (now := Shown(kept[oid], None)):
                     self._view(now)
             elif oid not in self._unused:
                 if shown.table is shown.base and not shown.emptied and oid not in self._altered:
-                    self._writes.run(f"DELETE FROM temp.x{oid}")
+                    self._writes.run(f"DELETE FROM main.x{oid}")
                     self._unused[oid] = 0
                 else:
                     self._drop(oid)
@@ -398,7 +398,7 @@ class Overlay:
         found: list[MovedRow] = []
         for oid, shown in self._shown.items():
             values = "".join(f", c{column.number}" for column in shown.table.columns if not column.dropped)
-            statement = f"SELECT _made, _id, _stamp, _gone{values} FROM temp.x{oid} WHERE _made > ? ORDER BY _n"
+            statement = f"SELECT _made, _id, _stamp, _gone{values} FROM main.x{oid} WHERE _made > ? ORDER BY _n"
             for made, number, stamp, gone, *rest in self._sqlite.execute(statement, (version,)):
                 found.append((oid, made, number, stamp, None if gone else tuple(rest)))
         for oid, unseen in self._unseen.items():
@@ -429,5 +429,5 @@ def _base_rows(table: Table, base: Table) -> str:
     for column in table.columns:
         is_there = known.get(column.number) == stored_type(column)
         columns.append(f"c{column.number}" if is_there else f"NULL AS c{column.number}")
-    changed = f"SELECT _id FROM temp.x{table.oid}"
-    return f"SELECT {', '.join(columns)} FROM main.t{table.oid} WHERE _id NOT IN ({changed})"
+    changed = f"SELECT _id FROM main.x{table.oid}"
+    return f"SELECT {', '.join(columns)} FROM store.t{table.oid} WHERE _id NOT IN ({changed})"

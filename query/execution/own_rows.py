@@ -58,7 +58,7 @@ def _defined(oid: int, columns: tuple[tuple[int, str], ...], first: int, changed
     """
     names = ", ".join(["_id", "_stamp", *(f"c{number}" for number, _ in columns)])
     numbers = ", ".join(f"?{first + place}" for place in range(changed))
-    parts = [f"SELECT {names} FROM main.t{oid} WHERE _id NOT IN ({numbers})"]  # numbers and names of this program
+    parts = [f"SELECT {names} FROM store.t{oid} WHERE _id NOT IN ({numbers})"]  # numbers and names of this program
     at = first + changed
     for _ in range(there):
         # Columns that have a type are compared by it: SQLite looks up nothing in an index without.

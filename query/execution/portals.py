@@ -8,6 +8,8 @@ from itertools import islice
 from query.backend import CopyIn, CopyOut, Execution, ResultColumn, Row
 from query.errors import SqlError
 from query.execution.runner import Runner
+from query.spill.files import Spill
+from query.spill.rows import PORTION, KeptRows
 
 FIRST_ROWS = 200
 """Found at once, when a statement begins: most have no more, and are done then."""
@@ -47,6 +49,28 @@ class Given:
 
     def close(self) -> None:
         self._rows = ()
+
+
+class Kept:
+    """Rows that are there already, and may be many."""
+
+    copy: CopyIn | CopyOut | None = None
+
+    def __init__(self, columns: tuple[ResultColumn, ...] | None, rows: KeptRows, tag: str) -> None:
+        self.columns = columns
+        self.tag = tag
+        self._rows = rows
+        self._place = 0
+
+    async def fetch(self, limit: int) -> Sequence[Row]:
+        found = self._rows.between(self._place, self._place + limit)
+        self._place += len(found)
+        self._rows.forget(self._place)
+        return found
+
+    def close(self) -> None:
+        self._place = self._rows.count
+        self._rows.close()
 
 
 def carried_out(tag: str, columns: tuple[ResultColumn, ...] | None, rows: Sequence[Row]) -> Execution:
@@ -91,6 +115,7 @@ class Reading:
         self._begin = rows
         self._rows: Iterator[Row] = iter(())
         self._ready: list[Row] = []
+        self._kept: Kept | None = None  # they follow those that are ready
         self._is_over = False
         self._failure: SqlError | None = None
         self._count = 0
@@ -112,12 +137,14 @@ class Reading:
         except SqlError as error:
             self._failure, self._is_over = error, True
 
-    async def _add(self, wanted: int | None) -> None:
-        """Have so many more rows, if there are; None: all."""
+    async def _add(self, wanted: int) -> None:
+        """Have so many more rows, if there are."""
         await self._find(lambda: self._ready.extend(islice(self._rows, wanted)), is_long=True)
 
     async def fetch(self, limit: int) -> Sequence[Row]:
-        if len(self._ready) < limit and not self._is_over:
+        if self._kept is not None:
+            self._ready += await self._kept.fetch(limit - len(self._ready))
+        elif len(self._ready) < limit and not self._is_over:
             await self._add(limit - len(self._ready))
             self._is_over = len(self._ready) < limit
         found, self._ready = self._ready[:limit], self._ready[limit:]
@@ -133,11 +160,29 @@ class Reading:
         """All rows were found."""
         return self._is_over
 
-    async def keep(self) -> None:
-        """Another statement follows: have all rows, as they are now."""
-        if not self._is_over:
-            await self._add(None)
-            self._is_over = True
+    async def keep(self, spill: Spill) -> None:
+        """Another statement follows: have all rows, as they are now. What fails is told to who wants them."""
+        if self._is_over:
+            return
+        rows, pace = KeptRows(spill), self._runner.pace()
+        self._kept = Kept(self.columns, rows, "")
+        try:
+            while not self._is_over:
+                await self._add(PORTION)
+                found, self._ready = self._ready, []
+                self._is_over |= len(found) < PORTION
+                rows.add(found)
+                await pace()
+        except SqlError as error:
+            self._failure = self._failure or error.again()  # whose traceback would hold the file
+            self._stop()
+
+    def _stop(self) -> None:
+        """No more rows are found."""
+        self._rows, self._is_over = iter(()), True
 
     def close(self) -> None:
-        self._ready, self._rows, self._is_over = [], iter(()), True
+        self._ready = []
+        self._stop()
+        if self._kept is not None:
+            self._kept.close()

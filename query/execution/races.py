@@ -102,7 +102,7 @@ class Races:
 
     def _is_as_found(self, change: Changed) -> bool:
         stamps = [(row.number, row.stamp) for row in change.outcome.rows if row.number > 0]
-        text = f"SELECT 1 FROM main.t{change.table.oid} WHERE _id = ? AND _stamp = ?"
+        text = f"SELECT 1 FROM store.t{change.table.oid} WHERE _id = ? AND _stamp = ?"
         try:
             return not stamps or sum(1 for _ in self._tools.connection.sqlite.executemany(text, stamps)) == len(stamps)
         except apsw.SQLError:  # the table is gone, which the statement is told when it begins anew

@@ -163,7 +163,7 @@ class Rules:
     def _is_taken(self, table: Table, match: str, key: Sequence[Value]) -> bool:
         """Whether a row has this key that has come since the state that the transaction sees."""
         row = None if self._newest is None else self._newest.row_with(table.oid, match, key)
-        before = f"SELECT 1 FROM main.t{table.oid} WHERE _id = ?"  # a number
+        before = f"SELECT 1 FROM store.t{table.oid} WHERE _id = ?"  # a number
         return row is not None and self._connection.sqlite.execute(before, (row,)).fetchone() is None
 
     def _unique(self, table: Table, rows: Sequence[ChangedRow]) -> Iterator[tuple[int, str, tuple[int, ...], str]]:

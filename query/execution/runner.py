@@ -20,6 +20,7 @@ from query.errors import SqlError
 from query.execution.sequences import NoValueLeft
 from query.execution.sqlite_errors import translated
 from query.execution.turns import Aside, Turns
+from query.spill.rows import Pace
 
 T = TypeVar("T")
 
@@ -99,6 +100,17 @@ class Runner:
         """Raise 57014 if the statement was."""
         if self._is_cancelled:
             raise self._ended()
+
+    def pace(self) -> Pace:
+        """For work of many portions that begins now."""
+        ends = time.monotonic() + self.limit_s
+
+        async def between() -> None:
+            await trio.lowlevel.checkpoint()
+            if self._is_cancelled or time.monotonic() > ends:
+                raise self._ended()
+
+        return between
 
     def pause(self, seconds: float) -> None:
         """Have a job wait. On the loop nobody may: it begins anew in a thread."""

@@ -108,7 +108,7 @@ class Settling:
         before = self._overlay.version
         found = []
         # A query that has not ended keeps SQLite at the state that it has read first.
-        snapshot = self._connection.sqlite.execute("SELECT 1 FROM main.changed UNION ALL SELECT 2")
+        snapshot = self._connection.sqlite.execute("SELECT 1 FROM store.changed UNION ALL SELECT 2")
         try:
             self._overlay.is_query_open = True
             for part in parts:

@@ -158,7 +158,7 @@ class ShortReads:
         if len(found) > ROWS_MAX:
             return None
         # The catalog may be another one by now. Whoever stood still meanwhile has to ask the others (rule C3).
-        is_known = sqlite.data_version() == self._looked_at or self._look_at(sqlite, read.stored)
+        is_known = sqlite.data_version("store") == self._looked_at or self._look_at(sqlite, read.stored)
         return found if is_known and (not read.tables or self._access.is_newest()) else None
 
     def knows_catalog(self, read: ShortRead) -> bool:
@@ -191,13 +191,14 @@ class ShortReads:
         """Whether the tables are in a state that has this catalog."""
         self._ends = inf
         is_same = self._catalogs.read(sqlite) is stored
-        self._looked_at = sqlite.data_version() if is_same else -1
+        self._looked_at = sqlite.data_version("store") if is_same else -1
         return is_same
 
     def _connected(self) -> Connection:
         if self._connection is None:
             self._sqlite = self._access.connect()
-            self._sqlite.pragma("cache_size", -(CACHE_BYTES // 1024))
+            self._sqlite.pragma("cache_size", -(CACHE_BYTES // 1024), schema="store")
+            self._sqlite.pragma("temp_store", "memory")  # there is no time to fill it
             self._sqlite.set_progress_handler(self._is_over, STEPS)
             self._connection = Connection(self._sqlite)
         return self._connection

@@ -15,6 +15,9 @@ import apsw
 from query.execution.runner import STEPS
 from query.types import Value
 
+SORT_KIB_MAX = 512 * 1024
+"""SQLite sorts no more than this in memory."""
+
 ROWS_AT_ONCE = 32
 """Between two looks at the clock."""
 
@@ -29,6 +32,15 @@ class WholeWrites:
     def run(self, statement: str, values: Sequence[Value] = ()) -> None:
         """Execute it to its end."""
         self.run_all(statement, (values,))
+
+    def run_sorting(self, statement: str) -> None:
+        """The same without spilling: that is done in Python, where it could be ended."""
+        before = self._sqlite.pragma("cache_size")
+        try:
+            self._sqlite.pragma("cache_size", -SORT_KIB_MAX)
+            self.run(statement)
+        finally:
+            self._sqlite.pragma("cache_size", before)
 
     def run_all(self, statement: str, rows: Iterable[Sequence[Value]]) -> None:
         """The same for each of these."""

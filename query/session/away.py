@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -152,8 +151,7 @@ async def executed(
     if only_reads:
         state.reading = rows
         return rows
-    await rows.keep()
-    return carried_out(found.tag, found.columns, await rows.fetch(sys.maxsize))
+    return carried_out(found.tag, found.columns, await rows.returned())
 
 
 async def copied(state: SessionState, here: CopyIn, insert: Prepared) -> CopyIn | None:

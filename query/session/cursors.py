@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from query.backend import Execution, Prepared, Standing
 from query.cursor import Cursor
 from query.errors import SqlError
 from query.execution.plans import PreparedStatement
-from query.execution.portals import Given, Said
+from query.execution.portals import Kept, Said
 from query.parse import command_tree as commands
 from query.parse import tree
 from query.parse.written_queries import written
 from query.row_places import with_places
+from query.spill.rows import KeptRows
 
 if TYPE_CHECKING:
     from query.session.session import SqlSession
@@ -43,7 +45,8 @@ async def declare(session: SqlSession, statement: commands.Declare, given: Argum
     placed = await _with_places(session, statement.query, given.types) or prepared
     places = len(placed.columns or ()) - len(prepared.columns or ())
     rows = await session.execute(placed, given.values)
-    cursor = Cursor(rows, scroll=statement.scroll, hold=statement.hold, binary=statement.binary, places=places)
+    spill = state.shared.access.spill
+    cursor = Cursor(rows, spill, scroll=statement.scroll, hold=statement.hold, binary=statement.binary, places=places)
     _keep_as(state, statement.name, cursor, source, prepared)
     return Said("DECLARE CURSOR")
 
@@ -63,7 +66,7 @@ def as_cursor(state: SessionState, name: str, prepared: PreparedStatement, rows:
     """See `backend.Session`."""
     if state.standing is not Standing.OPEN or prepared.plan.read is None:
         return None
-    cursor = Cursor(rows, scroll=False, hold=False)
+    cursor = Cursor(rows, state.shared.access.spill, scroll=False, hold=False)
     cursor.verb = "SELECT"
     _keep_as(state, name, cursor, prepared.text, prepared)
     return cursor
@@ -84,10 +87,15 @@ def read_by_them(state: SessionState) -> Collection[int]:
 
 async def fetch(state: SessionState, statement: commands.Fetch) -> Execution:
     cursor = named(state, statement.cursor)
-    rows = await cursor.go(statement.direction, statement.count)
+    go = partial(cursor.go, statement.direction, statement.count, state.tools.runner.pace())
     if statement.move:
-        return Said(f"MOVE {len(rows)}")
-    return Given(cursor.columns, rows, f"FETCH {len(rows)}")
+        return Said(f"MOVE {await go(lambda passed: None)}")
+    rows = KeptRows(state.shared.access.spill)
+    try:
+        return Kept(cursor.columns, rows, f"FETCH {await go(rows.add)}")
+    except SqlError:
+        rows.close()
+        raise
 
 
 def close(state: SessionState, statement: commands.Close) -> Execution:
@@ -106,7 +114,7 @@ async def keep(state: SessionState) -> None:
     """The transaction is about to be committed: those that outlive it have their rows by then."""
     for cursor in state.cursors.values():
         if cursor.hold:
-            await cursor.keep()
+            await cursor.keep(state.tools.runner.pace())
 
 
 def end(state: SessionState, *, all_of_them: bool = False) -> None:

@@ -194,7 +194,7 @@ async def _wait_whole(state: SessionState, made: Sequence[Index]) -> None:
     """Until they have all rows, here, and with the same patience again in part, elsewhere."""
     began = trio.current_time()
     names = ", ".join(f"'i{index.oid}'" for index in made)
-    lacking = f"SELECT 1 FROM sqlite_schema WHERE name IN ({names}) AND sql LIKE '{UNFILLED}'"
+    lacking = f"SELECT 1 FROM store.sqlite_schema WHERE name IN ({names}) AND sql LIKE '{UNFILLED}'"
     while state.tools.connection.sqlite.execute(lacking).fetchone() is not None:  # noqa: ASYNC110
         await trio.sleep(LOOK_S)  # another process fills them, and tells nobody
     await trio.sleep(ELSEWHERE * (trio.current_time() - began))

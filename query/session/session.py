@@ -235,7 +235,7 @@ class SqlSession:
         state = self.state
         plan = prepared.plan  # which kind of statement it is, it stays
         if state.reading is not None and not isinstance(plan.statement, Fetch):
-            await state.reading.keep()
+            await state.reading.keep(state.shared.access.spill)
         state.statement_us = now_us()
         if state.standing is Standing.FAILED and not isinstance(plan.statement, commands.ENDS):
             raise aborted()
@@ -431,6 +431,7 @@ class SqlSession:
     async def close(self) -> None:
         state = self.state
         transactions.abandon(state)
+        cursors.end(state, all_of_them=True)
         at_once.forget(state)
         state.shared.known.pop(state.process_number, None)
         state.connection.close()

@@ -161,7 +161,7 @@ async def finish(state: SessionState) -> None:
         cursors.end(state)
         transaction, state.transaction = state.transaction, None
         if state.reading is not None:
-            await state.reading.keep()
+            await state.reading.keep(state.shared.access.spill)
         try:
             await (transaction.commit() if state.held is None else away.commit_held(state))
         except SqlError as error:

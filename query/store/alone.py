@@ -13,11 +13,13 @@ import trio
 from consensus.group_effects import Unfinished
 from consensus.ledger_entries import Refused, Result, decode_result, encode_result
 from consensus.ledger_facts import Context
-from consensus.sealed_sqlite import KEY_BYTES, connect_to_read
+from consensus.sealed_sqlite import KEY_BYTES
 from consensus.sqlite_part import SqlitePart
 from consensus.sqlite_state import SqliteState
 from mesh.errors import FreecloudError, Kind, rebuild
 from mesh.names import NodeId
+from query.spill.connections import Connections
+from query.spill.files import Spill, SpillLimits
 from query.store.catalog import FIRST_ENTRY
 from query.store.entries import PART
 from query.store.refusals import sql_error
@@ -38,10 +40,12 @@ class Alone:
         tables = partial(StoreTables, on_malformed=_raise)
         self.part = SqlitePart(PART, folder, partial(SqliteState, key=KEY, tables=STORE_TABLES), tables)
         with self.part.reading() as self._tables:
-            self._path = self._tables.path
+            path = self._tables.path
+        self.spill = Spill(folder, SpillLimits())
+        self._connections = Connections(path, KEY, self.spill)
 
     def connect(self) -> apsw.Connection:
-        return connect_to_read(self._path, KEY)
+        return self._connections.connect()
 
     def is_newest(self) -> bool:
         """There is nobody else."""

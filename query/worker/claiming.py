@@ -123,7 +123,7 @@ class ClaimingTransaction(PromptTransaction):
 
     def _data_version(self) -> object:
         """Another one whenever something was committed."""
-        return self.tools.connection.sqlite.execute("PRAGMA main.data_version").get
+        return self.tools.connection.sqlite.execute("PRAGMA store.data_version").get
 
     async def _undo(self, version: int) -> None:
         await self.tools.runner.run(partial(self._again, version), is_long=True)

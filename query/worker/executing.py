@@ -6,12 +6,10 @@ import resource
 import socket
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import partial
 
 import msgpack
 import trio
 
-from consensus.sealed_sqlite import connect_to_read
 from mesh.allocator import Tidier, memory_in_use
 from mesh.clock import run
 from mesh.errors import ProtocolError
@@ -20,7 +18,7 @@ from query.channel.lease import Lease
 from query.channel.lifeline import die_with
 from query.channel.line import Line
 from query.channel.messages import Answer, Begin, Failure
-from query.channel.node_access import NodeAccess
+from query.channel.node_access import access_by
 from query.copying.transfer import FromClient
 from query.errors import SqlError, told_of
 from query.execution.connection import Connection
@@ -290,7 +288,7 @@ async def _work(node: Line, statements: WorkLine, lease: Lease) -> None:
     begin = await anext(heard)
     assert isinstance(begin, Begin), "so it begins"
     resource.setrlimit(resource.RLIMIT_DATA, (begin.memory_bytes_max, begin.memory_bytes_max))
-    access = NodeAccess(node, partial(connect_to_read, begin.path, begin.key), lease)
+    access = access_by(node, begin, lease)
 
     async def hear() -> None:
         async for told in heard:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Sequence
+
+from query.backend import Row
 from query.errors import SqlError
 from query.execution.portals import Reading
 from query.execution.runner import Runner
+from query.spill.rows import PORTION
 from query.worker.asking import Statement
 from query.worker.messages import Found, More, unpacked
-
-ROWS_MAX = 1000
-"""That are asked for at a time, where all are wanted."""
 
 
 class WorkerReading(Reading):
@@ -33,21 +35,24 @@ class WorkerReading(Reading):
         if found.failure is not None:
             self._failure = found.failure.sql_error()
 
-    async def _add(self, wanted: int | None) -> None:
-        while not self._is_over and (wanted is None or wanted > 0):
-            count = ROWS_MAX if wanted is None else wanted
-            try:
-                if not self._is_committed:
-                    self._runner.refuse_cancelled()  # the worker has heard of it when it had nothing to end
-                found = await self._statement.ask(More(self._statement.number, count))
-            except SqlError as error:  # for who wants these rows, not for the statements that follow, such as ROLLBACK
-                self._failure, self._is_over = error, True
-                self._statement.close()
-                return
-            assert isinstance(found, Found), "that is the answer"
-            self._take(found)
-            wanted = None if wanted is None else 0
+    async def _add(self, wanted: int) -> None:
+        try:
+            if not self._is_committed:
+                self._runner.refuse_cancelled()  # the worker has heard of it when it had nothing to end
+            found = await self._statement.ask(More(self._statement.number, wanted))
+        except SqlError as error:  # for who wants these rows, not for the statements that follow, such as ROLLBACK
+            self._failure = error
+            self._stop()
+            return
+        assert isinstance(found, Found), "that is the answer"
+        self._take(found)
 
-    def close(self) -> None:
-        super().close()
+    async def returned(self) -> Sequence[Row]:
+        """All rows of a change. They do not spill: no full disk may fail what has happened."""
+        while not self._is_over:
+            await self._add(PORTION)
+        return await self.fetch(sys.maxsize)
+
+    def _stop(self) -> None:
+        super()._stop()
         self._statement.close()

@@ -17,7 +17,7 @@ def last_changes(transaction: Transaction) -> dict[int, int]:
     """The entry that has changed each table last, and the catalog, in its snapshot; nothing if it has none."""
     if not transaction.has_snapshot:
         return {}
-    return dict(transaction.tools.connection.sqlite.execute("SELECT oid, entry FROM main.changed"))
+    return dict(transaction.tools.connection.sqlite.execute("SELECT oid, entry FROM store.changed"))
 
 
 def looked_at(plan: Plan, catalog: Catalog) -> set[int]:

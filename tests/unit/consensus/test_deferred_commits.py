@@ -13,7 +13,7 @@ import trio.testing
 from consensus.deferred_commits import DEFERRED_S, DeferredCommits
 from consensus.sealed_sqlite import connect_to_read
 from consensus.sqlite_state import SqliteState
-from consensus.state_head import read_head
+from consensus.state_head import HEAD_TABLE
 from mesh.errors import DiskError
 from tests.unit.consensus.test_sqlite_state import KEY, opened, put, things
 
@@ -32,7 +32,7 @@ def apply(state: SqliteState, entries: int, value: bytes = b"") -> None:
 
 def shown(state: SqliteState) -> int:
     with closing(connect_to_read(state.path, KEY)) as connection:
-        return read_head(connection).applied
+        return int(connection.execute(f"SELECT applied FROM {HEAD_TABLE}").get)  # noqa: S608 (a constant)
 
 
 @asynccontextmanager

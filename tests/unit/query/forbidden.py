@@ -33,6 +33,7 @@ BELOW = """
 attach database 'x' as y; detach database main; pragma writable_schema = on; pragma table_info(1); load 'y'
 select load_extension('x')
 select readfile('/etc/passwd'); select writefile('x', 'y'); select edit('x'); select * from sqlite_master
+select * from store.objects; detach database store
 select * from sqlite_schema; select * from main.objects; select * from temp.sqlite_temp_master; select sqlite_version()
 select * from objects; select * from names; select * from pragma_table_info('t'); select * from dbstat; select * from t1
 select fts3_tokenizer('x'); select randomblob(9); select zeroblob(9); select unixepoch(); select rowid from t

@@ -48,6 +48,7 @@ class Replica:
     def __init__(self, folder: Path, log: Log) -> None:
         self._log = log
         self._store = Alone(folder)
+        self.spill = self._store.spill
         self.age_s = 0.0
         self._results: list[str | FreecloudError] = []
 
@@ -111,5 +112,7 @@ class Replica:
     def everything(self) -> dict[str, Sequence[tuple[object, ...]]]:
         """All rows of all tables, with their numbers and stamps."""
         with closing(self.connect()) as connection:
-            names = [str(name) for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")]
+            names = [
+                str(name) for (name,) in connection.execute("SELECT name FROM store.sqlite_schema WHERE type = 'table'")
+            ]
             return {name: connection.execute(f"SELECT * FROM {name} ORDER BY 1").fetchall() for name in names}

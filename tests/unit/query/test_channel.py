@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from math import inf
+from pathlib import Path
 
 import apsw
 import pytest
@@ -33,6 +34,7 @@ from query.channel.messages import (
 )
 from query.channel.node_access import BARRIERS_MAX, GATHERED_S, RENEWED_S, SPARE_S, NodeAccess
 from query.errors import SqlError
+from query.spill.files import Spill, SpillLimits
 from query.store.entries import BEHIND, REFUSED, SQL, TOGETHER_LEVEL, Together
 
 messages = st.one_of(
@@ -76,7 +78,7 @@ async def calling(
 ) -> AsyncIterator[NodeAccess]:
     """Access to a node that answers so, each call in a task of its own."""
     mine, its = map(Line, socket.socketpair())
-    access = NodeAccess(mine, no_tables, lease or new_lease())
+    access = NodeAccess(mine, no_tables, lease or new_lease(), Spill(Path(), SpillLimits(bytes_max=0)))
 
     async def serve(nursery: trio.Nursery) -> None:
         async for call in its.heard():

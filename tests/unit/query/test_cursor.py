@@ -2,18 +2,29 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
+import trio
 
 from query import types
-from query.backend import ResultColumn
+from query.backend import ResultColumn, Row
 from query.cursor import KEPT_MAX, Cursor
 from query.errors import SqlError
 from query.execution.portals import Given
+from query.spill.files import Spill, SpillLimits
 
 
 def cursor(count: int, *, scroll: bool | None = True) -> Cursor:
     rows = [(number,) for number in range(1, count + 1)]
-    return Cursor(Given((ResultColumn("n", types.INT4),), rows, ""), scroll=scroll, hold=False, binary=False)
+    no_disk = Spill(Path(), SpillLimits(bytes_max=0))
+    return Cursor(Given((ResultColumn("n", types.INT4),), rows, ""), no_disk, scroll=scroll, hold=False, binary=False)
+
+
+async def go(moved: Cursor, direction: str, count: int | None) -> list[Row]:
+    rows: list[Row] = []
+    assert await moved.go(direction, count, trio.lowlevel.checkpoint, rows.extend) == len(rows)
+    return rows
 
 
 WAYS: list[tuple[str, int | None, list[int]]] = [
@@ -39,24 +50,24 @@ WAYS: list[tuple[str, int | None, list[int]]] = [
 async def test_a_cursor_goes_where_fetch_says() -> None:
     five = cursor(5)
     for direction, count, expected in WAYS:
-        assert [row[0] for row in await five.go(direction, count)] == expected, (direction, count)
+        assert [row[0] for row in await go(five, direction, count)] == expected, (direction, count)
 
 
 async def test_who_may_only_go_on_keeps_nothing_and_says_so() -> None:
     one_way = cursor(5, scroll=False)
-    assert len(await one_way.go("forward", 3)) == 3
+    assert len(await go(one_way, "forward", 3)) == 3
     for way in (("backward", 1), ("absolute", 1), ("absolute", -1)):
         with pytest.raises(SqlError, match="cursor can only scan forward"):
-            await one_way.go(*way)
-    assert await one_way.go("forward", None) == [(4,), (5,)]
+            await go(one_way, *way)
+    assert await go(one_way, "forward", None) == [(4,), (5,)]
 
 
 async def test_rows_long_passed_are_forgotten_unless_scroll_was_said() -> None:
     count = 2 * KEPT_MAX
     passing, scrolling = cursor(count, scroll=None), cursor(count)
     for each in (passing, scrolling):
-        assert len(await each.go("forward", count - 1)) == count - 1
-    assert await scrolling.go("absolute", 1) == [(1,)]
+        assert len(await go(each, "forward", count - 1)) == count - 1
+    assert await go(scrolling, "absolute", 1) == [(1,)]
     with pytest.raises(SqlError, match="cursor can only scan forward"):
-        await passing.go("absolute", 1)
-    assert await passing.go("forward", 1) == [(count,)]
+        await go(passing, "absolute", 1)
+    assert await go(passing, "forward", 1) == [(count,)]

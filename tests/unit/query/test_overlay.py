@@ -94,7 +94,8 @@ def test_a_transaction_sees_and_tells_what_it_has_changed_whenever_it_looks(seed
 
 
 def temporary(world: World) -> set[object]:
-    return {name for (name,) in world.sqlite.execute("SELECT name FROM sqlite_temp_master WHERE type <> 'index'")}
+    both = "SELECT * FROM temp.sqlite_schema UNION ALL SELECT * FROM main.sqlite_schema"
+    return {name for (name,) in world.sqlite.execute(f"SELECT name FROM ({both}) WHERE type <> 'index'")}
 
 
 def test_what_nobody_looks_at_needs_no_temporary_table(tmp_path: Path) -> None:

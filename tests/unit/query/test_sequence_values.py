@@ -11,6 +11,7 @@ import trio
 from mesh.errors import FreecloudError
 from query.catalog import Catalog
 from query.execution.sequences import AT_ONCE, NoValueLeft, SequenceValues
+from query.spill.files import Spill
 from query.store.entries import SQL, Reserve
 
 CATALOG = Catalog({}, 1)
@@ -22,6 +23,10 @@ class Counter:
     def __init__(self) -> None:
         self.asked: list[int] = []
         self.soon: list[tuple[bytes, Callable[[str | FreecloudError], None]]] = []
+
+    @property
+    def spill(self) -> Spill:
+        raise AssertionError("nobody reads here")
 
     def connect(self) -> apsw.Connection:
         raise AssertionError("nobody reads here")

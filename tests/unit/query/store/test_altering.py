@@ -53,7 +53,7 @@ def refused(script: Script, *made: Object) -> tuple[str, str, str]:
 
 def stored(script: Script) -> list[str]:
     """The names of all stored tables and indexes that people have made."""
-    rows = script.reader.execute("SELECT name FROM sqlite_schema WHERE name GLOB '[tkfi][0-9]*' ORDER BY name")
+    rows = script.reader.execute("SELECT name FROM store.sqlite_schema WHERE name GLOB '[tkfi][0-9]*' ORDER BY name")
     return [str(name) for (name,) in rows]
 
 
@@ -110,9 +110,9 @@ def test_what_sqlite_cannot_index_has_no_index(script: Script) -> None:
 
 def test_another_name_writes_nothing_anew(script: Script) -> None:
     script.put(replace(BY_NAME, unique=False))
-    places = script.reader.execute("SELECT name, rootpage FROM sqlite_schema").fetchall()
+    places = script.reader.execute("SELECT name, rootpage FROM store.sqlite_schema").fetchall()
     script.put(replace(BY_NAME, unique=False, name="other"), replace(PEOPLE, name="persons"))
-    assert script.reader.execute("SELECT name, rootpage FROM sqlite_schema").fetchall() == places
+    assert script.reader.execute("SELECT name, rootpage FROM store.sqlite_schema").fetchall() == places
 
 
 def test_a_table_goes_with_its_indexes_and_not_before_what_needs_it(script: Script) -> None:

@@ -46,7 +46,7 @@ def check_whole(script: Script, *names: str) -> None:
     connection = script.store.connect()
     assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
     for name in names:
-        ((text,),) = connection.execute("SELECT sql FROM sqlite_schema WHERE name = ?", (name,))
+        ((text,),) = connection.execute("SELECT sql FROM store.sqlite_schema WHERE name = ?", (name,))
         assert "_stamp" not in text
 
 
@@ -118,7 +118,7 @@ KEYED = replace(PEOPLE, keys=(*PEOPLE.keys, Key(20024, "names", (2,), primary=Fa
 async def test_a_unique_index_is_the_one_that_was_filled_before(script: Script, wanted: Object, index: str) -> None:
     script.put(ON_NAME)
     await fill(script)
-    page = "SELECT rootpage FROM sqlite_schema WHERE name = ?"
+    page = "SELECT rootpage FROM store.sqlite_schema WHERE name = ?"
     before = script.reader.execute(page, ("i20023",)).fetchall()
     script.drop(20023, made=[wanted])
     assert script.reader.execute(page, (index,)).fetchall() == before
@@ -167,13 +167,15 @@ def test_a_change_that_is_refused_leaves_no_index_behind(script: Script) -> None
             replace(SOME, parts=(IndexPart(2),), stored_where="c2 IS NOT NULL", unique=True),
             tables=[script.insert(PEOPLE, (-1, "p5"), (-2, "p5"))],
         )
-    assert script.reader.execute("SELECT name FROM sqlite_schema WHERE name GLOB 'i*'").fetchall() == []
+    assert script.reader.execute("SELECT name FROM store.sqlite_schema WHERE name GLOB 'i*'").fetchall() == []
     script.commit(script.delete(PEOPLE, 3))
     check_whole(script)
 
 
 def tables(script: Script) -> list[str]:
-    rows = script.store.connect().execute("SELECT name FROM sqlite_schema WHERE name GLOB 't[0-9]*' OR name GLOB 'g*'")
+    rows = script.store.connect().execute(
+        "SELECT name FROM store.sqlite_schema WHERE name GLOB 't[0-9]*' OR name GLOB 'g*'"
+    )
     return [str(name) for (name,) in rows]
 
 

@@ -1,0 +1,71 @@
+"""Connections that read the store, and whose sorts and transient tables spill.
+
+SQLite makes temporary files by the VFS of a connection's main database. That is one in memory here, and the store is
+attached by the library's own VFS: none of its pages comes through Python.
+
+    store    the tables, read only
+    main     what a transaction has changed (`execution.overlay`); in memory
+    temp     the views that show both; in memory
+
+Source: SQLite, "The SQLite OS Interface" and "Temporary Files Used By SQLite".
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import apsw
+
+from consensus.sealed_sqlite import connect_to_read
+from query.spill.files import Spill, SpillFile
+
+
+class Connections(apsw.VFS):
+    """Makes those to the store in this file, and is their VFS."""
+
+    def __init__(self, path: str, key: bytes, spill: Spill) -> None:
+        self._path, self._key, self._spill = path, key, spill
+        self._name = f"spill-{id(self)}"
+        super().__init__(self._name, base="unix")
+
+    def connect(self) -> apsw.Connection:
+        """See `Access.connect`."""
+        connection = connect_to_read(self._path, self._key, vfs=self._name)
+        connection.pragma("cache_size", -(self._spill.limits.sort_bytes // 1024))  # the sorter goes by main's
+        # `temp` never comes here: a write that is ended within Python takes its transaction with it (`whole_writes`).
+        connection.pragma("cache_size", 2, schema="temp")  # for more, 20 pages are set aside at once
+        connection.pragma("journal_mode", "memory", schema="temp")
+        connection.pragma("cache_spill", False)
+        return connection
+
+    def xOpen(self, name: str | apsw.URIFilename | None, flags: list[int]) -> Any:
+        """A sorter has used up its memory by now; a transient table has had 2 MiB, which cannot be set."""
+        assert name is None, "only temporary files come here"
+        flags[1] = flags[0]
+        is_table = flags[0] & apsw.SQLITE_OPEN_TRANSIENT_DB
+        return _File(self._spill, self._spill.limits.sort_bytes if is_table else 0)
+
+
+class _File(SpillFile):
+    """As SQLite wants it. Nobody else has it and it outlives nothing: there are no locks, and nothing to sync.
+
+    `xSectorSize` and `xDeviceCharacteristics` are left to the library: what ends a statement within them is lost.
+    """
+
+    xRead = SpillFile.read
+    xWrite = SpillFile.write
+    xClose = SpillFile.clear
+
+    def xFileSize(self) -> int:
+        return self.size_bytes
+
+    def xTruncate(self, size_bytes: int) -> None:
+        self.size_bytes = size_bytes
+
+    def xFileControl(self, operation: int, pointer: int) -> bool:
+        return False
+
+    def xSync(self, flags: int) -> None:
+        """See above."""
+
+    xLock = xUnlock = xSync

@@ -6,6 +6,7 @@ with their table, whatever speaks of other tables after all rows.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
@@ -79,6 +80,11 @@ COMMENTS = """\
 SELECT d.description, quote_ident(a.attname) FROM pg_catalog.pg_description d
 LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = d.objoid AND a.attnum = d.objsubid AND d.objsubid > 0
 WHERE d.objoid = {} AND d.classoid = 'pg_catalog.pg_class'::regclass ORDER BY d.objsubid"""
+
+OF_APPS = """\
+SELECT n.nspname, c.relkind, c.oid FROM pg_catalog.pg_namespace n
+LEFT JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid AND c.relowner = n.nspowner AND c.relkind IN ('r', 'v', 'S')
+WHERE n.nspname ~ '^app_[a-z0-9_]+$' AND n.nspname = pg_get_userbyid(n.nspowner) ORDER BY n.nspname, c.relname"""
 
 KINDS = {"r": "TABLE", "v": "VIEW", "S": "SEQUENCE"}
 
@@ -162,6 +168,16 @@ class Dump:
         for number, letter, name in relations:
             for text, column in self._ask(COMMENTS.format(number)):
                 yield from _comment(f"COLUMN {name}.{column}" if column else f"{KINDS[str(letter)]} {name}", text)
+        yield from self._of_apps({each[0] for each in sequences if each[7]})
+
+    def _of_apps(self, with_a_table: set[str | None]) -> Iterator[str]:
+        """What apps own in their schemas. As comments, for `psql` may find no such role; JSON keeps each in a line."""
+        owned = list(self._ask(OF_APPS))
+        for role in dict.fromkeys(each[0] for each in owned):
+            yield f'-- {role} owns "SCHEMA {role}"'
+        for role, letter, oid in owned:
+            if letter and oid not in with_a_table:
+                yield f"-- {role} owns {json.dumps(f'{KINDS[letter]} {self._names[oid]}')}"
 
     def _column(self, table: str, column: Row, sequence: Row | None, later: list[str]) -> str:
         """Its definition; what has to wait for all tables and rows goes to `later`."""

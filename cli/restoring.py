@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -20,6 +21,7 @@ ENDS = {END, "-- PostgreSQL database dump complete"}
 """Behind the last statement, also of what `pg_dump` writes: a file without it was cut short."""
 
 FROM_FILE = re.compile(rf"(?:^-- (\d+) bytes\s+)?^\\copy (.*) FROM '([\w.-]+)' {re.escape(AS_CSV)};\Z", re.S | re.M)
+OWNS = re.compile(r'^-- (app_[a-z0-9_]+) owns ("(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*")\r?$', re.M)
 BLOCK_BYTES = 64 * 1024
 UNCHANGED = "nothing was changed"
 
@@ -42,8 +44,23 @@ def restore_from(file: IO[bytes], session: SqlSession, folder: Path | None = Non
             script.carry_out(last)
     if statement.words or ENDS.isdisjoint(last.splitlines()):
         raise _cut_short()
+    _give_back(OWNS.findall(last), script, session)
     script.carry_out("COMMIT")
     return len(counts), sum(counts)
+
+
+def _give_back(owned: list[tuple[str, str]], script: _Script, session: SqlSession) -> None:
+    """Apps own again what they did. The role of one that is not deployed yet is made; nobody can log in as that."""
+    if not owned:
+        return
+    if list(session.rows("SHOW is_superuser")) != [("on",)]:
+        output.note("the tables of apps belong to who restores them: only a superuser can give them back")
+        return
+    roles = {name for (name,) in session.rows("SELECT rolname FROM pg_catalog.pg_roles")}
+    for role in sorted({role for role, _ in owned} - roles):
+        script.carry_out(f"CREATE ROLE {role}")
+    for role, what in owned:
+        script.carry_out(f"ALTER {json.loads(what)} OWNER TO {role}")
 
 
 def _cut_short() -> DamagedError:

@@ -102,6 +102,23 @@ def test_a_backup_of_one_node_is_restored_through_another(mesh: Cluster, tmp_pat
     assert ask(second, "SELECT * FROM kept ORDER BY id", "--csv", "--database", "other") == "id,name\n1,Ada\n2,\n"
 
 
+def test_an_app_has_its_tables_back_and_no_others(mesh: Cluster, tmp_path: Path) -> None:
+    node, file = mesh.nodes[0], str(tmp_path / "all.sql")
+    for text in ("CREATE DATABASE lost", "CREATE DATABASE found", "CREATE ROLE app_x"):
+        ask(node, text)
+    others = "CREATE SCHEMA app_y; CREATE SCHEMA app_x AUTHORIZATION app_x; CREATE TABLE app_x.audit (n int)"
+    its = 'CREATE TABLE "a\nä" (id serial, n int); CREATE SEQUENCE s; CREATE VIEW v AS TABLE "a\nä"'
+    ask(node, f"{others}; SET ROLE app_x; {its}", "--database", "lost")
+    assert node.run("db", "backup", file, "--database", "lost").status == 0
+    ask(node, "DROP SCHEMA app_x CASCADE; DROP ROLE app_x", "--database", "lost")
+    restored = node.run("db", "restore", file, "--database", "found")
+    assert restored.status == 0, restored.err
+    used = """INSERT INTO "a\nä" (n) VALUES (nextval('s')); TABLE v; CREATE TABLE more ()"""
+    ask(node, f"SET ROLE app_x; {used}", "--database", "found")
+    left = "SELECT has_table_privilege('app_x', 'app_x.audit', 'SELECT')::int AS may, to_regrole('app_y') AS role"
+    assert ask(node, left, "--csv", "--database", "found") == "may,role\n0,\n"
+
+
 def in_arrow(mesh: Cluster, sql: str) -> bytes:
     return b"".join(mesh.nodes[0].client.content("POST", "/v1/db/query", body={"sql": sql}, accept=ARROW))
 

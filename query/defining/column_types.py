@@ -28,7 +28,7 @@ from query.parse.table_tree import SequenceOption
 from query.resolution.casts import Context as Occasion
 from query.resolution.casts import find_cast
 from query.resolution.types import format_type
-from query.types import UNKNOWN
+from query.types import TEXT, UNKNOWN, VARCHAR
 
 
 def set_types(draft: Draft, table: Table, actions: Sequence[SetType]) -> None:
@@ -58,7 +58,20 @@ def set_types(draft: Draft, table: Table, actions: Sequence[SetType]) -> None:
     draft.steps += (no_nulls(draft, changed, each) for each in changed.columns if each.not_null and each.name in names)
     _check_again(draft, changed, names)
     _index_again(draft, changed, names, pin)
-    _refer_again(draft, changed, {column_named(changed, name).number for name in names})
+    stay = all(_keeps_values(column_named(table, action.column), action) for action in actions)
+    _refer_again(draft, changed, {column_named(changed, name).number for name in names}, values_stay=stay)
+
+
+def _keeps_values(column: Column, action: SetType) -> bool:
+    """Whether it is the type that the column has, or a longer text, and USING says nothing but the column."""
+    type_, typmod = type_named(action.type)
+    is_longer = {type_, column.type} <= {TEXT, VARCHAR} and (typmod < 0 or 0 <= column.typmod <= typmod)
+    if (type_, typmod) != (column.type, column.typmod) and not is_longer:
+        return False
+    using = action.using
+    if isinstance(using, tree.Cast) and type_named(using.type) == (type_, typmod):
+        using = using.operand
+    return using is None or (isinstance(using, tree.Name) and using.parts[-1] == column.name)
 
 
 def _check_unused(draft: Draft, table: Table, column: Column) -> None:
@@ -132,8 +145,8 @@ def _index_again(draft: Draft, table: Table, names: set[str], pin: Callable[[str
         check_ordered(table.columns[number - 1].type)
 
 
-def _refer_again(draft: Draft, table: Table, numbers: set[int]) -> None:
-    """Likewise the foreign keys from and to these columns."""
+def _refer_again(draft: Draft, table: Table, numbers: set[int], *, values_stay: bool) -> None:
+    """Likewise the foreign keys from and to these columns. If no value changes, what is deferred remains so."""
     for other in (each for each in draft.catalog.everything(draft.context.database) if isinstance(each, Table)):
         for key in other.foreign_keys:
             own = (key.columns if other.oid == table.oid else ()) + (key.target_columns * (key.target == table.oid))
@@ -141,4 +154,4 @@ def _refer_again(draft: Draft, table: Table, numbers: set[int]) -> None:
                 target = draft.catalog.table(key.target)
                 for number, theirs in zip(key.columns, key.target_columns, strict=True):
                     check_comparable(key.name, other.columns[number - 1], target.columns[theirs - 1])
-                draft.steps += [] if key.oid in other.not_valid else verify(draft, other, key)
+                draft.steps += [] if values_stay or key.oid in other.not_valid else verify(draft, other, key)

@@ -9,15 +9,16 @@ Source: PostgreSQL 15, `timestamp.c`.
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import isfinite
 
-from query.errors import SqlError
+from query.errors import SqlError, unsupported
 from query.functions.dates import OPERATORS, order, timestamp_of_date
 from query.functions.library import Aggregate, Library, Scalar
 from query.settings import Moment
 from query.types import Value
 from query.values.calendar import DAY_US, EARLY, LATE, MINUTE_US, SECOND_US, shift_months
 from query.values.dates import checked, pack_timetz, unpack_timetz
-from query.values.intervals import Parts, fit, pack, unpack
+from query.values.intervals import Parts, fit, has_room, pack, unpack
 from query.values.zones import Zone, session_zone, zone_named
 
 LIBRARY = Library()
@@ -204,10 +205,13 @@ def in_microseconds(seconds: Value) -> int | None:
 
 @LIBRARY.scalar("make_interval")
 def make_interval(years: int, months: int, weeks: int, days: int, hours: int, minutes: int, seconds: Value) -> bytes:
-    rest = in_microseconds(seconds)
-    if rest is None:
+    if not isfinite(float(seconds or 0)):
         raise SqlError("22008", "interval out of range")
-    return pack(years * 12 + months, weeks * 7 + days, (hours * 60 + minutes) * MINUTE_US + rest)
+    months, days, rest = years * 12 + months, weeks * 7 + days, in_microseconds(seconds)
+    time = (hours * 60 + minutes) * MINUTE_US + (rest or 0)
+    if rest is None or not has_room(months, days, time):  # PostgreSQL 15 does not look: its numbers wrap around
+        raise unsupported("make_interval of more than an interval holds")
+    return pack(months, days, time)
 
 
 def overlap(first: Value, first_end: Value, second: Value, second_end: Value) -> int | None:

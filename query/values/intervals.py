@@ -22,9 +22,14 @@ Parts = tuple[int, int, int]
 """Months, days and microseconds."""
 
 
+def has_room(months: int, days: int, microseconds: int) -> bool:
+    """Whether an interval holds so many."""
+    return -(2**31) <= months < 2**31 and -(2**31) <= days < 2**31 and -(2**63) <= microseconds < 2**63
+
+
 def pack(months: int, days: int, microseconds: int) -> bytes:
     """The stored form. Its first half is how long it is if a month has 30 days: intervals compare by that."""
-    if not (-(2**31) <= months < 2**31 and -(2**31) <= days < 2**31 and -(2**63) <= microseconds < 2**63):
+    if not has_room(months, days, microseconds):
         raise SqlError("22008", "interval out of range")
     total = microseconds + (days + months * 30) * DAY_US + _HALF
     return total.to_bytes(16, "big") + _TAIL.pack(months, days, microseconds)

@@ -117,3 +117,5 @@ select count(*) from a where id = any(array[1,(random()*0)::int])
 select count(*) from a where clock_timestamp() > all(select ts from a where id=1)
 select ntile(nullif(id,1)) over (order by id) from a
 select timezone('-20.25', ts) from a
+select make_interval(secs => 1e18)
+select make_interval(years => 2147483647)

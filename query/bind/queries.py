@@ -21,6 +21,7 @@ from query.bind.result_names import name_of
 from query.bind.scope import Clause, Common, Scope, Visible
 from query.bind.sources import Sources
 from query.bound import (
+    Aggregated,
     Bound,
     BoundCommon,
     BoundQuery,
@@ -30,15 +31,17 @@ from query.bound import (
     ColumnOf,
     Constant,
     Derived,
+    Logic,
     Output,
     RowOf,
     Sorting,
 )
+from query.bound_parts import within
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.resolution.casts import Context as Occasion
 from query.resolution.types import format_type
-from query.types import INT8, UNKNOWN
+from query.types import BOOL, INT8, UNKNOWN
 
 NAMELESS = "?column?"
 
@@ -249,8 +252,11 @@ class Binder(Sources, Grouping):
         source, listed = rows.beside(source, group)
         having = None
         if written.having is not None:
-            scope.clause = Clause("HAVING", aggregates=True)
+            scope.clause = of_groups = Clause("HAVING", aggregates=True)
             having = self.truth(self.bind(written.having, scope), "HAVING", query.at)
+            reads_rows = written.group_by or written.distinct or clause.has_aggregates or of_groups.has_aggregates
+            if where is not None and not reads_rows and not within((*targets, *order, having), Aggregated):
+                where = Logic("and", (where, Constant(BOOL, 0)))  # one group whatever the rows are, so none can fail
         is_grouped = bool(group) or groups is not None or clause.has_aggregates or having is not None
         distinct_on = self._distinct_on(written, targets, outputs, order, scope)
         if is_grouped:

@@ -24,22 +24,27 @@ from query.bound import (
     Extreme,
     HasRows,
     IsSame,
+    IsWhat,
     Joined,
     Logic,
     OnlyValue,
+    Relabel,
     Reread,
     RowOf,
     Windowed,
 )
-from query.bound_parts import all_parts, relations_of, rewritten, within
+from query.bound_parts import all_parts, rewritten, within
+from query.emit.lifted import sources_of
 from query.functions.all import find
 from query.functions.library import Inline
 from query.types import BOOL
+from query.values.array_form import unpack
 from query.volatile import is_volatile
 
 OF_ANOTHER_ROW = ("window_lag", "window_lead", "window_first_value", "window_last_value", "window_nth_value")
 """How the names of those functions begin whose first argument is computed for one row of the window."""
 
+COMPARISONS = frozenset(f"({{0}} {sign} {{1}})" for sign in ("=", "<>", "<", "<=", ">", ">="))
 
 HASHED_COST, QUERY_COST = 2, 1000
 
@@ -88,10 +93,10 @@ def guarded(source: BoundSource | None, where: Bound | None) -> tuple[BoundSourc
     if where is None or not may_fail(where):
         return source, where
     terms: list[Bound] = []
-    source = None if source is None else _without_conditions(source, terms)
+    source = None if source is None else _without_conditions(_as_inner(source, _needed_by(where)), terms)
     terms += _terms(where)
     if len(terms) > 1:
-        own = {each.source for each in relations_of(source) if not isinstance(each, Joined)}
+        own = set(sources_of(source))
         terms.sort(key=lambda term: _rank(term, own))
     if len(terms) > 1 and not isinstance(source, Joined) and _looks_up_failing(terms[-1]):
         # SQLite puts off the queries that speak of the row.
@@ -100,6 +105,43 @@ def guarded(source: BoundSource | None, where: Bound | None) -> tuple[BoundSourc
             last = Choice(BOOL, ((Logic("and", tuple(before)), terms[-1]),), None)
             terms = [*(term for term in terms[:-1] if term not in before), last]
     return source, Logic("and", tuple(terms))
+
+
+def _as_inner(source: BoundSource, needed: set[int]) -> BoundSource:
+    """An outer join is an inner one if WHERE drops all rows without a partner. SQLite finds that out, too, and would
+    then test WHERE for pairs that ON does not join."""
+    if not isinstance(source, Joined) or not needed:
+        return source
+    optional = {"left": [source.right], "right": [source.left], "full": [source.left, source.right]}.get(source.kind)
+    if optional and all(needed.intersection(sources_of(side)) for side in optional):
+        source = replace(source, kind="inner")
+    return replace(source, left=_as_inner(source.left, needed))
+
+
+def _needed_by(where: Bound) -> set[int]:
+    """Relations without a row of which it does not hold."""
+    found: set[int] = set()
+    for term in _terms(where):
+        match term:
+            case IsWhat(what="null", negated=True):
+                found |= _null_without(term.operand)
+            case _:
+                found |= _null_without(term)
+    return found
+
+
+def _null_without(value: Bound) -> set[int]:
+    """Relations without a row of which it is NULL, as far as SQLite's own comparisons tell."""
+    match value:
+        case ColumnOf():
+            return {value.source}
+        case Relabel() | Among():
+            return _null_without(value.operand)
+        case Logic():
+            return set.intersection(*map(_null_without, value.operands))
+        case Apply() if isinstance(does := find(value.function), Inline) and does.text in COMPARISONS:
+            return set.union(*map(_null_without, value.arguments))
+    return set()
 
 
 def _without_conditions(source: BoundSource, terms: list[Bound]) -> BoundSource:
@@ -140,6 +182,8 @@ def _cost(part: Bound) -> float:
             return 2
         case Among():
             return min(len(part.items) / 2, HASHED_COST)
+        case ComparedWithItems(array=Constant(value=bytes(items))):  # one comparison is among its parts
+            return min(len(unpack(items)[1]) / 2, HASHED_COST) - 1
         case HasRows() | ComparedWith(all=True):
             return QUERY_COST
     return 0

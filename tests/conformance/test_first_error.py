@@ -47,6 +47,15 @@ select case when id > 9 then atanh(pi()) end from t
 select sum(v::int) from t having max(id) = all (array[1, 2])
 select null::text = substring(v, '', '12') from t
 select case when null::int < any (array[1]) then sum(v::int) over () end from t
+select a.id from t a left join t b on a.id + 0 = b.id + 1 where 6 / (a.id - b.id) > b.id
+select a.id from t a right join t b on a.id + 0 = b.id + 1 where 6 / (a.id - b.id) > 0 and a.v is not null
+select a.id from t a full join t b on a.id + 0 = b.id + 1 where 6 / (a.id - b.id) > b.id and a.id in (2, 3)
+select a.id, b.id from t a full join t b on a.id = b.id + 1 where 6 / a.id >= a.id
+select a.id, b.id from t a left join t b on a.id = b.id + 1 where 6 / a.id > b.id or a.k = 1
+select a.id, b.id from t a left join t b on a.id = b.id + 1 where not (6 / a.id > b.id and a.id > 1)
+select id from t where initcap(reverse(v)) ~ 'y' and 1 / zero = any (array[1, 2, 3, 4])
+select 1 from t where v::int > 0 having true
+select 1 from t where id > 1 having count(*) = 2
 """.strip().splitlines()
 
 

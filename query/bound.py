@@ -419,7 +419,7 @@ class Output:
     table: int = 0  # whose column it is, if it is one
     column: int = 0
     not_null: bool = False
-    fields: tuple[tuple[str, int], ...] = ()  # names and types, of a record whose fields are known
+    fields: tuple[tuple[str, int, int], ...] = ()  # names, types and modifiers, of a record whose fields are known
 
 
 @dataclass(frozen=True, slots=True)

@@ -153,15 +153,15 @@ class Expressions(Coercions):
         known = fields_of(operand) if isinstance(operand, RowOf) else self._fields(found.operand, scope)
         if not known:
             raise unsupported("a field of such a value", position=found.at + 1)
-        place = next((place for place, (name, _) in enumerate(known) if name == found.name), None)
+        place = next((place for place, (name, *_) in enumerate(known) if name == found.name), None)
         if place is None:
             what = f'could not identify column "{found.name}" in record data type'
             raise SqlError("42703", what, position=found.at + 1)
         if isinstance(operand, RowOf):
             return operand.items[place]
-        return Apply(known[place][1], "record_field", (operand, Constant(INT4, place)))
+        return Apply(known[place][1], "record_field", (operand, Constant(INT4, place)), known[place][2])
 
-    def _fields(self, found: tree.Expression, scope: Scope) -> tuple[tuple[str, int], ...]:
+    def _fields(self, found: tree.Expression, scope: Scope) -> tuple[tuple[str, int, int], ...]:
         """Of the records that a query in FROM has in one of its columns."""
         if not isinstance(found, tree.Name):
             return ()
@@ -437,7 +437,7 @@ class Expressions(Coercions):
         return Apply(JSONB, "jsonb_extract_path", (document, ArrayOfItems(ARRAY_OF[TEXT], tuple(steps), nested=False)))
 
 
-def fields_of(row: RowOf) -> tuple[tuple[str, int], ...]:
-    """Names and types."""
+def fields_of(row: RowOf) -> tuple[tuple[str, int, int], ...]:
+    """Names, types and modifiers."""
     names = row.names or tuple(f"f{place}" for place in range(1, len(row.items) + 1))
-    return tuple((name, item.type) for name, item in zip(names, row.items, strict=True))
+    return tuple((name, item.type, item.typmod) for name, item in zip(names, row.items, strict=True))

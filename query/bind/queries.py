@@ -285,8 +285,7 @@ class Binder(Sources, Grouping):
                 if not isinstance(row, RowOf):
                     raise unsupported("the fields of such a value", position=each.at + 1)
                 targets += row.items
-                named = zip(fields_of(row), row.items, strict=True)
-                outputs += [Output(name, type_, item.typmod) for (name, type_), item in named]
+                outputs += [Output(*field) for field in fields_of(row)]
                 continue
             value = self.bind(each.expression, scope)
             if resolves:

@@ -9,7 +9,7 @@ from functools import partial
 from hashlib import sha256
 
 from query import types
-from query.bind.blanks import padded
+from query.bind.blanks import with_blanks
 from query.bound import (
     Aggregated,
     Among,
@@ -162,7 +162,7 @@ class Expressions:
 
     def _row(self, value: RowOf) -> str:
         names = value.names or tuple(f"f{place}" for place in range(1, len(value.items) + 1))
-        items = (Relabel(item.type, padded(item)) if item.type == types.BPCHAR else item for item in value.items)
+        items = map(with_blanks, value.items)
         named = (part for name, item in zip(names, items, strict=True) for part in (Constant(types.TEXT, name), item))
         construct = self.implementation("construct_record")
         assert isinstance(construct, Scalar), "the library has it so"

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 import msgpack
 
-from query.types import BPCHAR, Value
+from query.types import ARRAY_OF, BPCHAR, Value
+from query.values import array_form
 
 Field = tuple[str, int]
 """Its name and its type."""
@@ -25,5 +26,11 @@ def unpack(stored: Value) -> tuple[list[Field], list[Value]]:
 def unpack_bare(stored: Value) -> tuple[list[Field], list[Value]]:
     """To be compared, or taken out. A char(n) lies in a record with its blanks, for fields have no modifiers."""
     fields, values = unpack(stored)
-    both = zip(fields, values, strict=True)
-    return fields, [each.rstrip(" ") if kind == BPCHAR and isinstance(each, str) else each for (_, kind), each in both]
+    return fields, [_bare(each, type_) for (_, type_), each in zip(fields, values, strict=True)]
+
+
+def _bare(value: Value, type_: int) -> Value:
+    if type_ == ARRAY_OF[BPCHAR] and value is not None:
+        dimensions, elements = array_form.unpack(value)
+        return array_form.pack(dimensions, [_bare(each, BPCHAR) for each in elements])
+    return value.rstrip(" ") if type_ == BPCHAR and isinstance(value, str) else value

@@ -102,6 +102,11 @@ select q, row(c, 1)::text, to_json(q)::text, to_jsonb(q) from (select 'a'::char(
 select a = b, a < b, (select count(distinct x) from (values (a), (b)) v (x)) from (select row('a'::char(3)) a, row('a'::char(5)) b) q
 select x, unnest(a), a[1], a[1:1], array[x] from (select '{a,bc}'::char(3)[] a) q, unnest(a) x
 select array_agg(c), unnest(array_agg(c)) from (values ('a'::char(3)), ('b'::char(3))) q (c)
+select (r).f1, (r).f2, (r).f1 = 'a', (r).f2 = '{a}', (r).f3 from (select row('a'::char(3), '{a}'::char(2)[], 1.5::numeric(5,2)) r) q
+select to_json(a), array_to_json(a), jsonb_build_array(a), concat(a), array_to_string(a, '|'), row(a), to_json(q) from (select '{a,null,bc}'::char(3)[] a) q
+select to_json(array_agg(c)), json_object_agg(c, c), jsonb_object_agg(c, c) from (values ('a'::char(3)), ('b'::char(3))) q (c)
+select a = b, (select count(distinct x) from (values (a), (b)) v (x)) from (select row('{a}'::char(3)[]) a, row('{a}'::char(5)[]) b) q
+select array[id::char(2)]::text, array[id::char(4)]::text from a
 
 -- Refused by name
 with recursive r(n) as (select g from a union all select distinct n+1 from r where n<3) select * from r

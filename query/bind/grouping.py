@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import fields, is_dataclass
+from functools import partial
 from itertools import chain, combinations
 from typing import Any
 
@@ -67,6 +68,9 @@ class Grouping(Expressions):
                 found.append(expression)
             return found.index(expression)
 
+        for number in self._results_named(written, outputs, scope) if has_sets else ():
+            if not isinstance(targets[number - 1], Constant):  # of equal ones the first stands for the expression
+                _apart_from_earlier(number, targets, numbered)
         sets: list[Places] = [()]
         for item in written.group_by:
             sets = [_joined(before, behind) for before in sets for behind in _sets(item, place)]
@@ -77,6 +81,11 @@ class Grouping(Expressions):
         if written.group_distinct:
             sets = [places for number, places in enumerate(sets) if set(places) not in map(set, sets[:number])]
         return found, tuple(sets)
+
+    def _results_named(self, written: tree.Select, outputs: Sequence[Output], scope: Scope) -> list[int]:
+        """The columns of the result that GROUP BY means, from left to right."""
+        number = partial(self._result_named, outputs=outputs, scope=scope)
+        return sorted({each for item in written.group_by for some in _sets(item, number) for each in some if each})
 
     def _result_named(self, written: tree.Expression, outputs: Sequence[Output], scope: Scope) -> int:
         """Which column of the result this means, from 1; 0: none. One of FROM comes first, unlike in ORDER BY."""

@@ -107,6 +107,7 @@ select to_json(a), array_to_json(a), jsonb_build_array(a), concat(a), array_to_s
 select to_json(array_agg(c)), json_object_agg(c, c), jsonb_object_agg(c, c) from (values ('a'::char(3)), ('b'::char(3))) q (c)
 select a = b, (select count(distinct x) from (values (a), (b)) v (x)) from (select row('{a}'::char(3)[]) a, row('{a}'::char(5)[]) b) q
 select array[id::char(2)]::text, array[id::char(4)]::text from a
+select id, id, id + 1, grouping(id) from a group by grouping sets ((2), (1))
 
 -- Refused by name
 with recursive r(n) as (select g from a union all select distinct n+1 from r where n<3) select * from r

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import fields, is_dataclass, replace
 from typing import Any, TypeVar
 
@@ -13,26 +13,32 @@ from query.bound import (
     Apply,
     ArrayOfItems,
     Bound,
+    BoundQuery,
+    BoundSelect,
     BoundSource,
     Choice,
     ColumnOf,
     CommonScan,
     ComparedWith,
     ComparedWithItems,
+    Derived,
     EachElement,
     Extreme,
     Failing,
     FirstKnown,
+    FunctionScan,
     Grouped,
     IsSame,
     IsWhat,
     Joined,
     Logic,
+    Output,
     Relabel,
     Reread,
     RowOf,
     Sorting,
     Windowed,
+    Zipped,
 )
 
 T = TypeVar("T")
@@ -130,3 +136,10 @@ def relations_of(source: BoundSource | None) -> list[BoundSource]:
 def common_uses(statement: object) -> Counter[int]:
     """How often each query of WITH is read."""
     return Counter(scan.common for scan in within(statement, CommonScan))
+
+
+def all_of(source: CommonScan | FunctionScan | Zipped | Derived, outputs: Sequence[Output]) -> BoundQuery:
+    """SELECT *, of one relation."""
+    whole: BoundSource = source
+    columns = (ColumnOf(each.type, source.source, place, each.typmod) for place, each in enumerate(outputs, 1))
+    return BoundQuery(BoundSelect(tuple(columns), whole), tuple(outputs))

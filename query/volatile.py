@@ -54,6 +54,8 @@ def draws_rows(query: BoundQuery) -> bool:
     """Whether one of those decides which rows it finds, as in ORDER BY random() LIMIT 1."""
     if any(is_volatile(key.expression) for key in query.order):
         return True
+    if any(gives_volatile(each.query) or draws_rows(each.query) for each in query.common):
+        return True
     if not isinstance(body := query.body, BoundSelect):
         return False
     within = (each.query for each in relations_of(body.source) if isinstance(each, Derived))

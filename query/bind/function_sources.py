@@ -13,20 +13,26 @@ from query.bind.calls import Calls
 from query.bind.coercions import located
 from query.bind.scope import Clause, Namespace, Scope
 from query.bound import (
+    Apply,
     Bound,
+    BoundCommon,
     BoundQuery,
     BoundSelect,
     BoundSource,
+    ColumnOf,
+    CommonScan,
     Constant,
     Derived,
     FunctionScan,
     Output,
     Zipped,
 )
+from query.bound_parts import all_of, within
 from query.errors import SqlError
 from query.parse import tree
 from query.resolution.functions import Function, find_function
 from query.types import INT8, RECORD
+from query.volatile import VOLATILE
 
 ORDINALITY = Output("ordinality", INT8)
 
@@ -55,7 +61,9 @@ class FunctionSources(Calls):
         if len(calls) > 1:
             parts = [self._scan(call, source, alias, inner) for call in calls]
             outputs = [output for _, some in parts for output in some]
-            found: BoundSource = Zipped(source, tuple(scan for scan, _ in parts), written.ordinality)
+            found: FunctionScan | Zipped | Derived = Zipped(
+                source, tuple(scan for scan, _ in parts), written.ordinality
+            )
         elif (value := self._value(written.calls[0], inner)) is not None:
             outputs = [Output(name, value.type, value.typmod)]
             targets = (value, Constant(INT8, 1)) if written.ordinality else (value,)
@@ -67,7 +75,15 @@ class FunctionSources(Calls):
             found = scan
         if written.ordinality:
             outputs = [*outputs, ORDINALITY]
+        if any(call.function in VOLATILE for call in within(found, Apply)) and not within(found, ColumnOf):
+            found = self._called_once(found, tuple(outputs))
         return found, self.named(source, outputs, alias, name, "", at)
+
+    def _called_once(self, rows: FunctionScan | Zipped | Derived, outputs: tuple[Output, ...]) -> Derived:
+        """The same rows, kept: SQLite would compute the arguments anew for each row that they are joined with."""
+        inner, number, outer = (self.context.new_source() for _ in range(3))
+        kept = BoundCommon(number, all_of(replace(rows, source=inner), outputs), materialized=True)
+        return Derived(rows.source, replace(all_of(CommonScan(outer, number), outputs), common=(kept,)))
 
     def _value(self, call: tree.Call, scope: Scope) -> Bound | None:
         """The one value of what gives no rows; None: it does."""

@@ -7,7 +7,6 @@ Source: PostgreSQL 15, section 7.8.4, "Data-Modifying Statements in WITH"; `pars
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 
 from query.bind.changes import ChangeBinder
@@ -17,15 +16,12 @@ from query.bind.scope import Common, Scope
 from query.bound import (
     BoundCommon,
     BoundQuery,
-    BoundSelect,
-    BoundSource,
-    ColumnOf,
     CommonScan,
     Constant,
     FunctionScan,
-    Output,
 )
 from query.bound_changes import BoundStep
+from query.bound_parts import all_of
 from query.errors import SqlError
 from query.parse import tree
 from query.types import INT8
@@ -51,7 +47,7 @@ class StatementBinder(ChangeBinder):
             if isinstance(each.statement, tree.Query):
                 (found,) = super()._common(replace(query, common=(each,)), scope)
                 known = scope.common[each.name]
-                asked = _all_of(CommonScan(self.context.new_source(), found.number), known.outputs)
+                asked = all_of(CommonScan(self.context.new_source(), found.number), known.outputs)
                 self.steps.append(BoundStep(found.number, replace(asked, common=(*kept, found))))
             else:
                 if each.name in scope.common:
@@ -72,11 +68,4 @@ class StatementBinder(ChangeBinder):
         number = (Constant(INT8, step.number),)
         defined = tuple((f"c{place}", output.type, output.typmod) for place, output in enumerate(step.outputs, 1))
         scan = FunctionScan(self.context.new_source(), "rows_of_step", number, len(defined), defined=defined)
-        return _all_of(scan, step.outputs)
-
-
-def _all_of(source: CommonScan | FunctionScan, outputs: Sequence[Output]) -> BoundQuery:
-    """SELECT *, of one relation."""
-    whole: BoundSource = source
-    columns = (ColumnOf(each.type, source.source, place, each.typmod) for place, each in enumerate(outputs, 1))
-    return BoundQuery(BoundSelect(tuple(columns), whole), tuple(outputs))
+        return all_of(scan, step.outputs)

@@ -12,6 +12,7 @@ from typing import Any
 
 from query.bound import (
     Aggregated,
+    Apply,
     Bound,
     BoundCommon,
     BoundQuery,
@@ -26,13 +27,15 @@ from query.bound import (
     Derived,
     Grouped,
     Joined,
+    Logic,
     Output,
     RowOf,
     Windowed,
 )
-from query.bound_parts import all_parts, relations_of, rewritten
-from query.types import INT8
-from query.volatile import gives_volatile, is_volatile
+from query.bound_parts import all_of, all_parts, relations_of, rewritten, within
+from query.errors import unsupported
+from query.types import BOOL, INT8
+from query.volatile import VOLATILE, gives_volatile, is_volatile
 
 
 class _Lifted:
@@ -178,6 +181,30 @@ def sorted_first(query: BoundQuery, body: BoundSelect, found: int, ordered: int)
     return BoundQuery(BoundSelect(targets, Derived(ordered, cut)), query.outputs, offset=Constant(INT8, 0))
 
 
+def with_aggregates_apart(query: BoundQuery, body: BoundSelect) -> BoundQuery:
+    """Equal aggregates of what is volatile get filters that differ and always hold, so that each is computed."""
+    seen: list[Aggregated] = []
+
+    def apart(part: Any) -> Any:
+        if not isinstance(part, Aggregated) or not is_volatile(part):
+            return part if isinstance(part, BoundQuery | Windowed) else None
+        marks = (Constant(BOOL, 1),) * seen.count(part)
+        seen.append(part)
+        return replace(part, filter=Logic("and", (*marks, part.filter or marks[0]))) if marks else part
+
+    targets, having = rewritten((body.targets, body.having), apart)
+    if len(seen) < 2:
+        return query
+    order = tuple(replace(key, expression=targets[key.target - 1]) if key.target else key for key in query.order)
+    return replace(query, body=replace(body, targets=targets, having=having), order=order)
+
+
+def skipped_last(query: BoundQuery, source: int) -> BoundQuery:
+    """Rows are computed, and then passed over by OFFSET: SQLite would call nothing for those."""
+    rows = Derived(source, replace(query, common=(), limit=None, offset=None))
+    return replace(all_of(rows, query.outputs), limit=query.limit, offset=query.offset)
+
+
 def with_mark(source: Derived | CommonScan, width: int, inner: int) -> Derived:
     """The same rows with one more column, which is NULL only where an outer join has found none.
 
@@ -199,6 +226,8 @@ def _sets(body: BoundSelect) -> BoundQuery:
     """A query for each of the grouping sets."""
     if body.groups is None:
         return _query(body)
+    if len(body.groups) > 1 and any(call.function in VOLATILE for call in within(body, Apply)):
+        raise unsupported("a volatile function in the rows of several grouping sets")  # each would see other rows
     found = None
     for places in body.groups:
         kept = [body.group[place] for place in places]

@@ -35,7 +35,17 @@ from query.bound_parts import all_parts, common_uses, relations_of, within
 from query.emit.first_error import in_order
 from query.emit.functions import Functions, calls_volatile, sql_name
 from query.emit.guards import guarded, query_may_fail
-from query.emit.lifted import compares, lifted, sorted_first, sources_of, with_keys_computed, with_mark, without_doubles
+from query.emit.lifted import (
+    compares,
+    lifted,
+    skipped_last,
+    sorted_first,
+    sources_of,
+    with_aggregates_apart,
+    with_keys_computed,
+    with_mark,
+    without_doubles,
+)
 from query.emit.literals import literal
 from query.emit.rows_beside import RowsBeside
 from query.errors import SqlError, unsupported
@@ -104,6 +114,11 @@ class Emitter(RowsBeside):
 
     def _in_steps(self, query: BoundQuery) -> BoundQuery:
         """The same query, as SQLite can do it."""
+        skips = query.offset is not None and query.offset != Constant(INT8, 0)
+        if skips and not (query.with_ties or query.locked) and gives_volatile(query):
+            return skipped_last(query, self._new_source())
+        if isinstance(query.body, BoundSelect) and query.body.is_grouped and gives_volatile(query):
+            query = with_aggregates_apart(query, query.body)
         if isinstance(query.body, BoundSelect) and any(map(is_volatile, query.body.group)):
             query = with_keys_computed(query, query.body, self._new_source())
         if isinstance(query.body, BoundSelect) and _needs_steps(query, query.body):

@@ -66,6 +66,21 @@ select id % 2, @, count(*) from three group by 1 having max(id) > 1 order by 3 d
 select @ / 2 + id, sum(id) from three where id > 0 group by 1 having min(id) > 1 order by 1
 select @ from three order by id / 2 fetch first 2 rows with ties
 with c as (select id from three) select @, id from c order by id desc
+select sum(@), sum(@) from three group by id % 1 order by 1
+select sum(@), sum(@), sum(@) from three group by id % 1 order by count(*)
+select id, @ from three offset 2
+select id, @ from three limit 1 offset 1
+with c as (select id from three) select id, @ from c order by -id limit 1 offset 1
+select id, @ from three order by 2 desc offset 1
+select @ from three union all select @ offset 2
+select id, x from three left join generate_series(1, @) x on true order by 1, 2
+select id, x, n from three, unnest(array[@, 7]) with ordinality u (x, n) order by 1, 2
+select id, x, y from three, unnest(array[@], array[7]) u (x, y) order by 1
+select id, x, x from three, @ x order by 1
+select id, x from three, generate_series(id, @) x order by 1, 2
+select id, @ from three group by rollup (id) order by 1
+with c as (select @ as x from three) select x, sum(x) from c group by rollup (x) order by 1
+select nullif((select x from @ x), 2), nullif((with c as (select @ x) select x from c), 3)
 select array(select @ from three order by id desc)
 insert into three (id, v) select id + 3, @ from three order by -id returning id, v
 insert into three (id, v, w) select id + 3, x, x from (select id, @ as x from three) s returning v, w
@@ -81,6 +96,8 @@ REFUSED = """
 select @ < all (array[2, 3]) from three
 select id < any (array[@]) from three
 select @ > any (select id from three) from three
+select sum(@) from three group by rollup (id)
+select count(*) from three where @ < 3 group by cube (id)
 select sum(distinct @::numeric) from three
 """.strip().splitlines()
 

@@ -147,7 +147,9 @@ class Expressions:
                 return f"({self.key(value.operand)} IN ({', '.join(items)}))"
             case Reread():
                 kind = Scalar(reread(value.operand.type, value.operand.typmod, value.type), momentary=True)
-                return self.call(f"reread {value.operand.type} {value.type}", kind, [value.operand])
+                return self.call(
+                    f"reread {value.operand.type} {value.operand.typmod} {value.type}", kind, [value.operand]
+                )
             case EachElement():
                 kind = Scalar(each_element(value), momentary=True)
                 # The connection keeps it by its name, also for other statements.

@@ -146,7 +146,11 @@ def _index_again(draft: Draft, table: Table, names: set[str], pin: Callable[[str
 
 
 def _refer_again(draft: Draft, table: Table, numbers: set[int], *, values_stay: bool) -> None:
-    """Likewise the foreign keys from and to these columns. If no value changes, what is deferred remains so."""
+    """Likewise the foreign keys from and to these columns.
+
+    If no value changes, only a deferred reference can be wrong. PostgreSQL 15 then forgets it, and commits the row.
+    """
+    forgotten = unsupported("ALTER COLUMN TYPE while a deferred reference of that column refers to nothing")
     for other in (each for each in draft.catalog.everything(draft.context.database) if isinstance(each, Table)):
         for key in other.foreign_keys:
             own = (key.columns if other.oid == table.oid else ()) + (key.target_columns * (key.target == table.oid))
@@ -154,4 +158,5 @@ def _refer_again(draft: Draft, table: Table, numbers: set[int], *, values_stay: 
                 target = draft.catalog.table(key.target)
                 for number, theirs in zip(key.columns, key.target_columns, strict=True):
                     check_comparable(key.name, other.columns[number - 1], target.columns[theirs - 1])
-                draft.steps += [] if values_stay or key.oid in other.not_valid else verify(draft, other, key)
+                for step in () if key.oid in other.not_valid else verify(draft, other, key):
+                    draft.steps.append(replace(step, refusal=forgotten) if values_stay and key.deferrable else step)

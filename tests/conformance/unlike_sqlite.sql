@@ -125,3 +125,4 @@ select ntile(nullif(id,1)) over (order by id) from a
 select timezone('-20.25', ts) from a
 select make_interval(secs => 1e18)
 select make_interval(years => 2147483647)
+create table kp (i int primary key); create table kc (i int references kp initially deferred); insert into kc values (1); alter table kp alter i type int using i::int

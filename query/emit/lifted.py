@@ -29,6 +29,7 @@ from query.bound import (
     Joined,
     Logic,
     Output,
+    Relabel,
     RowOf,
     Windowed,
 )
@@ -241,11 +242,22 @@ def _sets(body: BoundSelect) -> BoundQuery:
 def _in_set(target: Bound, body: BoundSelect, kept: list[Bound]) -> Bound:
     """What a value is where rows are grouped by these alone."""
     if isinstance(target, Grouped):
-        bits = "".join("0" if item in kept else "1" for item in target.items)
+        bits = "".join("0" if _named_first(item, body.group) in kept else "1" for item in target.items)
         return Constant(target.type, int(bits, 2))
     if target in body.group and target not in kept:
         return Constant(target.type, None)
     return target
+
+
+def _named_first(item: Bound, group: tuple[Bound, ...]) -> Bound:
+    """The key that GROUPING means. Equal columns of the result are keys that differ by labels which change nothing."""
+    for key in group:
+        bare = key
+        while bare != item and isinstance(bare, Relabel) and (bare.type, bare.typmod) == (item.type, item.typmod):
+            bare = bare.operand
+        if bare == item:
+            return key
+    return item
 
 
 def _query(body: BoundSelect) -> BoundQuery:

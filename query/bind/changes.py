@@ -12,7 +12,7 @@ from functools import partial
 from query.bind.arbiters import arbiters
 from query.bind.coercions import located
 from query.bind.scope import Clause, Common, Namespace, Scope
-from query.bind.through_views import Changed, ThroughViews, refuse_computed
+from query.bind.through_views import Changed, ThroughViews, refuse_computed, with_defaults_of_view
 from query.bound import (
     Apply,
     Bound,
@@ -238,10 +238,10 @@ class ChangeBinder(ThroughViews):
         changed, source, rows, where = self._changed_rows(written, relation, scope)
         table = changed.table
         scope.clause = Clause("UPDATE")
-        named = self.into or changed.named
-        if isinstance(relation, View):  # DEFAULT is the view's own here, and not the table's as in an INSERT
-            named = replace(named, columns=tuple(replace(column, default="") for column in named.columns))
-        given = self._assignments(written.assignments, named, scope)
+        assignments = written.assignments
+        if isinstance(relation, View):
+            assignments = tuple(replace(each, value=with_defaults_of_view(each.value)) for each in assignments)
+        given = self._assignments(assignments, self.into or changed.named, scope)
         own = {column.number: ColumnOf(column.type, source, column.number, column.typmod) for column in _live(table)}
         new = {**own, **given} if self.into else self._generated(table, source, {**own, **given})
         values = tuple((number, value) for number, value in new.items() if value != own[number])

@@ -114,6 +114,13 @@ def _refused(view: View, kind: str, why: str) -> SqlError:
     return SqlError("55000", f'cannot {verb} view "{view.name}"', detail=why, hint=hint)
 
 
+def with_defaults_of_view(value: tree.Expression) -> tree.Expression:
+    """In an UPDATE, DEFAULT is the view's own, which is NULL, and not the table's as in an INSERT."""
+    if isinstance(value, tree.Row):
+        return replace(value, items=tuple(map(with_defaults_of_view, value.items)))
+    return tree.Literal(kind="null", text="", at=value.at) if isinstance(value, tree.Default) else value
+
+
 def refuse_computed(columns: Sequence[Column], relation: Table, verb: str) -> None:
     """Raises 0A000 if one of these columns is computed by a view."""
     for column in columns:

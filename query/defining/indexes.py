@@ -15,7 +15,7 @@ from query.defining.expressions import bind, is_immutable, stored
 from query.defining.names import first_free, is_relation, joined
 from query.defining.planned import Fill, Verify
 from query.defining.stored_expressions import stored_key, stored_where
-from query.definitions import Column, Index, IndexPart, Table
+from query.definitions import Column, Index, IndexPart, Table, View
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.definition_tree import CreateIndex, IndexKey
@@ -29,6 +29,8 @@ KEYS_MAX = 32
 
 def create_index(draft: Draft, statement: CreateIndex) -> str:
     table = draft.relation(statement.table, statement.at)
+    if isinstance(table, View):
+        _understand(draft, table, statement)
     if not isinstance(table, Table):
         raise SqlError("42809", f'cannot create index on relation "{table.name}"')
     draft.owned(table)
@@ -56,6 +58,18 @@ def create_index(draft: Draft, statement: CreateIndex) -> str:
         if any(part.expression for part in parts):
             draft.steps.append(_write_again(draft, table))
     return "CREATE INDEX"
+
+
+def _understand(draft: Draft, view: View, statement: CreateIndex) -> None:
+    """PostgreSQL tells of a wrong expression before it finds that a view can have no index."""
+    draft.owned(view)
+    columns = tuple(Column(place, each.name, each.type, each.typmod) for place, each in enumerate(view.columns, 1))
+    table = Table(view.oid, view.schema, view.name, view.owner, columns)
+    if statement.where is not None:
+        bind(draft, statement.where, table, "index predicates")
+    for key in statement.keys:
+        if not isinstance(key.key.expression, tree.Name):
+            bind(draft, key.key.expression, table, "index expressions")
 
 
 def _computed(draft: Draft, table: Table, parts: tuple[IndexPart, ...]) -> tuple[IndexPart, ...]:

@@ -5,3 +5,5 @@ update v set g = default;
 update v set (a, g) = (1, default);
 update v set i = default;
 update v set (a, c) = (default, 'x') returning *;
+create index on v ((-c)) where a > 0;
+create index on v (a) where nothing > 0;

@@ -41,6 +41,8 @@ def folded(value: Bound, context: Context) -> Bound:
             except SqlError as error:
                 context.has_failing = True
                 return Failing(value.type, value, error)
+        case Apply(function="substring(text,text,text)", arguments=(Constant(value=None), *_)):
+            return applied(value, context)
         case Apply(function="substring(text,text,text)"):  # as PostgreSQL has it: a wrong pattern fails beside NULL
             pattern = applied(Apply(TEXT, "similar_to_escape_2", value.arguments[1:]), context)
             return applied(Apply(TEXT, "textregexsubstr", (value.arguments[0], pattern)), context)

@@ -156,8 +156,9 @@ class _Simplifier:
 
 def _never(condition: Bound | None, wanted: int = 1) -> bool:
     """Whether its constants keep it from being true; or false, if that is wanted."""
-    if isinstance(condition, Among):  # several constants would be an array, which the planner does not look into
-        return not wanted and [item.value for item in condition.items if isinstance(item, Constant)] == [None]
+    if isinstance(condition, Among):  # several constants are an array, which the planner searches for a constant alone
+        known = [item.value for item in condition.items if isinstance(item, Constant)]
+        return not wanted and None in known and (len(known) == 1 or isinstance(condition.operand, Constant))
     if isinstance(condition, ComparedWith):
         return bool(wanted) and not condition.all and _never(condition.condition)
     if not isinstance(condition, Logic):

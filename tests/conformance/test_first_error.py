@@ -56,6 +56,8 @@ select a.id, b.id from t a left join t b on a.id = b.id + 1 where not (6 / a.id 
 select id from t where initcap(reverse(v)) ~ 'y' and 1 / zero = any (array[1, 2, 3, 4])
 select 1 from t where v::int > 0 having true
 select 1 from t where id > 1 having count(*) = 2
+select substring(null::text, 'a', '12') from t
+select id from t where 1 not in (2, v::int, null)
 """.strip().splitlines()
 
 

@@ -17,6 +17,7 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import partial
 from itertools import product
 from pathlib import Path
 
@@ -28,6 +29,7 @@ from bench.meshes import leader_of, mesh, scratch
 from bench.postgres import PostgresPair, missing_postgres
 from bench.samples import NotMeasuredError, median
 from bench.sql_clients import ACCOUNTS, ACTS, BRANCHES
+from tests.e2e.cluster import Cluster
 
 PEER = "PostgreSQL"
 CLIENTS = (1, 16, 64)
@@ -95,11 +97,9 @@ def measure(run: Run) -> None:
     with ExitStack() as stack:
         folder = stack.enter_context(scratch())
         ours = stack.enter_context(mesh(folder, 3))
-        leader = leader_of(ours)
-        other = next(node for node in ours.nodes if node is not leader)
-        here, there = (node.run("db", "url").out.strip() for node in (leader, other))
+        here, there = partial(_url, ours, leads=True), partial(_url, ours, leads=False)
         theirs = stack.enter_context(PostgresPair(folder / "pg")).conninfo
-        for conninfo in (here, theirs):
+        for conninfo in (here(), theirs):
             with psycopg.connect(conninfo, autocommit=True) as connection:
                 connection.execute(TABLES)
         for load in LOADS:
@@ -108,13 +108,19 @@ def measure(run: Run) -> None:
         if "psycopg" in run.parts:
             _measure_psycopg(run, here, theirs)
         if "latency" in run.parts:
-            _measure_latency(run, here, there, theirs)
+            _measure_latency(run, here(), there(), theirs)
 
 
-def _measure_load(run: Run, folder: Path, load: Load, here: str, theirs: str) -> None:
+def _url(ours: Cluster, *, leads: bool) -> str:
+    """Asked for each figure: a leader whose loop is late beside all these clients hands over (rule S6)."""
+    leader = leader_of(ours)
+    return next(node for node in ours.nodes if (node is leader) == leads).run("db", "url").out.strip()
+
+
+def _measure_load(run: Run, folder: Path, load: Load, here: Callable[[], str], theirs: str) -> None:
     for clients, share in zip(CLIENTS, load.shares, strict=True):
         run.note(f"{load.name}, {_count(clients)}")
-        sides = [_pgbench(folder, load, clients, conninfo) for conninfo in (here, theirs)]
+        sides = [_pgbench(folder, load, clients, conninfo) for conninfo in (here(), theirs)]
         _tell(run, f"{load.name}, {_count(clients)}", share, *alternate(run.count, sides))
 
 
@@ -147,12 +153,12 @@ def _pgbench(folder: Path, load: Load, clients: int, conninfo: str) -> Callable[
     return take
 
 
-def _measure_psycopg(run: Run, here: str, theirs: str) -> None:
+def _measure_psycopg(run: Run, here: Callable[[], str], theirs: str) -> None:
     """What has no target is measured once."""
     for load, clients in product(ACTS, CLIENTS):
         name, share = f"{load} through psycopg, {_count(clients)}", PSYCOPG_SHARES.get((load, clients))
         run.note(name)
-        sides = [_psycopg(load, conninfo, clients) for conninfo in (here, theirs)]
+        sides = [_psycopg(load, conninfo, clients) for conninfo in (here(), theirs)]
         ours, postgres = ([one["rate"] for one in side] for side in alternate(run.count if share else 1, sides))
         _tell(run, name, share, ours, postgres)
 

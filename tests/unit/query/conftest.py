@@ -14,5 +14,5 @@ def files_closed() -> Iterator[None]:
     before = set(apsw.connections())
     yield
     for connection in set(apsw.connections()) - before:
-        if connection.filename:
+        if any(map(connection.db_filename, connection.db_names())):
             connection.close(force=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -53,10 +54,12 @@ def test_a_file_that_goes_while_it_is_counted_hides_no_other(tmp_path: Path, mon
 
 
 def test_what_was_removed_and_is_still_open_counts_as_well(tmp_path: Path) -> None:
-    with (tmp_path / "flood").open("wb") as flood, (tmp_path / "flood").open("rb"):
+    with (tmp_path / "flood").open("wb") as flood, (tmp_path / "flood").open("rb") as again:
         flood.write(bytes(4 << 20))
         flood.flush()
         (tmp_path / "flood").unlink()
-        watch = DiskWatch((tmp_path,), limit_bytes=1 << 20, processes=lambda: [os.getpid()])
-        assert watch.look() == "4 MiB of disk used, 1 MiB allowed"
+        # Not this process: it has such files of other tests.
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=flood, stderr=again) as app:
+            watch = DiskWatch((tmp_path,), limit_bytes=1 << 20, processes=lambda: [app.pid])
+            assert watch.look() == "4 MiB of disk used, 1 MiB allowed"
     assert watch.look() is None

@@ -93,7 +93,8 @@ def test_a_node_that_ends_in_the_middle_begins_it_anew(script: Script) -> None:
     assert len(script.rows(NUMBERS)) == MANY
 
 
-async def test_what_comes_behind_it_waits_and_the_loop_does_not(tmp_path: Path) -> None:
+async def test_what_comes_behind_it_waits_and_the_loop_does_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("query.store.tables.STINT_S", 0.0)  # how many steps fit into a stint is up to the machine
     async with mesh_of(tmp_path, 3, voters=3, state=with_store) as mesh:
         made = ObjectChange(20000, 0, CATALOG.encode(NUMBERS))
         await commit(mesh.members[0], objects=(made,))

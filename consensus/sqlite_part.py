@@ -12,7 +12,7 @@ from __future__ import annotations
 import shutil
 import struct
 import time
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
@@ -23,11 +23,11 @@ from consensus.disk import NoSpace, RealDisk
 from consensus.group_effects import Unfinished
 from consensus.ledger_entries import Done, Result, decode_result, encode_result
 from consensus.ledger_facts import Context
+from consensus.long_entry import LongEntry
 from consensus.part_tables import PartTables, PatientTables
 from consensus.parts import CHECK, ReceivedPart
 from consensus.sqlite_state import SqliteState
 from consensus.state_copies import ReceivedCopy, StateCopy, StateView
-from mesh.dataclass import dataclass
 from mesh.errors import DamagedError
 
 ANSWER_TABLES = (
@@ -58,19 +58,6 @@ _ANSWER = "SELECT term, result FROM answers WHERE entry = ?"
 _LAST = "SELECT entry, term FROM answers WHERE entry <= ? ORDER BY entry DESC LIMIT 1"
 _NEXT = "SELECT min(entry) FROM answers WHERE entry > ?"
 _FORGET = "DELETE FROM answers WHERE entry <= (SELECT entry FROM answers ORDER BY entry DESC LIMIT 1 OFFSET ?)"
-
-
-@dataclass(frozen=True, slots=True)
-class _Long:
-    """An entry that is being applied bit by bit."""
-
-    context: Context
-    batch: AbstractContextManager[None]
-    steps: Generator[None, None, Result]
-
-
-class _Refused(Exception):
-    """Takes back what a long entry has done."""
 
 
 TablesT = TypeVar("TablesT", bound=PartTables)
@@ -129,7 +116,7 @@ class SqlitePart(Generic[TablesT]):
         self._wanted: tuple[int, int] | None = None
         made: object = self._tables
         self._patient = made if isinstance(made, PatientTables) else None
-        self._long: _Long | None = None
+        self._long: LongEntry | None = None
         self._awaited = 0  # the next entry that the file has had and the ledger is still to come by; 0: none
         with self._minding():
             self._awaited = self._entry_after(0)
@@ -191,12 +178,18 @@ class SqlitePart(Generic[TablesT]):
     def run(self, payload: bytes, context: Context) -> Result:
         """See `Part`. Raises DamagedError as `reading` does."""
         with self._minding():
+            if self._long is not None:
+                assert self._long.context == context, "nothing else is applied meanwhile"
+                return self._go_on(self._long, payload)
             if context.index <= self._state.applied:
                 return self._answer_again(context)
             if self._state.is_overdue:
                 raise Unfinished
             if self._patient is not None and payload != CHECK and self._patient.takes_long(payload):
-                return self._go_on(self._patient, payload, context)
+                if self._state.is_changing:  # with others: it has to be alone
+                    raise Unfinished
+                steps = self._patient.steps(payload, context)
+                return self._go_on(LongEntry(self._state, context, steps, self._note), payload)
             with self._state.batch(can_wait=True):
                 result = Done("") if payload == CHECK else self._tables.run(payload, context)
                 self._note(result, context)
@@ -210,46 +203,26 @@ class SqlitePart(Generic[TablesT]):
         self._forget_some()
         self._state.advance(context.index, context.term)
 
-    def _go_on(self, tables: PatientTables, payload: bytes, context: Context) -> Result:
-        """Do a bit more of an entry, all of which is one transaction; raises `Unfinished` until it is done."""
-        if self._long is None:
-            if self._state.is_changing:  # with others: it has to be alone
-                raise Unfinished
-            batch = self._state.batch()
-            batch.__enter__()
-            self._long = _Long(context, batch, tables.steps(payload, context))
-        long = self._long
-        assert long.context == context, "nothing else is applied meanwhile"
-        until = time.monotonic() + self._stint_s
-        try:
-            next(long.steps)
-            while time.monotonic() < until:
-                next(long.steps)
-        except StopIteration as end:
-            result: Result = end.value
-        except BaseException as error:
-            self._long = None
-            long.batch.__exit__(type(error), error, error.__traceback__)
-            raise
-        else:
+    def _go_on(self, long: LongEntry, payload: bytes) -> Result:
+        """Do a bit more of it; raises `Unfinished` until it is done."""
+        self._long = None  # and so it stays if this raises
+        result = long.go_on(self._stint_s)
+        if result is None:
+            self._long = long
             raise Unfinished
-        if isinstance(result, Done):
-            self._note(result, context)
-            self._long = None
-            long.batch.__exit__(None, None, None)
-            return result
-        self._give_up()
-        with self._state.batch():
-            tables.refuse(payload)
-            self._note(result, context)
+        if not isinstance(result, Done):
+            assert self._patient is not None, "no others have long entries"
+            with self._state.batch():
+                self._patient.refuse(payload)
+                self._note(result, long.context)
         return result
 
     def _give_up(self) -> None:
-        """Take back what a long entry has done so far."""
+        """Take back what a long entry has done so far. If it is too late for that, the file is ahead of the ledger."""
         long, self._long = self._long, None
-        if long is not None:
-            long.steps.close()
-            long.batch.__exit__(_Refused, _Refused(), None)
+        with suppress(NoSpace):  # then it is taken back after all
+            if long is not None and long.break_off():
+                self._awaited = long.context.index
 
     def take_view(self) -> _View | None:
         view, self._view = self._view, None

@@ -21,14 +21,15 @@ from pathlib import Path
 
 import apsw
 
+from consensus.commit_aside import CommitAside
 from consensus.disk import AFTER_A_FAILURE, NoSpace, RealDisk
 from consensus.sealed_sqlite import connect, copy_into, failure, sync, told
 from consensus.state_copies import COPY, ReceivedCopy, StateView
+from consensus.state_files import file_name, newest, remove_all_but
 from consensus.state_head import Head, Tables, bring_up_to_date, create_tables, read_head, write_head
-from consensus.state_settling import LOG, LOG_INDEX, MARK, open_checked, settle, shorten_log
+from consensus.state_settling import LOG, LOG_INDEX, open_checked, settle, shorten_log
 from mesh.errors import DiskError
 
-SUFFIX = ".state"
 TEMPORARY = ".new"
 
 PREPARED = "prepared" + COPY
@@ -71,6 +72,7 @@ class SqliteState:
         self._is_changing = False
         self._doom: BaseException | None = None  # what was raised within a batch of this batch
         self._before = 0, 0, b""  # `applied`, `term` and `note` when it began
+        self._aside: CommitAside | None = None  # of this batch
         self._is_deferred = False  # batches have ended, and their transaction is still open
         self._loss: Exception | None = None  # of such batches: the tables are behind what was answered
         self.may_defer: Callable[[], bool] = lambda: False
@@ -93,9 +95,9 @@ class SqliteState:
         self.generation = 0
         """Another one each time the tables have become what no statement here made them: caches are void then."""
         self._is_still_read = False  # the log, when it was to be cut
-        self._number = _newest(self._disk)  # of the file; 0: there is none yet
-        self._path = str(folder / _name(self._number))
-        _remove_all_but(self._disk, self._number, and_copies=True)
+        self._number = newest(self._disk)  # of the file; 0: there is none yet
+        self._path = str(folder / file_name(self._number))
+        remove_all_but(self._disk, self._number, and_copies=True)
         if self._number:
             self._opened()
 
@@ -195,19 +197,32 @@ class SqliteState:
 
     def _commit(self) -> None:
         """End what was begun; if that raises, it is undone."""
-        connection = self._opened()
+        aside, self._aside = self._aside, None
         try:
-            if self._doom is not None:  # somebody went on without a part of it
-                raise self._doom
-            for write in self._last_writes:
-                write()
-            write_head(connection, self._tables, Head(self._changes + 1, self.applied, self.term, self.note))
-            connection.execute("COMMIT")
+            if aside is None:
+                self._write_last().execute("COMMIT")
+            else:
+                aside.finish()
         except BaseException as error:
             self._roll_back(error)
             raise
         self._changes += 1
         self._is_changing = self._is_deferred = False
+
+    def commit_aside(self) -> CommitAside:
+        """The last thing within a `batch`, whose end tells what came of it. Whoever reads here meanwhile waits."""
+        if self._aside is None:
+            self._aside = CommitAside(self._write_last())
+        return self._aside
+
+    def _write_last(self) -> apsw.Connection:
+        if self._doom is not None:  # somebody went on without a part of it
+            raise self._doom
+        for write in self._last_writes:
+            write()
+        connection = self._opened()
+        write_head(connection, self._tables, Head(self._changes + 1, self.applied, self.term, self.note))
+        return connection
 
     def _roll_back(self, why: BaseException) -> None:
         """Undo what was begun. If that is for an error of SQLite, what that means is raised."""
@@ -215,7 +230,7 @@ class SqliteState:
         self.applied, self.term, self.note = self._before
         self.generation += 1
         cause = failure(why, self._path) if isinstance(why, apsw.Error) else why
-        if self._is_deferred:
+        if self._is_deferred or self._aside is not None:  # the file is behind what is said of it, or ahead
             self._loss = DiskError(f"cannot write {self._path}", why=str(cause), hint=AFTER_A_FAILURE)
         try:
             if connection.in_transaction:  # else SQLite has undone it already
@@ -361,11 +376,13 @@ class SqliteState:
             self._number = self._changes = self.applied = self.term = self.durable = self._logged_pages = 0
             self.note = b""
             self.generation += 1
-            _remove_all_but(self._disk, 0)
+            remove_all_but(self._disk, 0)
 
     # --- the file ---------------------------------------------------------------------------------------------
 
     def _opened(self) -> apsw.Connection:
+        if self._aside is not None:
+            self._aside.wait()
         if self._connection is None:
             self.make()
             with told(self._path):
@@ -398,7 +415,7 @@ class SqliteState:
                 self._create()
 
     def _create(self) -> None:
-        temporary = _name(1) + TEMPORARY
+        temporary = file_name(1) + TEMPORARY
         self._disk.close(self._disk.create(temporary))
         path = str(self.folder / temporary)
         with told(path), closing(connect(path, self._key)) as connection:
@@ -418,26 +435,8 @@ class SqliteState:
 
     def _put_in_place(self, temporary: str) -> None:
         number = self._number + 1
-        self._disk.rename(temporary, _name(number))
+        self._disk.rename(temporary, file_name(number))
         self._disk.sync_folder()
-        self._path, self._logged_pages = str(self.folder / _name(number)), 0
+        self._path, self._logged_pages = str(self.folder / file_name(number)), 0
         self._number = number  # last: another thread may look whether there is one
-        _remove_all_but(self._disk, number)
-
-
-def _name(number: int) -> str:
-    return f"{number:08x}{SUFFIX}"
-
-
-def _newest(disk: RealDisk) -> int:
-    """The number of the newest whole file; 0: there is none."""
-    return max((int(name.removesuffix(SUFFIX), 16) for name in disk.list() if name.endswith(SUFFIX)), default=0)
-
-
-def _remove_all_but(disk: RealDisk, number: int, *, and_copies: bool = False) -> None:
-    """Remove older files and halves of new ones; copies only where nobody can be fetching or sending them."""
-    name = _name(number)
-    kept = {name, name + LOG, name + LOG_INDEX, name.removesuffix(SUFFIX) + MARK}
-    for found in disk.list():
-        if found not in kept and (and_copies or not found.endswith(COPY)):
-            disk.remove(found)
+        remove_all_but(self._disk, number)

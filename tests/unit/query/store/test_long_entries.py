@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+import apsw
 import pytest
 import trio
 import trio.lowlevel
 
+from consensus.disk import NoSpace
 from consensus.group_effects import Unfinished
 from consensus.ledger_entries import Done, Refused, Result
 from consensus.ledger_facts import Context
@@ -93,7 +96,57 @@ def test_a_node_that_ends_in_the_middle_begins_it_anew(script: Script) -> None:
     assert len(script.rows(NUMBERS)) == MANY
 
 
-async def test_what_comes_behind_it_waits_and_the_loop_does_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def until_its_commit(script: Script, entry: bytes, error: Exception | None = None) -> threading.Event:
+    """Apply it, and have its COMMIT stand still until what is returned is set; it fails with this error then."""
+    reached, may_end = threading.Event(), threading.Event()
+
+    def stand_still() -> bool:
+        assert threading.current_thread().name == "commit"
+        if not reached.is_set():
+            reached.set()
+            assert may_end.wait(60)
+            if error is not None:
+                raise error
+        return False
+
+    script.store.part._stint_s = 0.001
+    script.store.part._state.connection.set_commit_hook(stand_still)
+    while not reached.is_set():
+        assert run(script, entry, times=1)[0] is None
+    assert run(script, entry, times=3)[0] is None, "the loop has its turns"
+    script.store.part._stint_s = 3600.0
+    return may_end
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "read", "rest", "restore"])
+def test_its_commit_does_not_hold_the_loop_and_counts_once(script: Script, meanwhile: str) -> None:
+    entry = SQL.encode(Commit((), (script.insert(NUMBERS, *((number,) for number in range(MANY))),)))
+    part = script.store.part
+    before = part.snapshot(49)
+    until_its_commit(script, entry).set()
+    if meanwhile == "read":
+        assert part.snapshot(49) == before
+    elif meanwhile == "rest":
+        part.rest()
+    elif meanwhile == "restore":
+        part.restore(before)
+    assert run(script, entry) == (Done(""), 0)
+    assert (part.applied, part.is_ahead(50), len(script.rows(NUMBERS))) == (50, False, MANY)
+
+
+def test_one_whose_commit_finds_no_room_is_begun_anew(script: Script) -> None:
+    entry = SQL.encode(Commit((), (script.insert(NUMBERS, *((number,) for number in range(MANY))),)))
+    before = script.store.part.applied
+    until_its_commit(script, entry, apsw.FullError("full")).set()
+    with pytest.raises(NoSpace):
+        run(script, entry)
+    assert (script.store.part.applied, script.rows(NUMBERS)) == (before, [])
+    assert (run(script, entry)[0], len(script.rows(NUMBERS))) == (Done(""), MANY)
+
+
+async def test_what_comes_behind_it_waits_and_the_loop_does_not(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("query.store.tables.STINT_S", 0.0)  # how many steps fit into a stint is up to the machine
     async with mesh_of(tmp_path, 3, voters=3, state=with_store) as mesh:
         made = ObjectChange(20000, 0, CATALOG.encode(NUMBERS))

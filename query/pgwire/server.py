@@ -45,6 +45,9 @@ CROWD = 3
 GONE_S = 10.0
 """Some send an INSERT and leave; who leaves a long query behind has no use for its answer."""
 
+LEAVING_S, LEAVING_AT_ONCE = 0.001, 20
+"""Between the ends of two sessions, but for so many. One takes half of that, and a pool closes hundreds together."""
+
 
 class MakeSession(Protocol):
     """Begins a session for somebody who has logged in."""
@@ -96,6 +99,7 @@ class PgServer:
         self._reactor: Reactor | None = None
         self._sessions: dict[int, tuple[int, Session]] = {}  # of each session, to cancel what it does
         self._entered = 0
+        self._left_at = -inf  # the last turn that was given
         self._met: Counter[str] = Counter()
         self._watches: set[IdleWatch] = set()
         self._strangers = Strangers(limits.connections_max, limits.wrong_passwords_max, self._met)
@@ -209,6 +213,7 @@ class PgServer:
             return
         self._check_room()  # others have come meanwhile
         self._entered += 1
+        self._left_at -= LEAVING_S  # as many may leave as come: else those who wait for it would fill all places
         try:
             session = await self._make_session(startup.user, startup.database, startup.options)
             await self._serve_session(protocol, line, session, nursery)
@@ -231,6 +236,15 @@ class PgServer:
         finally:
             del self._sessions[number]
             self._watches.remove(watch)
+            await self._close_in_turn(session)
+
+    async def _close_in_turn(self, session: Session) -> None:
+        now = trio.current_time()
+        self._left_at = max(self._left_at, now - LEAVING_AT_ONCE * LEAVING_S) + LEAVING_S
+        try:
+            if self._left_at > now:
+                await trio.sleep_until(self._left_at)
+        finally:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + LAST_WORD_S):
                 await session.close()
 

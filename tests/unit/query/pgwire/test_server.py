@@ -17,7 +17,7 @@ from query.pgwire import requests
 from query.pgwire.client import PgClient
 from query.pgwire.client_protocol import Columns, Done, Failed, TextRows
 from query.pgwire.limits import WireLimits
-from query.pgwire.server import Tls
+from query.pgwire.server import LEAVING_AT_ONCE, Tls
 from tests.unit.query.pgwire.served import PORT, Served, serving
 
 
@@ -329,3 +329,21 @@ def certificate(folder: Path) -> tuple[Tls, Path]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(chain, secret)
     return Tls(context, hashlib.sha256(made.public_bytes(serialization.Encoding.DER)).digest()), chain
+
+
+async def test_a_crowd_leaves_a_few_at_a_time_and_others_are_answered_meanwhile(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("query.pgwire.server.LEAVING_S", 3600.0)
+    async with serving(tmp_path) as served:
+        staying = await connected(served)
+        streams = [await trio.open_unix_socket(tmp_path / f".s.PGSQL.{PORT}") for _ in range(2 * LEAVING_AT_ONCE)]
+        for stream in streams:
+            await PgClient.log_in(stream, "me", "d")
+        for stream in streams:
+            stream.socket.close()
+        while served.server.statistics().sessions > 1:
+            await staying.query("select 1")
+            await staying.finish()
+        assert 0 < sum(session.closed.is_set() for session in served.sessions) <= LEAVING_AT_ONCE
+    assert all(session.closed.is_set() for session in served.sessions), "nobody waits once the server ends"

@@ -29,6 +29,7 @@ from bench.meshes import mesh, scratch
 from bench.processes import processes, tree
 from bench.samples import NotMeasuredError, percentile
 from bench.sql_hostile import ANSWERS, CROWD, NOTES, ROWS, SECONDS, TABLE, harmed
+from consensus.part_copies import SETTLE_EVERY_S
 from daemon.home import Home
 from tests.e2e.cluster import Daemon
 
@@ -42,6 +43,9 @@ RESET_PEAK = "5"
 """See proc(5), `clear_refs`."""
 
 HONEST = {"reads": f"SELECT v FROM {TABLE} WHERE id = %s", "writes": "INSERT INTO own (v) VALUES (%s)"}
+
+SPARED_S = {"reads": 1.0, "writes": SETTLE_EVERY_S}
+"""Of each look without harm. The p99 of a second's writes is 1.7 or 3.6 ms, by whether the file is settled in it."""
 
 Connection = psycopg.Connection[tuple[object, ...]]
 
@@ -87,7 +91,7 @@ def _measure_kind(run: Run, kind: str, honest: Connection, node: Daemon, url: st
     for name, text in HONEST.items():
         spared, attacked = Seen(), Seen(daemon=answers)
         for _ in range(run.count):
-            _look(honest, text, node, _after(SECONDS / 2), spared)
+            _look(honest, text, node, _after(SPARED_S[name]), spared)
             with harmed(kind, url, by_tcp, told) as is_over:
                 # Who guesses is made to wait for his last answer, and those quiet seconds would flatter the figure.
                 _look(honest, text, node, _after(SECONDS) if kind == "guesses" else is_over, attacked)

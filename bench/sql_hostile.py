@@ -7,6 +7,7 @@ were told: how often each SQLSTATE.
 from __future__ import annotations
 
 import json
+import os
 import select
 import subprocess
 import sys
@@ -115,6 +116,7 @@ class Harm:
         self.over.wait()
         for connection in connections:
             connection.close()
+            os.sched_yield()  # at real-time priority this loop itself would keep the daemon off its processor for 40 ms
 
     def guess(self, conninfo: str) -> None:
         """One who tries passwords."""

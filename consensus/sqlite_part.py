@@ -321,6 +321,11 @@ class SqlitePart(Generic[TablesT]):
     def is_grown(self) -> bool:
         return self._state.is_unsettled
 
+    def flush(self) -> int:
+        """Commit what was deferred, and tell how many pages the write-ahead log has then."""
+        self._state.flush()
+        return self._state.log_pages
+
     @property
     def is_overdue(self) -> bool:
         return self._state.is_overdue

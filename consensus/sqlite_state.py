@@ -284,6 +284,11 @@ class SqliteState:
         return self._logged_pages >= SETTLE_PAGES
 
     @property
+    def log_pages(self) -> int:
+        """How long the write-ahead log is, settled or not."""
+        return self._log_pages
+
+    @property
     def is_overdue(self) -> bool:
         """Whether the next batch has to `settle` first. That keeps the loop waiting for the disk, so a thread should do
         it, and nothing be applied meanwhile."""

@@ -13,6 +13,7 @@ from query.catalog import Catalog
 from query.defining.names import first_free, is_relation, joined
 from query.defining.planned import Change
 from query.definitions import Index, IndexPart, Table
+from query.store.duplicates import BUILDING
 
 
 def ahead(changes: Iterable[Change], catalog: Catalog, new_number: Callable[[], int]) -> Iterator[Index]:
@@ -38,5 +39,5 @@ def ahead(changes: Iterable[Change], catalog: Catalog, new_number: Callable[[], 
 def _plain(index: Index, table: Table, catalog: Catalog, new_number: Callable[[], int]) -> Index:
     """It is there for all to see until the other one is made, so its name says what it is."""
     names = joined(table.columns[part.column - 1].name for part in index.parts)
-    name = first_free(table.name, names, "building", lambda each: is_relation(catalog, table.schema, each))
+    name = first_free(table.name, names, BUILDING, lambda each: is_relation(catalog, table.schema, each))
     return replace(index, oid=new_number(), name=name)

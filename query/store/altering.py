@@ -10,6 +10,7 @@ from consensus.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
 from query.definitions import ForeignKey, Index, Key, Sequence, Table
 from query.store.catalog import Catalog, Change
+from query.store.duplicates import Duplicates
 from query.store.filling import FIRST, Filling
 from query.store.leaving import Leaving
 from query.store.physical import (
@@ -25,7 +26,7 @@ from query.store.physical import (
 from query.store.references import ROWS_AT_ONCE, References
 from query.store.refusals import NotApplied
 from query.store.sequences import Sequences
-from query.store.unique_keys import UniqueKey, check_distinct, duplicated, of_index, of_key
+from query.store.unique_keys import UniqueKey, duplicated, of_index, of_key
 from query.types import Value
 
 
@@ -50,6 +51,7 @@ class Altering:
         references: References,
         filling: Filling,
         leaving: Leaving,
+        duplicates: Duplicates,
     ) -> None:
         self._state = state
         self._catalog = catalog
@@ -57,6 +59,7 @@ class Altering:
         self._references = references
         self._filling = filling
         self._leaving = leaving
+        self._duplicates = duplicates
         self._last: list[_NewIndex] = []
         self._spare: dict[str, str] = {}  # indexes that go, by what they are on: a unique one may want the same
         self._rewritten: set[int] = set()
@@ -84,7 +87,7 @@ class Altering:
             if place not in self._spare:
                 self._spare[place] = f"i{old.oid}"
                 return
-        self._state.run(f"DROP INDEX IF EXISTS i{old.oid}")
+        self._leaving.drop_index(f"i{old.oid}")
 
     def finish(self) -> Iterator[None]:
         """Make the indexes that wait for the rows.
@@ -100,12 +103,12 @@ class Altering:
             if index.key is None and self._filling.is_large(index.table.oid):
                 self._filling.begin(index.table, index.name, index.statement)
             elif index.key is not None and self._filling.is_whole(self._spare.get(place, "")):
-                yield from check_distinct(self._state, index.table, index.key)
+                yield from self._duplicates.check(self._spare[place], index.table, index.key)
                 self._filling.rename(self._spare.pop(place), index.name, index.statement)
             else:
                 self._make(index)
         for name in self._spare.values():
-            self._state.run(f"DROP INDEX IF EXISTS {name}")
+            self._leaving.drop_index(name)
 
     def _make(self, index: _NewIndex) -> None:
         try:
@@ -132,7 +135,7 @@ class Altering:
         known = indexes_of(old)
         for name, statement in known.items():
             if wanted.get(name) != statement:
-                run(f"DROP INDEX {name}")
+                self._leaving.drop_index(name)
         if is_rewritten(old, new):
             self._rewritten.add(new.oid)
             known = {}
@@ -156,6 +159,7 @@ class Altering:
     def _write_anew(self, old: Table, new: Table) -> Iterator[None]:
         """Columns have other forms: what they hold is NULL then, for the values come with the change."""
         run, name, listed = self._state.run, f"t{new.oid}", ", ".join(kept_columns(old, new))
+        self._duplicates.forget(new.oid)
         run(create_like("altered", new))
         last: Value = FIRST
         while last is not None:

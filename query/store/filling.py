@@ -29,6 +29,7 @@ from mesh.dataclass import dataclass
 from query.definitions import Table
 from query.store.catalog import Catalog
 from query.store.physical import create_like, order_of
+from query.store.schema_edits import edit_schema
 
 FIRST = -(2**63)
 
@@ -56,6 +57,7 @@ class Unfilled:
     name: str
     table: int
     order: str  # of its rows, for SQLite
+    last: int  # no row with a higher number is lacking: SQLite gives it those that come
     begun: tuple[int, int]  # which of this name it is: another one has none of the rows that this one was given
 
 
@@ -95,8 +97,7 @@ class Filling:
         run(create_like("moulded", table))
         run(statement.replace(place, " ON moulded "))
         text = f"{statement} {'AND' if ' WHERE ' in statement else 'WHERE'} {_ALL}"
-        run("UPDATE sqlite_schema SET tbl_name = ?, sql = ? WHERE name = ?", (f"t{table.oid}", text, name))
-        self._read_again()
+        edit_schema(self._state, name, tbl_name=f"t{table.oid}", sql=text)
         run("DROP TABLE moulded")
         self._begun[name] = self._begun.get(name, 0) + 1
         self.on_begun()
@@ -108,9 +109,7 @@ class Filling:
 
     def rename(self, name: str, now: str, statement: str) -> None:
         """Have this index be another one on the same, within a batch; `statement` is the one that would make that."""
-        self._state.run("PRAGMA writable_schema = ON")
-        self._state.run("UPDATE sqlite_schema SET name = ?, sql = ? WHERE name = ?", (now, statement, name))
-        self._settle()
+        edit_schema(self._state, name, name=now, sql=statement)
 
     def first(self) -> Unfilled | None:
         """The next one to be filled; None: all indexes are whole."""
@@ -119,7 +118,8 @@ class Filling:
             return None
         name, table = str(row[0]), int(str(row[1])[1:])
         order = order_of(name, self._catalog.table(table), self._catalog.indexes(table))
-        return Unfilled(name, table, order, self._which(name))
+        ((last,),) = self._state.rows(f"SELECT max(_id) FROM t{table}")
+        return Unfilled(name, table, order, last if isinstance(last, int) else FIRST, self._which(name))
 
     def _which(self, name: str) -> tuple[int, int]:
         return self._openings, self._begun.get(name, 0)
@@ -159,19 +159,13 @@ class Filling:
         """It has all rows: queries go by it from now on. Within a batch."""
         row = self._state.row("SELECT sql FROM sqlite_schema WHERE name = ?", (index.name,))
         assert row is not None, "somebody has seen that it is there"
-        self._state.run("UPDATE sqlite_schema SET sql = ? WHERE name = ?", (whole(str(row[0])), index.name))
-        self._settle()
+        edit_schema(self._state, index.name, sql=whole(str(row[0])))
 
-    def _settle(self) -> None:
-        self._read_again()
+    def rest(self) -> None:
+        """If all indexes are whole, a row that one of them lacks is damage again."""
+        assert not self._state.is_changing, "a rollback could bring back one that is not"
         if self._state.row(_UNFILLED) is None:
-            self._state.run("PRAGMA writable_schema = OFF")
-
-    def _read_again(self) -> None:
-        """Have all connections see what `sqlite_schema` says."""
-        row = self._state.row("PRAGMA schema_version")
-        assert row is not None and isinstance(row[0], int), "there is a number"
-        self._state.run(f"PRAGMA schema_version = {row[0] + 1}")
+            self._state.connection.pragma("writable_schema", False)
 
 
 def whole(statement: str) -> str:
@@ -181,7 +175,7 @@ def whole(statement: str) -> str:
 
 def _sorted(view: StateView, index: Unfilled, after: int) -> Sequence[int]:
     with view:
-        run = f"SELECT _id FROM t{index.table} WHERE _id > ? ORDER BY _id LIMIT {RUN_ROWS}"
-        ((last,),) = view.rows(f"SELECT max(_id) FROM ({run})", (after,))
-        text = f"SELECT _id FROM t{index.table} WHERE _id > ? AND _id <= ? ORDER BY {index.order}"
+        run = f"SELECT _id FROM t{index.table} WHERE _id > ? AND _id <= ? ORDER BY _id LIMIT {RUN_ROWS}"
+        ((last,),) = view.rows(f"SELECT max(_id) FROM ({run})", (after, index.last))
+        text = f"SELECT _id FROM t{index.table} NOT INDEXED WHERE _id > ? AND _id <= ? ORDER BY {index.order}"
         return array("q", (row for (row,) in view.rows(text, (after, last)) if isinstance(row, int)))

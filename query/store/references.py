@@ -131,7 +131,8 @@ class References:
     def _in_steps(self, table: Table, rows: Runs) -> Iterator[tuple[int, int]]:
         for first, last in rows:
             if (first, last) == ALL:
-                found = self._state.row(f"SELECT min(_id), max(_id) FROM t{table.oid}")
+                # Asked for both at once, SQLite reads all rows.
+                found = self._state.row(f"SELECT (SELECT min(_id) FROM t{table.oid}), max(_id) FROM t{table.oid}")
                 assert found is not None, "a minimum has a row"
                 if not isinstance(found[0], int) or not isinstance(found[1], int):
                     continue  # there are no rows

@@ -24,6 +24,7 @@ from mesh.errors import ProtocolError
 from query.definitions import CATALOG, Index, Object, Table
 from query.store.altering import Altering
 from query.store.catalog import Catalog, first_rows
+from query.store.duplicates import Duplicates
 from query.store.entries import (
     PART,
     REFUSED,
@@ -106,13 +107,15 @@ class StoreTables:
         self._on_malformed = on_malformed
         self._catalog = Catalog(state)
         self.leaving = Leaving(state)
-        """The tables that are not quite gone yet."""
+        """The tables and indexes that are not quite gone yet."""
         self._rows = RowTables(state, self._catalog, self.leaving)
         self._sequences = Sequences(state, self._catalog)
         self._staging = Staging(state)
         self._last_changes = LastChanges(state)
         self.filling = Filling(state, self._catalog)
         """Of the indexes that are not whole yet."""
+        self.duplicates = Duplicates(state, self._catalog)
+        """What is known of equal rows where a unique index is to come."""
         self._read: tuple[bytes, object] = (b"", None)
 
     @property
@@ -260,7 +263,9 @@ class StoreTables:
         changed: set[int] = set()
         altering = None
         if commit.objects:
-            altering = Altering(self._state, self._catalog, self._sequences, references, self.filling, self.leaving)
+            altering = Altering(
+                self._state, self._catalog, self._sequences, references, self.filling, self.leaving, self.duplicates
+            )
             yield from altering.begin(self._catalog.change(commit.objects, index))
         for stands in commit.sequences:
             self._sequences.set(SetSequence(stands.sequence, stands.value, stands.is_called))

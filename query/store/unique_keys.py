@@ -46,7 +46,7 @@ def of_index(table: Table, index: Index) -> UniqueKey:
         _part(table.columns[part.column - 1]) if part.column else _Part(part.expression, part.stored, part.stored)
         for part in index.parts
     ]
-    return UniqueKey(index.oid, index.name, tuple(parts), index.stored_where or "1")
+    return UniqueKey(index.oid, index.name, tuple(parts), f"({index.stored_where})" if index.stored_where else "1")
 
 
 def taken(state: SqliteState, table: Table, indexes: Sequence[Index], row: Mapping[int, Value]) -> NotApplied:
@@ -81,21 +81,33 @@ def check_distinct(state: SqliteState, table: Table, key: UniqueKey) -> Iterator
         row = state.row(f"SELECT {first} FROM {name} WHERE {beyond}", (low,))
         limits, given = (f"{first} >= ? AND {first} < ?", (low, row[0])) if row else (f"{first} >= ?", (low,))
         if state.row(f"SELECT 1 FROM {name} WHERE {limits} AND {some} GROUP BY {parts} HAVING count(*) > 1", given):
-            raise duplicated(state, table, key)
+            raise duplicated(state, table, key, limits, given)
         yield
 
 
-def duplicated(state: SqliteState, table: Table, key: UniqueKey) -> NotApplied:
-    """What is told of a key that cannot be made, because rows are equal."""
+def first_duplicate(table: int, key: UniqueKey, among: str = "1") -> str:
+    """The statement that finds the lowest key that rows have in common: the first of these rows, and its values."""
     values = ", ".join(part.value for part in key.parts)
     parts = ", ".join(part.compared for part in key.parts)
     some = " AND ".join(f"{part.value} IS NOT NULL" for part in key.parts)
-    group = f"WHERE {some} AND {key.where} GROUP BY {parts} HAVING count(*) > 1"
-    found = state.row(f"SELECT {values} FROM t{table.oid} {group} ORDER BY {parts} LIMIT 1")
+    group = f"WHERE {among} AND {some} AND {key.where} GROUP BY {parts} HAVING count(*) > 1"
+    return f"SELECT min(_id), {values} FROM t{table} {group} ORDER BY {parts} LIMIT 1"
+
+
+def duplicated(
+    state: SqliteState, table: Table, key: UniqueKey, among: str = "1", given: Sequence[Value] = ()
+) -> NotApplied:
+    """What is told of a key that cannot be made, because rows are equal; `among`, with `given`, says where to look."""
+    found = state.row(first_duplicate(table.oid, key, among), given)
     if found is None:
         raise ProtocolError(f"no rows of {table.name} are equal")
+    return not_unique(key, found[1:])
+
+
+def not_unique(key: UniqueKey, values: Sequence[Value]) -> NotApplied:
+    """The same where it is known what they have in common."""
     what = f'could not create unique index "{key.name}"'
-    return NotApplied("23505", what, f"{_shown(key, found)} is duplicated.")
+    return NotApplied("23505", what, f"{_shown(key, values)} is duplicated.")
 
 
 def _part(column: Column) -> _Part:

@@ -184,7 +184,7 @@ async def test_a_table_that_is_dropped_is_gone_at_once_and_its_pages_later(scrip
         before = view.digest()
         script.put(replace(PEOPLE, oid=20100, name="others", keys=()))
         script.drop(20000)
-        (left,) = [name for name in tables(script) if name != "t20100"]
+        left, _its_index = [name for name in tables(script) if name != "t20100"]
         assert left == stored.leaving.first()
         script.put(PEOPLE)
         script.commit(script.insert(PEOPLE, (1, "ada")))

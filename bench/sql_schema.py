@@ -27,8 +27,11 @@ QUICK = 0.2
 OTHERS = (
     "CREATE UNIQUE INDEX by_both ON numbers (name, id)",
     "ALTER TABLE numbers ADD UNIQUE (id, name)",
-    "DROP INDEX by_both",
 )
+DROP = "DROP INDEX by_both"
+
+LEAVING_S_PER_ROW = 30e-6
+"""An index gives its pages back after DROP has answered, and no client sees when: one store takes a third of this."""
 
 Client = psycopg.Connection[tuple[object, ...]]
 
@@ -55,8 +58,13 @@ def measure(run: Run) -> None:
             for client, slow in zip(clients, without, strict=True):
                 moment("the index to be used", lambda: took(lambda: find(client)) < QUICK * slow, limit_s=600)  # noqa: B023  # at once
 
+        def drop() -> None:
+            clients[0].execute(DROP.encode())
+            time.sleep(rows * LEAVING_S_PER_ROW)
+
         acts: dict[str, Callable[[], object]] = {"CREATE INDEX": find_soon}
         acts |= {text: lambda text=text: clients[0].execute(text.encode()) for text in OTHERS}  # type: ignore[misc]  # mypy knows no such default
+        acts[DROP] = drop
         for text, act in acts.items():
             run.note(text)
             during = write_while(writer, last, act)

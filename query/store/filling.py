@@ -10,11 +10,16 @@ that one, which is empty, and `sqlite_schema` says then whose it is. As long as 
 that writes has `writable_schema`, which means here: a row that leaves, and that an index does not have yet, is no
 damage.
 
+That will not do for an index on expressions: there SQLite looks through all of it for a row that it does not find. Its
+WHERE names the *gap*, the numbers of the rows that it lacks, and is false for those. They are put into it in the order
+of their numbers, by a stamp that is negative for a moment, and the gap is made narrower in the same transaction.
+
 Sources: sqlite.org/partialindex.html, section 3; sqlite.org/lang_altertable.html, section 7; `OP_IdxDelete` in vdbe.c.
 """
 
 from __future__ import annotations
 
+import re
 from array import array
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -47,6 +52,8 @@ _ALL = "_stamp > 0"
 UNFILLED = f"% {_ALL}"
 """What the statement of an index is like that lacks rows."""
 
+_ADDED = re.compile(rf" (?:WHERE|AND) (?:iif\(_id BETWEEN (\d+) AND (\d+), -1, 1\) \* )?{_ALL}$")
+
 _UNFILLED = f"SELECT name, tbl_name FROM sqlite_schema WHERE type = 'index' AND sql LIKE '{UNFILLED}' ORDER BY name"
 
 
@@ -58,6 +65,7 @@ class Unfilled:
     table: int
     order: str  # of its rows, for SQLite
     last: int  # no row with a higher number is lacking: SQLite gives it those that come
+    has_gap: bool  # it is filled by `narrow_gap`, not by `sort` and `fill`
     begun: tuple[int, int]  # which of this name it is: another one has none of the rows that this one was given
 
 
@@ -96,8 +104,9 @@ class Filling:
         run("PRAGMA writable_schema = ON")
         run(create_like("moulded", table))
         run(statement.replace(place, " ON moulded "))
-        text = f"{statement} {'AND' if ' WHERE ' in statement else 'WHERE'} {_ALL}"
-        edit_schema(self._state, name, tbl_name=f"t{table.oid}", sql=text)
+        has_expressions = self._state.row("SELECT 1 FROM pragma_index_xinfo(?) WHERE cid = -2", (name,)) is not None
+        gap = (0, self._last_row(table.oid)) if has_expressions else None
+        edit_schema(self._state, name, tbl_name=f"t{table.oid}", sql=_lacking(statement, gap))
         run("DROP TABLE moulded")
         self._begun[name] = self._begun.get(name, 0) + 1
         self.on_begun()
@@ -118,8 +127,16 @@ class Filling:
             return None
         name, table = str(row[0]), int(str(row[1])[1:])
         order = order_of(name, self._catalog.table(table), self._catalog.indexes(table))
+        has_gap = _gap_of(self._statement(name)) is not None
+        return Unfilled(name, table, order, self._last_row(table), has_gap, self._which(name))
+
+    def _last_row(self, table: int) -> int:
         ((last,),) = self._state.rows(f"SELECT max(_id) FROM t{table}")
-        return Unfilled(name, table, order, last if isinstance(last, int) else FIRST, self._which(name))
+        return last if isinstance(last, int) else 0
+
+    def _statement(self, name: str) -> str:
+        ((statement,),) = self._state.rows("SELECT sql FROM sqlite_schema WHERE name = ?", (name,))
+        return str(statement)
 
     def _which(self, name: str) -> tuple[int, int]:
         return self._openings, self._begun.get(name, 0)
@@ -155,11 +172,29 @@ class Filling:
         text = f"UPDATE t{index.table} SET _stamp = _stamp WHERE _id = ?"
         self._state.run_each(text, ((row,) for row in rows))
 
+    def has_rows_in_gap(self, index: Unfilled) -> bool:
+        """Whether `narrow_gap` has something to do."""
+        gap = _gap_of(self._statement(index.name))
+        return bool(gap and self._state.row(f"SELECT 1 FROM t{index.table} WHERE _id BETWEEN ? AND ?", gap))
+
+    def narrow_gap(self, index: Unfilled, count: int) -> None:
+        """Give it so many rows of its gap, within a batch."""
+        statement = self._statement(index.name)
+        gap = _gap_of(statement)
+        assert gap is not None, "it is on expressions"
+        some = f"SELECT _id FROM t{index.table} WHERE _id BETWEEN ? AND ? ORDER BY _id LIMIT {count}"
+        ((last,),) = self._state.rows(f"SELECT max(_id) FROM ({some})", gap)
+        assert isinstance(last, int), "somebody has seen that there are rows"
+        negate = f"UPDATE t{index.table} SET _stamp = -_stamp WHERE _id BETWEEN ? AND ?"
+        self._state.run(negate, (gap[0], last))
+        edit_schema(self._state, index.name, sql=_lacking(whole(statement), (last + 1, gap[1])))
+        self._state.run(negate, (gap[0], last))
+
     def finish(self, index: Unfilled) -> None:
         """It has all rows: queries go by it from now on. Within a batch."""
-        row = self._state.row("SELECT sql FROM sqlite_schema WHERE name = ?", (index.name,))
-        assert row is not None, "somebody has seen that it is there"
-        edit_schema(self._state, index.name, sql=whole(str(row[0])))
+        while self.has_rows_in_gap(index):  # new ones, with the numbers of some that were deleted
+            self.narrow_gap(index, LARGE_ROWS)
+        edit_schema(self._state, index.name, sql=whole(self._statement(index.name)))
 
     def rest(self) -> None:
         """If all indexes are whole, a row that one of them lacks is damage again."""
@@ -170,7 +205,17 @@ class Filling:
 
 def whole(statement: str) -> str:
     """The statement for an index with all rows, from that of one that lacks some."""
-    return statement.removesuffix(f" WHERE {_ALL}").removesuffix(f" AND {_ALL}")
+    return _ADDED.sub("", statement)
+
+
+def _lacking(statement: str, gap: tuple[int, int] | None) -> str:
+    sign = f"iif(_id BETWEEN {gap[0]} AND {gap[1]}, -1, 1) * " if gap else ""
+    return f"{statement} {'AND' if ' WHERE ' in statement else 'WHERE'} {sign}{_ALL}"
+
+
+def _gap_of(statement: str) -> tuple[int, int] | None:
+    found = _ADDED.search(statement)
+    return (int(found[1]), int(found[2])) if found and found[1] else None
 
 
 def _sorted(view: StateView, index: Unfilled, after: int) -> Sequence[int]:

@@ -6,7 +6,7 @@ so do entries about these tables. Each node does it when it likes, for no answer
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
@@ -78,9 +78,9 @@ class Upkeep:
         """All of one; or some of it, if it has gone, or was begun anew."""
         filling, duplicates = tables.filling, tables.duplicates
 
-        def give(rows: Sequence[int]) -> None:
+        def unwatched(act: Callable[[], None]) -> None:
             with duplicates.unwatched():
-                filling.fill(index, rows)
+                act()
 
         async def may_go_on() -> bool:
             await self._keep_up(duplicates)
@@ -88,12 +88,16 @@ class Upkeep:
 
         after = FIRST
         with filling.wide():
-            while await may_go_on() and (rows := await trio.to_thread.run_sync(filling.sort(index, after))):
+            while await may_go_on() and filling.has_rows_in_gap(index):
+                await self._do(partial(unwatched, partial(filling.narrow_gap, index, ROWS_AT_ONCE)))
+            while not index.has_gap and await may_go_on():
+                if not (rows := await trio.to_thread.run_sync(filling.sort(index, after))):
+                    break
                 after = max(rows)
                 for start in range(0, len(rows), ROWS_AT_ONCE):
                     if not await may_go_on():
                         return
-                    await self._do(partial(give, rows[start : start + ROWS_AT_ONCE]))
+                    await self._do(partial(unwatched, partial(filling.fill, index, rows[start : start + ROWS_AT_ONCE])))
         if await may_go_on():
             with self._store.batch():
                 filling.finish(index)

@@ -276,3 +276,35 @@ async def test_upkeep_does_not_go_by_an_entry_that_is_half_applied(script: Scrip
 def test_a_new_foreign_key_finds_its_first_rows_without_reading_all(script: Script) -> None:
     steps = References(script.store.part._state, stored(script)._catalog)._in_steps(PEOPLE, [ALL])
     assert pages_read(script, partial(next, steps)) < FEW_PAGES
+
+
+async def test_a_row_that_an_index_on_expressions_lacks_is_not_looked_for_in_all_of_it(script: Script) -> None:
+    script.put(replace(AHEAD, parts=ODD_PARTS))
+    script.commit(script.insert(PEOPLE, *[(number, name_of(number), "2") for number in range(ROWS)]))
+    assert pages_read(script, partial(script.commit, script.delete(PEOPLE, 3))) < FEW_PAGES
+    connection = script.store.part._state.connection
+    connection.status(apsw.SQLITE_DBSTATUS_CACHE_HIT, True)
+    await keep(script)
+    assert connection.status(apsw.SQLITE_DBSTATUS_CACHE_HIT)[0] < FEW_PAGES * ROWS
+    check_whole(script, "i20020")
+
+
+@pytest.mark.parametrize("is_emptied", [False, True])
+async def test_indexes_on_expressions_get_what_is_written_meanwhile_and_leave_the_rows_as_they_were(
+    script: Script, tmp_path: Path, *, is_emptied: bool
+) -> None:
+    odd = replace(AHEAD, oid=20010, name="odd", parts=ODD_PARTS)
+    script.put(odd, replace(odd, oid=20011, name="some", where="x", stored_where="c1 = 1 OR c1 > 5"), AHEAD)
+    index = stored(script).filling.first()
+    assert index is not None
+    with script.store.part.batch():
+        stored(script).filling.narrow_gap(index, 100)
+    script.commit(script.delete(PEOPLE, 3, 300, ROWS), script.update(PEOPLE, (2,), (100, "a"), (101, "b")))
+    script.commit(replace(script.insert(PEOPLE, *[(9, "new", "1")] * 200), emptied=is_emptied))
+    take_copy(script, tmp_path)
+    with script.store.part._state.view() as view:
+        before = view.digest()
+    await keep(script)
+    check_whole(script, "i20010", "i20011", "i20020")
+    with script.store.part._state.view() as view:
+        assert view.digest() == before

@@ -51,6 +51,9 @@ class MemoryState:
     def on_opened(self, prepare: Callable[[apsw.Connection], None]) -> None:
         prepare(self.connection)
 
+    def on_rest(self, forget: Callable[[], None]) -> None:
+        """It is never closed."""
+
     def before_commit(self, write: Callable[[], None]) -> None:
         self.last_writes.append(write)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import gc
 import inspect
 import signal
 from collections.abc import Iterator
@@ -38,6 +39,13 @@ def pytest_configure(config: pytest.Config) -> None:
         move_apart()
     config.addinivalue_line("markers", "autojump: run under a clock that jumps to the next deadline when all wait")
     config.addinivalue_line("markers", "deadline(seconds): another deadline than the default one")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _earlier_objects_set_aside() -> None:
+    """To look for garbage among those of all tests stops a process for so long that a leader within it steps down."""
+    gc.collect()
+    gc.freeze()
 
 
 class Apart(LoadScopeScheduling):

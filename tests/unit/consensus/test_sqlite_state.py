@@ -404,6 +404,7 @@ def test_what_was_read_half_way_is_let_go_of(tmp_path: Path) -> None:
     """One release of the library kept each cursor that was open beside another one, and the old pages that it read."""
     state = opened(tmp_path)
     Writer(state).fill()
+    gc.collect()  # else those of other tests may go meanwhile
     before = cursors()
     for _ in range(10):
         with closing(state.rows("SELECT name FROM things")) as some, closing(state.rows("SELECT 0")) as others:

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -28,26 +28,28 @@ def uplink() -> Iterator[None]:
     Skips if the package index does not give apps what they ask for: they know what is in the machine's own files, and
     nothing of this process's variables.
     """
-    with _back_in_the_machines_network():
+    with in_the_machines_network() as has_moved, ExitStack() as stack:
+        if has_moved:
+            turn = stack.enter_context((Path(tempfile.gettempdir()) / "freecloud-uplink").open("w"))
+            fcntl.flock(turn, fcntl.LOCK_EX)
         if missing := _missing():
             pytest.skip(f"the package index does not give apps {PACKAGE}: {missing}")
         yield
 
 
 @contextmanager
-def _back_in_the_machines_network() -> Iterator[None]:
+def in_the_machines_network() -> Iterator[bool]:
+    """Enough for who only fetches something, and takes no port; gives whether this thread was in another one."""
     if "PYTEST_XDIST_WORKER" not in os.environ or not can_be_apart():
-        yield
+        yield False
         return
     with (
         Path(f"/proc/{os.getppid()}/ns/net").open() as outside,
         Path("/proc/thread-self/ns/net").open() as inside,
-        (Path(tempfile.gettempdir()) / "freecloud-uplink").open("w") as turn,
     ):
-        fcntl.flock(turn, fcntl.LOCK_EX)
         _enter(outside.fileno())
         try:
-            yield
+            yield True
         finally:
             _enter(inside.fileno())
 

@@ -22,6 +22,7 @@ from pathlib import Path
 import psycopg
 
 from tests.conformance import counts as counting
+from tests.e2e.uplink import in_the_machines_network
 
 ROOT = Path(__file__).parents[3]
 
@@ -94,7 +95,8 @@ def fetch_packages(folder: Path) -> None:
 
 def install(folder: Path, *packages: str) -> None:
     """For one test, which soon knows if there is no network; raises as `fetch` does."""
-    _pip("install", "--retries=1", "--no-compile", "--target", str(folder), *packages)
+    with in_the_machines_network():
+        _pip("install", "--retries=1", "--no-compile", "--target", str(folder), *packages)
 
 
 def _pip(verb: str, *arguments: str) -> None:

@@ -18,6 +18,7 @@ import pytest
 
 from bench.meshes import leader_of, mesh, scratch
 from tests.conformance.clients import suites
+from tests.e2e.uplink import in_the_machines_network
 from tests.postgres import programs, started
 
 PROGRAMS = Path(__file__).with_name("programs")
@@ -68,7 +69,11 @@ def test_debians_jdbc_driver(servers: Servers) -> None:
 @pytest.mark.skipif(not shutil.which("npm"), reason="no npm on this machine")
 def test_node_postgres(servers: Servers, tmp_path: Path) -> None:
     fetch = ["npm", "install", "--ignore-scripts", "--no-audit", "--fetch-retries=0", f"--prefix={tmp_path}"]
-    done = subprocess.run([*fetch, NODE_POSTGRES], capture_output=True, text=True, timeout=RUN_S_MAX)
+    try:
+        with in_the_machines_network():
+            done = subprocess.run([*fetch, NODE_POSTGRES], capture_output=True, text=True, timeout=RUN_S_MAX)
+    except subprocess.TimeoutExpired:
+        pytest.skip("the registry does not answer")
     if done.returncode:
         pytest.skip(f"the registry does not give node-postgres: {done.stderr}")
     compare(servers, "node", ["node", PROGRAMS / "talk_node.js"], NODE_PATH=str(tmp_path / "node_modules"))

@@ -23,6 +23,7 @@ ROWS = 5000
 def mesh() -> Iterator[Cluster]:
     with scratch() as folder, cluster(folder) as made:
         made.start(3)
+        made.wait_voters()
         with connect(made.nodes[0]) as client:
             client.execute("CREATE TABLE counts (id text PRIMARY KEY, n int)")
             client.execute("INSERT INTO counts SELECT generate_series(1, %s)::text, 0", (ROWS,))
@@ -31,7 +32,7 @@ def mesh() -> Iterator[Cluster]:
 
 def leader_first(mesh: Cluster) -> list[Daemon]:
     leader = mesh.leader()
-    return sorted(mesh.nodes, key=lambda node: node is not leader)
+    return sorted((node for node in mesh.nodes if node.pid is not None), key=lambda node: node is not leader)
 
 
 def waiting(node: Daemon, text: str) -> Future[str]:
@@ -55,9 +56,13 @@ def waiting(node: Daemon, text: str) -> Future[str]:
 def test_pgbench_through_all_nodes_at_once_has_no_failure(mesh: Cluster) -> None:
     open_branches(mesh.nodes[0])
     words = "--no-vacuum", "--protocol=prepared", "--client=2", "--transactions=20"
-    with ThreadPoolExecutor(3) as threads:
-        for done in threads.map(lambda node: pgbench(node, *words), mesh.nodes):
-            assert "processed: 40/40" in done.stdout, done.stdout + done.stderr
+
+    def run() -> None:
+        with ThreadPoolExecutor(3) as threads:
+            for done in threads.map(lambda node: pgbench(node, *words), mesh.nodes):
+                assert "processed: 40/40" in done.stdout, done.stdout + done.stderr
+
+    mesh.in_one_term(run)
     with connect(mesh.nodes[0]) as client:
         assert "branches" not in unbalanced(client)
 
@@ -68,26 +73,33 @@ def test_pgbench_through_all_nodes_at_once_has_no_failure(mesh: Cluster) -> None
     ids=["one row", "all rows", "a key"],
 )
 def test_a_statement_alone_waits_for_another_node(mesh: Cluster, first: str, second: str, sqlstate: str) -> None:
-    _, one, other = leader_first(mesh)
+    mesh.in_one_term(lambda: wait_for_commit(mesh, first, second, sqlstate))
+
+
+def wait_for_commit(mesh: Cluster, first: str, second: str, sqlstate: str) -> None:
+    *_, one, other = leader_first(mesh)
     with closing(connect(one)) as holder:
+        holder.execute("DELETE FROM counts WHERE id = 'new'")  # of an earlier attempt
         assert [told(holder, "BEGIN"), told(holder, first)] == [DONE, DONE]
         answer = waiting(other, second)
-        assert told(holder, "COMMIT") == DONE
-    assert answer.result(WAIT_S) == sqlstate
+        assert [told(holder, "COMMIT"), answer.result(WAIT_S)] == [DONE, sqlstate]
 
 
 def test_nobody_waits_for_a_dead_node_nor_at_one(mesh: Cluster) -> None:
-    change = "BEGIN; UPDATE counts SET n = -1 WHERE id = '2'"
-    leader, follower, other = leader_first(mesh)
-    for dies in (follower, leader):
-        with closing(connect(dies)) as holder:
-            assert told(holder, change) == DONE
-            answer = waiting(other, f"{change}; COMMIT")
-            dies.kill_daemon()
-            assert answer.result(WAIT_S) == DONE
-        if dies is follower:
-            assert follower.up().status == 0
-    with closing(connect(follower)) as holder:
-        assert told(holder, change) == DONE
-        answer = waiting(other, f"{change}; COMMIT")
-        assert [told(holder, "COMMIT"), answer.result(WAIT_S)] == [DONE, DONE]
+    change = "UPDATE counts SET n = -1 WHERE id = '2'"
+    block = f"BEGIN; {change}; COMMIT"
+
+    def kill_holder(place: int) -> tuple[Daemon, Future[str]]:
+        nodes = leader_first(mesh)
+        with closing(connect(nodes[place])) as holder:
+            assert told(holder, f"BEGIN; {change}") == DONE
+            answer = waiting(nodes[2], block)
+            nodes[place].kill_daemon()
+        return nodes[place], answer
+
+    follower, answer = mesh.in_one_term(lambda: kill_holder(1))
+    assert answer.result(WAIT_S) == DONE
+    assert follower.up().status == 0
+    _, answer = mesh.in_one_term(lambda: kill_holder(0))
+    assert answer.result(WAIT_S) == DONE
+    mesh.in_one_term(lambda: wait_for_commit(mesh, change, block, DONE))

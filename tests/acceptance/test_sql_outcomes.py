@@ -17,7 +17,7 @@ from query.execution.proposing import COMMIT_S
 from query.locking.permits import STREAM
 from tests.acceptance.test_sql_locks import leader_first
 from tests.acceptance.test_sql_promises import DONE, told
-from tests.e2e.cluster import WAIT_S, Cluster, cluster, wait_until
+from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.inserter import Inserter
 from tests.e2e.sql_kills import kill_sessions
 from tests.e2e.teller import UNKNOWN, connect
@@ -27,6 +27,7 @@ from tests.e2e.teller import UNKNOWN, connect
 def mesh() -> Iterator[Cluster]:
     with scratch() as folder, cluster(folder) as made:
         made.start(3)
+        made.wait_voters()
         with connect(made.nodes[0]) as client:
             client.execute("CREATE TABLE stream (node text, number int); CREATE TABLE marks (mark text)")
         yield made
@@ -42,6 +43,10 @@ def rows_of_all(mesh: Cluster, table: str) -> Counter[tuple[int | str, ...]]:
         first, *others = [Counter(client.execute(f"TABLE {table}".encode())) for client in clients]
     assert others == [first, first]
     return first
+
+
+def reads(node: Daemon) -> bool:
+    return "rows" in node.client.post("/v1/db/query", {"sql": "TABLE marks"})
 
 
 def see_streams(inserters: Sequence[Inserter]) -> None:
@@ -91,7 +96,7 @@ def test_what_is_under_way_when_the_majority_falls_silent_is_told_08007(mesh: Cl
         of_block, of_alone, of_refused = answers
     # The later of the two is not sent at all if the node has only one session of the ledger.
     assert UNKNOWN in (of_block, of_alone) and of_refused == "57P03"
-    mesh.leader()
+    wait_until("all have a quorum again", lambda: all(map(reads, mesh.nodes)))
     rows, may_be = rows_of_all(mesh, "marks"), {UNKNOWN: (0, 1), "57P03": (0,)}
     assert rows["first",] == rows["second",] and rows["first",] in may_be[of_block]
     assert rows["alone",] - 1 in may_be[of_alone]

@@ -173,16 +173,20 @@ def test_transfers_through_all_nodes_sum_up_whenever_one_looks(mesh: Cluster, cl
 def test_a_deadlock_ends_one_of_both(
     mesh: Cluster, clients: list[Connection], threads: ThreadPoolExecutor, other: int
 ) -> None:
-    forks = f"forks{other}"
-    assert told(clients[2], f"CREATE TABLE {forks} AS SELECT generate_series(0, 1) AS id, 0 AS uses") == DONE
-    take = f"UPDATE {forks} SET uses = uses + 1 WHERE id ="
-    with closing(connect(mesh.nodes[other])) as rival:
-        both = clients[0], rival
-        for number, client in enumerate(both):
-            assert told(client, f"BEGIN; {take} {number}") == DONE
-        answers = threads.map(told, both, (f"{take} 1; COMMIT", f"{take} 0; COMMIT"), timeout=10 * DEADLOCK_S)
-        assert sorted(answers) == [DONE, "40P01"]
-    assert value(clients[2], f"SELECT count(*) FROM {forks} WHERE uses = 1") == 2
+    made = "DROP TABLE IF EXISTS forks; CREATE TABLE forks AS SELECT generate_series(0, 1) AS id, 0 AS uses"
+    take = "UPDATE forks SET uses = uses + 1 WHERE id ="
+
+    def meet() -> None:
+        assert told(clients[2], made) == DONE
+        with closing(connect(mesh.nodes[0])) as one, closing(connect(mesh.nodes[other])) as rival:
+            both = one, rival
+            for number, client in enumerate(both):
+                assert told(client, f"BEGIN; {take} {number}") == DONE
+            answers = threads.map(told, both, (f"{take} 1; COMMIT", f"{take} 0; COMMIT"), timeout=10 * DEADLOCK_S)
+            assert sorted(answers) == [DONE, "40P01"]
+
+    mesh.in_one_term(meet)
+    assert value(clients[2], "SELECT count(*) FROM forks WHERE uses = 1") == 2
 
 
 # --- 7: nobody harmed -------------------------------------------------------------------------------------------------
@@ -265,13 +269,14 @@ def test_sixty_hostile_statements_are_refused_to_the_superuser(clients: list[Con
 def test_writes_go_on_while_an_index_is_made(clients: list[Connection], threads: ThreadPoolExecutor) -> None:
     """A unique one, for the catalog shows that it is under way (decisions/unfilled-indexes.md)."""
     maker, writer, third = clients
-    under_way = "SELECT count(*) FROM pg_class WHERE relname LIKE '%building'"
+    under_way = "SELECT to_regclass('large_name_building') FROM large WHERE id = 1"  # pg_class takes too long
     assert not value(writer, under_way)
     made = threads.submit(told, maker, "CREATE UNIQUE INDEX by_name ON large (name)")
     wait_until("it is under way", lambda: value(writer, under_way), poll_s=0.01)
     writer.execute("INSERT INTO large VALUES (0, 0, 'meanwhile')")
     assert value(writer, under_way)
     assert made.result(WAIT_S) == DONE
+    assert not value(writer, under_way)
     assert value(third, "SELECT id FROM large WHERE name = 'meanwhile'") == 0
     assert told(third, "INSERT INTO large VALUES (-1, 0, 'meanwhile')") == "23505"
 

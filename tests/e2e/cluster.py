@@ -32,6 +32,8 @@ WAIT_S = 60.0
 
 POLL_S = 0.1
 
+ATTEMPTS_MAX = 3
+
 COMMAND = (sys.executable, "-m", "cli.main")
 
 
@@ -234,6 +236,29 @@ class Cluster:
             return None
 
         return wait_until("one leader", agreed)
+
+    def wait_voters(self) -> None:
+        """Until each node knows that all of them vote: from then on the mesh outlives its leader."""
+        count = len(self.nodes)
+        wait_until("all vote", lambda: all(len(node.status()["quorum"]["voters"]) == count for node in self.nodes))
+
+    def in_one_term(self, attempt: Callable[[], T]) -> T:
+        """For what is promised only while one node leads, which on a busy machine may step down at any time.
+
+        An attempt that fails is repeated if there was an election meanwhile, and only then.
+        """
+        for _ in range(ATTEMPTS_MAX - 1):
+            before = self._terms()
+            try:
+                return attempt()
+            except AssertionError:
+                if len(before | self._terms()) == 1:
+                    raise
+        return attempt()
+
+    def _terms(self) -> set[int]:
+        self.leader()
+        return {node.status()["quorum"]["term"] for node in self.nodes if node.pid is not None}
 
     def stop(self) -> None:
         for node in self.nodes:

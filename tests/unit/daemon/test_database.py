@@ -106,6 +106,12 @@ async def served(
             nursery.cancel_scope.cancel()
 
 
+def ping_often(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With no less patience: the first ones go to a process that is still starting."""
+    monkeypatch.setattr(database, "PING_EVERY_S", 0.1)
+    monkeypatch.setattr(database, "PINGS_MAX", 300)
+
+
 def _tell(events: list[str], kind: str, text: str) -> None:
     events.append(text)
 
@@ -135,7 +141,7 @@ async def test_what_is_agreed_on_when_the_process_is_gone_is_told_to_nobody(tmp_
 async def test_by_tcp_the_owners_password_is_asked_for_and_wrong_ones_are_counted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(database, "PING_EVERY_S", 1.0)
+    ping_often(monkeypatch)
     async with served(tmp_path) as node:
         place = {"host": "127.0.0.1", "port": str(node.port)}
         assert await node.ask("one", password="word of the owner", **place) == "1"
@@ -187,10 +193,13 @@ async def test_a_process_that_was_killed_is_followed_by_another_and_told_of(tmp_
 
 
 async def test_a_process_that_does_not_answer_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(database, "PING_EVERY_S", 0.5)
+    pings_max = database.PINGS_MAX
+    ping_often(monkeypatch)
     async with served(tmp_path) as node:
-        with pytest.raises(psycopg.OperationalError):
-            await node.ask("busy")
+        connection = await trio.to_thread.run_sync(node.connect)
+        with monkeypatch.context() as meanwhile, pytest.raises(psycopg.OperationalError):
+            meanwhile.setattr(database, "PINGS_MAX", pings_max)
+            await trio.to_thread.run_sync(connection.execute, b"busy")
         assert await node.ask("one") == "1"
         assert "did not answer" in node.events[0]
 
@@ -247,8 +256,7 @@ async def test_the_owners_limits_hold_in_the_process_and_its_worker_and_are_coun
             with pytest.raises(psycopg.errors.IdleInTransactionSessionTimeout):
                 idle.execute("COMMIT")
 
-    monkeypatch.setattr(database, "PING_EVERY_S", 0.25)
-    monkeypatch.setattr(database, "PINGS_MAX", 120)
+    ping_often(monkeypatch)
     limits = NodeLimits(sql_prepared=1, sql_idle_transaction_s=1)
     async with served(tmp_path, limits, program=(sys.executable, "-m", "query.process")) as node:
         await trio.to_thread.run_sync(exceed)

@@ -37,5 +37,5 @@ def sessions_of(access: Access, worker: Worker, limits: WireLimits) -> MakeSessi
 if __name__ == "__main__":
     PromptTransaction.own_few = PromptTransaction.change_now = not_at_once  # type: ignore[method-assign]
     away.FETCHED_ROWS = -1
-    asking.PING_EVERY_S, asking.IDLE_S = 0.5, 2.0
+    asking.PING_EVERY_S, asking.PINGS_MAX, asking.IDLE_S = 0.5, 60, 2.0
     sys.exit(main(sys.argv[1:], sessions_of))

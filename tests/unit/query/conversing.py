@@ -31,7 +31,7 @@ from struct import unpack
 import trio
 
 from query import types
-from query.pgwire import requests
+from query.pgwire import replies, requests
 
 CONVERSATIONS = sorted((Path(__file__).parent / "conversations").glob("*.txt"))
 
@@ -170,14 +170,18 @@ class Talker:
         """All that is said up to the end of what was asked, or of the connection."""
         while self.owed > self._ends() and not self.receive():
             await trio.lowlevel.wait_readable(self._socket)
-        told = []
+        told, ends, later = [], 0, b""
         for kind, body in self._messages():
+            if ends == self.owed > 0 and body.startswith(b"SFATAL\0"):
+                later = replies.message(b"E", body)  # who reads late finds an idle timeout right behind the answer
+                break
+            ends += kind == "Z"
             if kind == "K":
                 self.process, self.key = unpack("!iI", body)
             elif text := shown(kind, body):
                 told.append(text)
         is_over = self._ends() < self.owed
-        self._received, self.owed = b"", 0
+        self._received, self.owed = later, 0
         if not told:
             return NOTHING
         return " | ".join([*told, "closed"] if is_over else told).replace("\n", "\\n")

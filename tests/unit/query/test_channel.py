@@ -232,6 +232,7 @@ async def propose_all(applying: Applying, *entries: bytes) -> dict[bytes, str]:
     return told
 
 
+@pytest.mark.autojump
 async def test_what_is_ready_while_others_are_under_way_goes_together_and_each_is_told_its_own() -> None:
     applying = Applying()
     told = await propose_all(applying, b"a", b"b", b"no", b"c")
@@ -258,6 +259,9 @@ async def test_who_asks_again_at_once_goes_with_those_who_were_ready_meanwhile()
 @pytest.mark.autojump
 async def test_who_was_waited_for_in_vain_is_not_waited_for_again_and_again() -> None:
     round_s, took = 0.001, list[float]()
+    clock = trio.lowlevel.current_clock()
+    assert isinstance(clock, trio.testing.MockClock)
+    clock.autojump_threshold = 0  # it jumps a thousand times, and there is no thread to wait for
 
     async def answer(line: Line, call: Call) -> None:
         await trio.sleep(round_s)
@@ -277,6 +281,7 @@ async def test_who_was_waited_for_in_vain_is_not_waited_for_again_and_again() ->
     assert sum(took) / len(took) < 1.5 * round_s, "half a round is what they wait for who is under way"
 
 
+@pytest.mark.autojump
 async def test_a_mesh_with_an_older_node_is_given_one_by_one() -> None:
     applying = Applying(TOGETHER_LEVEL - 1)
     told = await propose_all(applying, b"a", b"b", b"c")

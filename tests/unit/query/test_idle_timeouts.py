@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from query.pgwire import requests
 from query.pgwire.client import PgClient
 from query.pgwire.limits import DEFAULT_LIMITS
 from query.pgwire.server import PgServer
@@ -30,11 +31,10 @@ async def test_who_says_nothing_for_too_long_is_told_so(tmp_path: Path, script: 
         await nursery.start(server.run, listeners)
         port = listeners[0].socket.getsockname()[1]
         stream = await trio.open_tcp_stream("127.0.0.1", port)
-        client = await PgClient.log_in(stream, "freecloud", "freecloud")
-        await client.script(script)
-        await client.finish()
-        assert f"C{sqlstate}\0".encode() in await stream.receive_some()
-        assert await stream.receive_some() == b""
+        await PgClient.log_in(stream, "freecloud", "freecloud")
+        await stream.send_all(requests.query(script))
+        answer, _, last_word = b"".join([piece async for piece in stream]).partition(b"Z\0\0\0\5")
+        assert b"ERROR" not in answer and f"C{sqlstate}\0".encode() in last_word
         nursery.cancel_scope.cancel()
 
 

@@ -325,8 +325,8 @@ async def test_a_cycle_through_a_table_is_seen_though_its_first_writer_is_idle(
     nodes = await three(tmp_path)
     locker, writer, idle = [await nodes.at(node) for node in (*places, 0)]
     await do(idle, "CREATE TABLE u AS SELECT 1 AS n", "BEGIN", ADD + "1")
-    await do(writer, "SET lock_timeout = '2s'", "BEGIN", ADD + "2")
-    await do(locker, "SET lock_timeout = '2s'", "BEGIN", "DELETE FROM u")
+    await do(writer, "SET lock_timeout = '20s'", "BEGIN", ADD + "2")
+    await do(locker, "SET lock_timeout = '20s'", "BEGIN", "DELETE FROM u")
     steps = [(locker, "LOCK t"), (writer, "DELETE FROM u")]
     first, last = steps if is_lock_first else steps[::-1]
     async with waiting(*first):

@@ -148,14 +148,18 @@ async def test_a_statement_alone_is_tried_again_where_its_level_refuses_what_it_
     assert await say(one, "SELECT n FROM t WHERE id = 1") == [(2,)]
 
 
-async def test_a_row_that_changes_while_a_statement_is_computed_aside_is_changed_anew(tmp_path: Path) -> None:
+async def test_a_row_that_changes_while_a_statement_is_computed_aside_is_changed_anew(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     one, other = await two(tmp_path, 2)
     await say(one, "BEGIN")
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(say, one, "UPDATE t SET n = n + 1 WHERE id = 1 AND pg_sleep(0.1) IS NOT NULL")
-        while one.state.tools.runner.waits_for != "PgSleep":  # noqa: ASYNC110 (a thread comes there)
-            await trio.sleep(0.001)
+
+    async def instead_of_sleeping(seconds: float) -> None:
+        monkeypatch.undo()
         await say(other, "UPDATE t SET n = 100 WHERE id = 1")
+
+    monkeypatch.setattr(one.state.tools.runner, "_wait", instead_of_sleeping)
+    await say(one, "UPDATE t SET n = n + 1 WHERE id = 1 AND pg_sleep(0.001) IS NOT NULL")
     await say(one, "COMMIT")
     assert await say(other, "SELECT n FROM t WHERE id = 1") == [(101,)]
 

@@ -95,13 +95,13 @@ def fetch_packages(folder: Path) -> None:
 
 def install(folder: Path, *packages: str) -> None:
     """For one test, which soon knows if there is no network; raises as `fetch` does."""
-    with in_the_machines_network():
-        _pip("install", "--retries=1", "--no-compile", "--target", str(folder), *packages)
+    _pip("install", "--retries=1", "--no-compile", "--target", str(folder), *packages)
 
 
 def _pip(verb: str, *arguments: str) -> None:
     command = [sys.executable, "-m", "pip", verb, "--quiet", "--no-deps", "--disable-pip-version-check", *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=600)
+    with in_the_machines_network():
+        done = subprocess.run(command, capture_output=True, text=True, timeout=600)
     if done.returncode:
         raise NotFetchedError(done.stderr.strip())
 

@@ -17,7 +17,11 @@ from typing import Any
 import apsw
 
 from consensus.sealed_sqlite import connect_to_read
-from query.spill.files import Spill, SpillFile
+from query.spill.files import MIB, Spill, SpillFile
+
+RUN_BYTES = 4 * MIB
+"""So much SQLite sorts in one step, which nothing can end: 64 MiB take a second of a processor. Runs are written and
+merged through Python, where a statement can be ended."""
 
 
 class Connections(apsw.VFS):
@@ -28,10 +32,14 @@ class Connections(apsw.VFS):
         self._name = f"spill-{id(self)}"
         super().__init__(self._name, base="unix")
 
+    @property
+    def _run_bytes(self) -> int:
+        return min(RUN_BYTES, self._spill.limits.sort_bytes)
+
     def connect(self) -> apsw.Connection:
         """See `Access.connect`."""
         connection = connect_to_read(self._path, self._key, vfs=self._name)
-        connection.pragma("cache_size", -(self._spill.limits.sort_bytes // 1024))  # the sorter goes by main's
+        connection.pragma("cache_size", -(self._run_bytes // 1024))  # the sorter goes by main's
         # `temp` never comes here: a write that is ended within Python takes its transaction with it (`whole_writes`).
         connection.pragma("cache_size", 2, schema="temp")  # for more, 20 pages are set aside at once
         connection.pragma("journal_mode", "memory", schema="temp")
@@ -39,11 +47,11 @@ class Connections(apsw.VFS):
         return connection
 
     def xOpen(self, name: str | apsw.URIFilename | None, flags: list[int]) -> Any:
-        """A sorter has used up its memory by now; a transient table has had 2 MiB, which cannot be set."""
+        """A sorter has the memory of one run besides; a transient table has had 2 MiB, which cannot be set."""
         assert name is None, "only temporary files come here"
         flags[1] = flags[0]
         is_table = flags[0] & apsw.SQLITE_OPEN_TRANSIENT_DB
-        return _File(self._spill, self._spill.limits.sort_bytes if is_table else 0)
+        return _File(self._spill, self._spill.limits.sort_bytes - (0 if is_table else self._run_bytes))
 
 
 class _File(SpillFile):

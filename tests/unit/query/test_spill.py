@@ -17,6 +17,7 @@ import trio
 
 from daemon.limits import NodeLimits
 from query.errors import SqlError
+from query.execution.turns import Turns
 from query.execution.whole_writes import WholeWrites
 from query.limits import Limit
 from query.session.session import SqlSession
@@ -154,6 +155,26 @@ async def test_a_write_that_must_not_be_ended_does_not_spill(tmp_path: Path) -> 
     writes.run_all("INSERT INTO x VALUES (?)", [("secret" * 150,)] * COUNT)
     writes.run_sorting("CREATE INDEX i ON x (t)")
     assert await refusal(session, f"{wide()} ORDER BY k") == "53400"
+
+
+async def test_a_sort_in_memory_is_made_of_short_runs_between_which_it_can_be_ended(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    session = await short_of_memory(tmp_path, sort_bytes=64 * MIB, bytes_max=0)
+    query = f"{wide(20_000)} ORDER BY k"  # 17 MiB
+    execution = await session.execute(await session.prepare(query, ()), (), is_last=True)
+    assert [row[0] for row in await execution.fetch(20_001)] == list(range(20_000))
+    written = []
+
+    def cancel(file: SpillFile, payload: bytes, offset: int) -> None:
+        written.append(len(payload))
+        if not offset:
+            trio.from_thread.run_sync(session.cancel)
+
+    monkeypatch.setattr("query.spill.connections._File.xWrite", cancel)
+    monkeypatch.setattr(Turns, "gives", lambda *_: False)  # it is in a thread, however quick the machine is
+    assert await refusal(session, query) == "57014"
+    assert sum(written) < 5 * MIB
 
 
 async def test_a_sort_that_spills_can_be_cancelled(tmp_path: Path) -> None:

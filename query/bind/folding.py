@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import fields, is_dataclass
+from collections.abc import Iterable
+from dataclasses import fields, is_dataclass, replace
 from typing import Any
 
 from query.bind.blanks import misses_blanks, padded
@@ -11,7 +12,8 @@ from query.bound import Apply, Bound, Choice, Constant, Failing, FirstKnown, Log
 from query.errors import SqlError
 from query.functions.all import find
 from query.functions.library import Inline, Scalar
-from query.types import BOOL, TEXT, Value
+from query.resolution.types import type_of
+from query.types import BOOL, DATE, INTERVAL, TEXT, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, Value
 from query.values.codecs import codec_of
 
 SIZE_MAX = 10_000
@@ -22,25 +24,23 @@ STABLE = frozenset(
         *(f"{name}_to_char" for name in ("int4", "int8", "float4", "float8", "numeric", "timestamp", "interval")),
         *("to_date", "numeric_to_number", "make_timestamptz_at_timezone", "timestamptz_trunc_zone"),
         *("pg_convert_to", "pg_convert_from", "textsend", "varcharsend", "namesend"),
+        *(f"jsonb_path_{name}_tz" for name in ("exists", "match", "query_array", "query_first")),
     )
 )
 """PostgreSQL's planner does not call these: their errors, and those of what is made of them, wait for a row."""
+
+STABLE_OUTPUT = frozenset((DATE, TIMESTAMP, TIMESTAMPTZ, INTERVAL))
+STABLE_INPUT = STABLE_OUTPUT | {TIME, TIMETZ}
+"""The same of casts from these types to text, and from text to these; and of those of arrays."""
 
 
 def folded(value: Bound, context: Context) -> Bound:
     """The constant that this is, or the value itself."""
     match value:
         case Relabel(operand=Constant() as operand):
-            return Constant(value.type, operand.value, value.typmod)
+            return made_of(Constant(value.type, operand.value, value.typmod), (operand,), context)
         case Reread(operand=Constant() as operand):
-            if operand.value is None:
-                return Constant(value.type, None, value.typmod)
-            try:
-                text = codec_of(operand.type).write_text(operand.value, operand.typmod, context.settings)
-                return Constant(value.type, codec_of(value.type).read_text(text, value.typmod, context.settings))
-            except SqlError as error:
-                context.has_failing = True
-                return Failing(value.type, value, error)
+            return _reread(value, operand, context)
         case Apply(function="substring(text,text,text)", arguments=(Constant(value=None), *_)):
             return applied(value, context)
         case Apply(function="substring(text,text,text)"):  # as PostgreSQL has it: a wrong pattern fails beside NULL
@@ -55,6 +55,26 @@ def folded(value: Bound, context: Context) -> Bound:
     return value
 
 
+def _reread(value: Reread, operand: Constant, context: Context) -> Bound:
+    if operand.value is None:
+        return made_of(Constant(value.type, None, value.typmod), (operand,), context)
+    has_array = type_of(operand.type).element or type_of(value.type).element
+    is_stable = (
+        id(operand) in context.stable or operand.type in STABLE_OUTPUT or value.type in STABLE_INPUT or has_array
+    )
+    try:
+        text = codec_of(operand.type).write_text(operand.value, operand.typmod, context.settings)
+        found = Constant(value.type, codec_of(value.type).read_text(text, value.typmod, context.settings))
+    except SqlError as error:
+        if is_stable:
+            return value
+        context.has_failing = True
+        return Failing(value.type, value, error)
+    if is_stable:
+        context.stable[id(found)] = found
+    return found
+
+
 def applied(value: Apply, context: Context) -> Bound:
     """The constant that a call gives, or the call itself."""
     constants = [argument for argument in value.arguments if isinstance(argument, Constant)]
@@ -63,7 +83,7 @@ def applied(value: Apply, context: Context) -> Bound:
     found = find(value.function)
     if not isinstance(found, Inline | Scalar):
         return value
-    if any(constant.value is None for constant in constants) and _is_strict(found):
+    if any(constant.value is None for constant in constants) and is_strict(found):
         if context.has_failing and failure_of(value.arguments):
             return value
         if all(id(constant) in context.stable for constant in constants if constant.value is None):
@@ -72,7 +92,7 @@ def applied(value: Apply, context: Context) -> Bound:
     if len(constants) < len(value.arguments):
         return value
     if isinstance(found, Inline) and found.text == "{0}":
-        return Constant(value.type, constants[0].value, value.typmod)
+        return result_of(value, constants[0].value, context)
     scalar = found.in_python if isinstance(found, Inline) else found
     if scalar is None or scalar.momentary or not scalar.constant:
         return value
@@ -99,11 +119,19 @@ def result_of(call: Apply, result: Value, context: Context) -> Constant:
     return found
 
 
+def made_of(result: Constant, parts: Iterable[Bound], context: Context) -> Constant:
+    """The same value, which is stable if one of the parts is that it comes from."""
+    if any(id(part) in context.stable for part in parts):
+        result = replace(result)  # it may stand elsewhere, too
+        context.stable[id(result)] = result
+    return result
+
+
 def _is_stable(call: Apply, context: Context) -> bool:
     return call.function in STABLE or any(id(argument) in context.stable for argument in call.arguments)
 
 
-def _is_strict(found: Inline | Scalar) -> bool:
+def is_strict(found: Inline | Scalar) -> bool:
     """Whether it is NULL as soon as an argument is."""
     if isinstance(found, Scalar):
         return found.strict

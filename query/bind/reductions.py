@@ -6,7 +6,7 @@ What is left out is never computed, and cannot fail. Source: PostgreSQL 15, `eva
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -14,7 +14,7 @@ from typing import Any
 import msgpack
 
 from query.bind.context import Context
-from query.bind.folding import applied, failure_of, folded, result_of
+from query.bind.folding import applied, failure_of, folded, made_of, result_of
 from query.bound import (
     Among,
     Apply,
@@ -32,10 +32,11 @@ from query.bound import (
     Relabel,
     Reread,
 )
+from query.bound_parts import all_parts
 from query.functions.all import find
 from query.functions.library import COMPARISONS, Inline
 from query.store.numerics import SCALE_SIGNS, key_of
-from query.types import BOOL, DATE, INT2, INT4, INT8, NUMERIC, TEXT
+from query.types import BOOL, DATE, INT2, INT4, INT8, INTERVAL, NUMERIC, TEXT
 
 _SIGNS = {"=": "eq", "<>": "ne", "<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
 
@@ -88,6 +89,37 @@ COMMUTED = {
 
 def reduced(value: Bound, context: Context) -> Bound:
     """The same, or what is simpler; its parts are reduced already."""
+    found = _reduced(value, context)
+    if context.stable and isinstance(found, Constant) and not isinstance(value, Apply):
+        return made_of(found, _deciding(value, found, context), context)
+    return found
+
+
+def _deciding(value: Bound, result: Constant, context: Context) -> Iterator[Bound]:
+    """The parts that had to be known for it to come to this constant."""
+    match value:
+        case Choice():
+            for condition, then in value.branches:
+                yield condition
+                if _values([condition]) == [1]:
+                    yield then
+                    return
+            if value.default is not None:
+                yield value.default
+        case FirstKnown():
+            for item in value.items:
+                yield item
+                if _values([item]) != [None]:
+                    return
+        case Logic("and" | "or") if result.value == (value.operator == "or"):
+            enough = [operand for operand in value.operands if operand == result]
+            if all(id(operand) in context.stable for operand in enough):
+                yield from enough
+        case _:
+            yield from all_parts(value)
+
+
+def _reduced(value: Bound, context: Context) -> Bound:
     match value:
         case Apply():
             return _call(value, context)
@@ -124,6 +156,8 @@ def _instead(value: Bound, part: Bound) -> Bound:
 def _call(value: Apply, context: Context) -> Bound:
     if value.function in COMMUTED:
         value = replace(value, function=COMMUTED[value.function], arguments=value.arguments[::-1])
+    if value.function.startswith("overlaps(") and not failure_of(value):
+        value = replace(value, arguments=(*_span(*value.arguments[:2]), *_span(*value.arguments[2:])))
     if known := _values(value.arguments):
         does = find(value.function)
         native = NATIVE.get(does.text) if isinstance(does, Inline) and does.in_python is None else None
@@ -135,6 +169,11 @@ def _call(value: Apply, context: Context) -> Bound:
             if digits < 0 or digits == PRECISION_MAX:
                 return _instead(value, moment)
     return applied(value, context)
+
+
+def _span(start: Bound, end: Bound) -> tuple[Bound, Bound]:
+    """Of OVERLAPS. PostgreSQL writes `start + length` for its end, so a length beside NULL is never computed."""
+    return start, Constant(INTERVAL, None) if end.type == INTERVAL and _values([start]) == [None] else end
 
 
 def _logic(value: Logic, context: Context) -> Bound:

@@ -22,6 +22,7 @@ from query.emit.functions import Functions
 from query.emit.guards import guarded, may_fail
 from query.emit.literals import literal
 from query.emit.queries import Emitter
+from query.emit.semi_joins import with_lazy_keys
 from query.functions.library import Scalar
 from query.store.columns import compared
 from query.store.numerics import key_of, scale_of, scaled
@@ -94,7 +95,7 @@ class ChangeEmitter(Emitter):
         whole, wanted = guarded(change.rows, change.where)
         rows = "" if whole is None else f" FROM {self._source(whole)}"
         self._others = _sources_of(change.rows) - {change.source}
-        where = "" if wanted is None else f" WHERE {self.condition(wanted)}"
+        where = "" if wanted is None else f" WHERE {self.condition(with_lazy_keys(wanted))}"
         self._stored[change.source] = table
         if change.kind == "delete":
             listed = [f"r{change.source}._id", f"r{change.source}._stamp", *_own_columns(live, change.source)]

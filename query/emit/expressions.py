@@ -34,7 +34,7 @@ from query.bound import (
     Sorting,
     Windowed,
 )
-from query.bound_parts import all_parts
+from query.bound_parts import all_parts, within
 from query.catalog import Catalog
 from query.definitions import Column, Table
 from query.emit import columns, late_errors
@@ -215,7 +215,7 @@ class Expressions:
             chosen = Scalar(partial(_extreme_of, value.type, value.greatest), strict=False)
             return self.named(f"extreme {value.type} {value.greatest}", chosen, *items)
         is_short = len(items) == 2 and all(map(self._is_plain, value.items))
-        if is_short or any(map(_has_to_stay, all_parts(value))):
+        if is_short or (key == "v" and _is_small(value)) or any(map(_has_to_stay, all_parts(value))):
             return self._extreme_in_place(value, items)
         rows = " UNION ALL ".join(f"SELECT {item} AS v" for item in items)
         direction = " DESC" if value.greatest else ""
@@ -373,6 +373,11 @@ def stored_name(column: int) -> str:
 def _extreme_of(type_: int, greatest: bool, *values: types.Value) -> types.Value:
     known = [value for value in values if value is not None]
     return (max if greatest else min)(known, key=key_of(type_), default=None)
+
+
+def _is_small(value: Extreme) -> bool:
+    """Whether its items may be written several times: SQLite would put a query off behind what it is to guard."""
+    return len(value.items) <= 3 and not within(value.items, Extreme) and not within(value.items, BoundQuery)
 
 
 def _has_to_stay(part: Bound) -> bool:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from query.bind.folding import is_strict
 from query.bound import (
     Aggregated,
     Among,
@@ -36,15 +37,13 @@ from query.bound import (
 from query.bound_parts import all_parts, rewritten, within
 from query.emit.lifted import sources_of
 from query.functions.all import find
-from query.functions.library import Inline
+from query.functions.library import Inline, Scalar
 from query.types import BOOL
 from query.values.array_form import unpack
 from query.volatile import is_volatile
 
 OF_ANOTHER_ROW = ("window_lag", "window_lead", "window_first_value", "window_last_value", "window_nth_value")
 """How the names of those functions begin whose first argument is computed for one row of the window."""
-
-COMPARISONS = frozenset(f"({{0}} {sign} {{1}})" for sign in ("=", "<>", "<", "<=", ">", ">="))
 
 HASHED_COST, QUERY_COST = 2, 1000
 
@@ -131,16 +130,16 @@ def _needed_by(where: Bound) -> set[int]:
 
 
 def _null_without(value: Bound) -> set[int]:
-    """Relations without a row of which it is NULL, as far as SQLite's own comparisons tell."""
+    """Relations without a row of which it is NULL, as far as strict functions tell."""
     match value:
         case ColumnOf():
             return {value.source}
-        case Relabel() | Among():
+        case Relabel() | Reread() | Among():
             return _null_without(value.operand)
         case Logic():
             return set.intersection(*map(_null_without, value.operands))
-        case Apply() if isinstance(does := find(value.function), Inline) and does.text in COMPARISONS:
-            return set.union(*map(_null_without, value.arguments))
+        case Apply() if isinstance(does := find(value.function), Inline | Scalar) and is_strict(does):
+            return set[int]().union(*map(_null_without, value.arguments))
     return set()
 
 

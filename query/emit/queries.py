@@ -48,6 +48,7 @@ from query.emit.lifted import (
 )
 from query.emit.literals import literal
 from query.emit.rows_beside import RowsBeside
+from query.emit.semi_joins import with_lazy_keys
 from query.errors import SqlError, unsupported
 from query.functions.library import Scalar
 from query.plain_queries import pulled_up
@@ -206,7 +207,7 @@ class Emitter(RowsBeside):
             whole = body.rows if whole is None else Joined("cross", whole, body.rows, None)
         source = "" if whole is None else f" FROM {self._source(whole)}"
         targets = [f"{self.text(target)} AS c{place}" for place, target in enumerate(body.targets, 1)]
-        where = "" if wanted is None else f" WHERE {self.condition(wanted)}"
+        where = "" if wanted is None else f" WHERE {self.condition(with_lazy_keys(wanted))}"
         keys = [self.key(value) for value in body.group if not _is_constant(value)]
         group = f" GROUP BY {', '.join(keys) or 'NULL'}" if body.group else ""  # a number would be a column's
         having = "" if body.having is None else f" HAVING {self.condition(body.having)}"

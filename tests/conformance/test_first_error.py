@@ -58,6 +58,35 @@ select 1 from t where v::int > 0 having true
 select 1 from t where id > 1 having count(*) = 2
 select substring(null::text, 'a', '12') from t
 select id from t where 1 not in (2, v::int, null)
+select regexp_replace('a', c, c, c) from (select least(to_char(interval '1h', 'a'), 'B') c, id from t) q where id > 9
+select 1 / length(least(to_char(1, ''), 'a')) from t
+select 1 / length(to_char(1, '')::varchar) from t where id > 9
+select 1 / to_char(0, '9')::int::int8 from t where id > 9
+select to_char(0, '"x"')::int from t where id > 9
+select 'x'::text::date, 'x'::text::time, 'x'::text::int[], interval '1h'::text::int from t where id > 9
+select 'x'::text::date from t
+select 1 / (cardinality(array[to_char(0, '9')]) - 1) from t where id > 9
+select 1 / case when to_char(0, '9') is null then 1 else 0 end from t where id > 9
+select 1 / case when to_char(0, '9') in ('a', 'b') or false then 1 else 0 end from t where id > 9
+select 1 / case when to_char(0, '9') = 'a' and false then 1 else 0 end from t where id > 9
+select 1 / case when true then 0 else length(to_char(0, '9')) end from t where id > 9
+select 1 / coalesce(0, length(to_char(0, '9'))) from t where id > 9
+select 1 / coalesce(nullif(length(to_char(0, '9')), 2), 0) from t where id > 9
+select id from t where (k, v::int) in (select k, id from t)
+select id from t where (v::int, k) in (select id, k from t)
+select id from t where (v::int, 7) in (select id, k from t)
+select id from t where (v::int, 1) in (select id, k from t)
+select id from t where (id + 1, 1) in (select id, k from t)
+select id from t where (id + 1.0, 1.0) in (select id, k from t)
+select id from t where (k, id + 9) not in (select k, id from t)
+select id from t where v::int in (select id from t where id > 9)
+select id from t a where (id + 0, 1) in (select id, k from t where id = a.id)
+select a.id, q.id from t a, lateral (select id from t where (id + a.id, 1) in (select id, k from t) limit 5) q
+select a.id from t a left join t b on a.id = b.k where a.v::numeric >= b.id
+select a.id from t a full join t b on a.id = b.k where a.v::int + b.id > 0
+select a.id from t a left join t b on a.id = b.k where concat(b.v, a.id + 1) <> ''
+select id from t where least(coalesce(k, 0), id) > 0 and v::int > 0
+select (null::time, (v || 'x')::interval) overlaps (time '10:00', interval '1h') from t
 """.strip().splitlines()
 
 

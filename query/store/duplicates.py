@@ -65,7 +65,8 @@ class Duplicates:
     def watch(self, table: int, name: str) -> None:
         """This stored index has become whole: watch it, if it was made ahead."""
         for index in self._catalog.indexes(table):
-            if name == f"i{index.oid}" and re.search(rf"_{BUILDING}\d*$", index.name):
+            is_on_columns = all(part.column for part in index.parts)  # else it is a client's own, with such a name
+            if name == f"i{index.oid}" and is_on_columns and re.search(rf"_{BUILDING}\d*$", index.name):
                 self._watches[name] = _Watch(index, of_index(self._catalog.table(table), index))
                 self._hook()
 

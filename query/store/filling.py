@@ -54,6 +54,8 @@ UNFILLED = f"% {_ALL}"
 
 _ADDED = re.compile(rf" (?:WHERE|AND) (?:iif\(_id BETWEEN (\d+) AND (\d+), -1, 1\) \* )?{_ALL}$")
 
+_STRING = re.compile("'[^']*'")
+
 _UNFILLED = f"SELECT name, tbl_name FROM sqlite_schema WHERE type = 'index' AND sql LIKE '{UNFILLED}' ORDER BY name"
 
 
@@ -100,10 +102,10 @@ class Filling:
         """Make an index without rows, within a batch; `statement` is the one that would make it at once."""
         run = self._state.run
         place = f" ON t{table.oid} "
-        assert statement.count(place) == 1, "it is an index of that table"
+        assert place in statement, "it is an index of that table"
         run("PRAGMA writable_schema = ON")
         run(create_like("moulded", table))
-        run(statement.replace(place, " ON moulded "))
+        run(statement.replace(place, " ON moulded ", 1))
         has_expressions = self._state.row("SELECT 1 FROM pragma_index_xinfo(?) WHERE cid = -2", (name,)) is not None
         gap = (0, self._last_row(table.oid)) if has_expressions else None
         edit_schema(self._state, name, tbl_name=f"t{table.oid}", sql=_lacking(statement, gap))
@@ -148,15 +150,16 @@ class Filling:
 
     @contextmanager
     def wide(self) -> Iterator[None]:
-        """While rows are given to indexes, more pages are kept."""
+        """While rows are given to indexes, more pages are kept; and beyond that, if it is left during a batch."""
         connection = self._state.connection
         connection.pragma("cache_size", -(CACHE_BYTES // 1024))
         try:
             yield
         finally:
-            with suppress(apsw.ConnectionClosedError):  # the file was closed meanwhile
-                connection.pragma("cache_size", -(sealed_sqlite.CACHE_BYTES // 1024))
-                connection.execute("PRAGMA shrink_memory")
+            if not self._state.is_changing:  # else the thread of a COMMIT may have the connection
+                with suppress(apsw.ConnectionClosedError):  # the file was closed meanwhile
+                    connection.pragma("cache_size", -(sealed_sqlite.CACHE_BYTES // 1024))
+                    connection.execute("PRAGMA shrink_memory")
 
     def sort(self, index: Unfilled, after: int) -> Callable[[], Sequence[int]]:
         """What finds, in a thread, the numbers of the next rows in the index's order; none: there are no more.
@@ -210,7 +213,8 @@ def whole(statement: str) -> str:
 
 def _lacking(statement: str, gap: tuple[int, int] | None) -> str:
     sign = f"iif(_id BETWEEN {gap[0]} AND {gap[1]}, -1, 1) * " if gap else ""
-    return f"{statement} {'AND' if ' WHERE ' in statement else 'WHERE'} {sign}{_ALL}"
+    is_partial = " WHERE " in _STRING.sub("", statement)
+    return f"{statement} {'AND' if is_partial else 'WHERE'} {sign}{_ALL}"
 
 
 def _gap_of(statement: str) -> tuple[int, int] | None:

@@ -92,6 +92,7 @@ class Upkeep:
                 await self._do(partial(unwatched, partial(filling.narrow_gap, index, ROWS_AT_ONCE)))
             while not index.has_gap and await may_go_on():
                 if not (rows := await trio.to_thread.run_sync(filling.sort(index, after))):
+                    await self._wait_turn()  # a long entry may have begun meanwhile
                     break
                 after = max(rows)
                 for start in range(0, len(rows), ROWS_AT_ONCE):

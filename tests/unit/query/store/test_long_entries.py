@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -132,6 +133,13 @@ def test_its_commit_does_not_hold_the_loop_and_counts_once(script: Script, meanw
         part.restore(before)
     assert run(script, entry) == (Done(""), 0)
     assert (part.applied, part.is_ahead(50), len(script.rows(NUMBERS))) == (50, False, MANY)
+
+
+def test_filling_that_is_broken_off_leaves_the_connection_to_its_commit(script: Script) -> None:
+    entry = SQL.encode(Commit((), (script.insert(NUMBERS, *((number,) for number in range(MANY))),)))
+    with ExitStack() as last, script.store.part.reading() as tables, tables.filling.wide():
+        last.callback(until_its_commit(script, entry).set)
+    assert run(script, entry) == (Done(""), 0)
 
 
 def test_one_whose_commit_finds_no_room_is_begun_anew(script: Script) -> None:

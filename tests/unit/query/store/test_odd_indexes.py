@@ -1,0 +1,42 @@
+"""No name and no constant in a client's index is taken for something that the store itself has written."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from query.sessions import Sessions
+from tests.unit.query.clients import say
+from tests.unit.query.store.script import Script
+from tests.unit.query.store.test_short_steps import keep, stored
+from tests.unit.query.store.test_upkeep import check_whole
+
+
+@pytest.mark.parametrize(
+    "index",
+    [
+        "ON t ((name || ' WHERE '))",
+        "ON t ((name || ''') WHERE ('))",
+        "ON t ((name || '''')) WHERE name <> ' WHERE '",
+        "ON t (name) WHERE name <> ' ON {stored} '",
+        "by_building ON t ((true))",
+        "by_building ON t (name, (7))",
+    ],
+)
+async def test_it_is_filled_as_any_other(tmp_path: Path, index: str) -> None:
+    script = Script(tmp_path)
+    stored(script).filling.large_rows = 10
+    session = await Sessions(script.store).begin("freecloud", "freecloud", {})
+    await say(session, "CREATE TABLE t (name text)")
+    await say(session, "INSERT INTO t SELECT generate_series(1, 20)")
+    ((table,),) = script.reader.execute("SELECT name FROM store.sqlite_schema WHERE name GLOB 't[0-9]*'")
+    await say(session, f"CREATE INDEX {index.format(stored=table)}")
+    unfilled = stored(script).filling.first()
+    assert unfilled is not None
+    await say(session, "UPDATE t SET name = 'new' WHERE name = '3'")
+    await keep(script)
+    check_whole(script, unfilled.name)
+    await session.close()
+    script.reader.close()
+    script.store.close()

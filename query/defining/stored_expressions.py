@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from query.bound import Bound, BoundQuery, ColumnOf
+from query.bound import Apply, Bound, BoundQuery, ColumnOf, Constant
+from query.bound_parts import all_parts
 from query.catalog import Catalog
 from query.definitions import Table
 from query.emit.expressions import Expressions
@@ -41,4 +42,14 @@ def _written(writer: IndexWriter, value: Bound, *, is_key: bool) -> str:
         text = writer.key(value) if is_key else writer.text(value)
     except SqlError:  # a function that this database has not: whoever asks for it is told so then
         return ""
-    return "" if writer.functions or "SELECT" in text else text
+    return "" if writer.functions or "SELECT" in text or any(map(_may_multiply, all_parts(value))) else text
+
+
+def _may_multiply(value: Bound) -> bool:
+    """A text that gets too long for SQLite would fail an entry only on the nodes whose index has that row by then."""
+    if not isinstance(value, Apply) or value.function != "replace_text":
+        return False
+    match value.arguments:
+        case _, Constant(value=str(old)), Constant(value=str(new)):
+            return len(new.encode()) > len(old.encode())
+    return True

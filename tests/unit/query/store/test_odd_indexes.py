@@ -1,4 +1,4 @@
-"""No name and no constant in a client's index is taken for something that the store itself has written."""
+"""Indexes with odd names, constants and expressions do the store no harm."""
 
 from __future__ import annotations
 
@@ -37,6 +37,21 @@ async def test_it_is_filled_as_any_other(tmp_path: Path, index: str) -> None:
     await say(session, "UPDATE t SET name = 'new' WHERE name = '3'")
     await keep(script)
     check_whole(script, unfilled.name)
+    await session.close()
+    script.reader.close()
+    script.store.close()
+
+
+@pytest.mark.parametrize(("new", "is_stored"), [("name", False), ("'aa'", False), ("'b'", True), ("''", True)])
+async def test_sqlite_gets_no_key_that_may_outgrow_its_longest_text(
+    tmp_path: Path, new: str, *, is_stored: bool
+) -> None:
+    script = Script(tmp_path)
+    session = await Sessions(script.store).begin("freecloud", "freecloud", {})
+    await say(session, "CREATE TABLE t (name text)")
+    await say(session, f"CREATE INDEX ON t (length(replace(name, 'a', {new})))")
+    found = script.reader.execute("SELECT 1 FROM store.sqlite_schema WHERE name GLOB 'i[0-9]*'").fetchall()
+    assert bool(found) == is_stored
     await session.close()
     script.reader.close()
     script.store.close()

@@ -5,11 +5,15 @@ One daemon holds a table of 500,000 rows. A client reads one row after the other
 what they asked for, guess passwords, or come by the thousand. Each has to be told what PostgreSQL would say. Then the
 same beside a client that inserts into a table of its own. A client that waits asks nothing meanwhile, so that a
 percentile hides a standstill: the longest wait is told, too.
+
+The daemon's loop counts as blocked for as long as an answer takes, less the time in which it is ready and has no
+processor: among equals of real-time priority a hostile client keeps one for up to 100 ms. The whole is told beside it.
 """
 
 from __future__ import annotations
 
 import http.client
+import os
 import re
 import socket
 import sys
@@ -51,11 +55,20 @@ Connection = psycopg.Connection[tuple[object, ...]]
 
 
 @dataclass(slots=True)
+class Answers:
+    """The daemon's, and the longest of them in seconds: all in all, and without its wait for a processor."""
+
+    count: int = 0
+    longest: float = 0.0
+    blocked: float = 0.0
+
+
+@dataclass(slots=True)
 class Seen:
     """How long others waited, in seconds."""
 
     statements: list[float] = field(default_factory=list)
-    daemon: list[float] = field(default_factory=list)
+    daemon: Answers = field(default_factory=Answers)
 
 
 def measure(run: Run) -> None:
@@ -86,7 +99,7 @@ def _fill(honest: Connection) -> None:
 
 
 def _measure_kind(run: Run, kind: str, honest: Connection, node: Daemon, url: str, by_tcp: str) -> None:
-    told, answers = Counter[str](), list[float]()
+    told, answers = Counter[str](), Answers()
     _take_peak_mib(node)
     for name, text in HONEST.items():
         spared, attacked = Seen(), Seen(daemon=answers)
@@ -99,8 +112,8 @@ def _measure_kind(run: Run, kind: str, honest: Connection, node: Daemon, url: st
         quiet_ms, harmed_ms = (1000 * percentile(seen.statements, 0.99) for seen in (spared, attacked))
         peer, target = Peer("without", quiet_ms), TIMES_MAX * quiet_ms
         run.figure(Figure(f"{kind}: p99 of others' {name}", harmed_ms, "ms", basis, target, peer))
-    memory_mib, longest_ms = _take_peak_mib(node), 1000 * max(answers)
-    run.figure(Figure(f"{kind}: the daemon's longest answer", longest_ms, "ms", f"of {len(answers)}", BLOCKED_MS_MAX))
+    memory_mib, basis = _take_peak_mib(node), f"of {answers.count} answers, the longest {1000 * answers.longest:.0f} ms"
+    run.figure(Figure(f"{kind}: the daemon's loop blocked", 1000 * answers.blocked, "ms", basis, BLOCKED_MS_MAX))
     run.figure(Figure(f"{kind}: memory of a process", memory_mib, "MiB", "the highest peak", MEMORY_MIB_MAX))
     wrong = sum(told[answer] for answer in told.keys() - ANSWERS[kind])
     if kind == "crowd":  # the last one of each is refused, and nobody else
@@ -123,7 +136,7 @@ def _look(honest: Connection, text: str, node: Daemon, is_over: Callable[[], boo
 
 
 @contextmanager
-def _asking(node: Daemon, took: list[float]) -> Iterator[None]:
+def _asking(node: Daemon, answers: Answers) -> Iterator[None]:
     over = threading.Event()
     connection = http.client.HTTPConnection("localhost")
     connection.sock = socket.socket(socket.AF_UNIX)
@@ -135,8 +148,13 @@ def _asking(node: Daemon, took: list[float]) -> Iterator[None]:
             raise NotMeasuredError("the daemon said nothing")
 
     def go_on() -> None:
-        while not over.wait(ASK_EVERY_S):
-            took.append(_took(ask))
+        with Path(f"/proc/{node.pid}/schedstat").open() as counts:
+            while not over.wait(ASK_EVERY_S):
+                before = _ready_s(counts.fileno())
+                took = _took(ask)
+                answers.count += 1
+                answers.longest = max(answers.longest, took)
+                answers.blocked = max(answers.blocked, took - (_ready_s(counts.fileno()) - before))
 
     thread = threading.Thread(target=go_on)
     thread.start()
@@ -146,6 +164,11 @@ def _asking(node: Daemon, took: list[float]) -> Iterator[None]:
         over.set()
         thread.join()
         connection.close()
+
+
+def _ready_s(schedstat: int) -> float:
+    """How long a thread has waited for a processor so far. Source: Linux, Documentation/scheduler/sched-stats.rst."""
+    return int(os.pread(schedstat, 100, 0).split()[1]) / 1e9
 
 
 def _took(act: Callable[[], object]) -> float:

@@ -14,7 +14,7 @@ from query.defining.draft import Draft
 from query.defining.expressions import bind, is_immutable, stored
 from query.defining.names import first_free, is_relation, joined
 from query.defining.planned import Fill, Verify
-from query.defining.stored_expressions import stored_key, stored_where
+from query.defining.stored_expressions import bounded, stored_key, stored_where
 from query.definitions import Column, Index, IndexPart, Table, View
 from query.errors import SqlError, unsupported
 from query.parse import tree
@@ -39,7 +39,7 @@ def create_index(draft: Draft, statement: CreateIndex) -> str:
     for name in statement.included:
         if find_column(table, name) is None:
             raise SqlError("42703", f'column "{name}" does not exist')
-    parts = tuple(_part(draft, table, key) for key in statement.keys)
+    parts = bounded(tuple(_part(draft, table, key) for key in statement.keys))
     where, stored = _where(draft, table, statement.where) if statement.where is not None else ("", "")
     if statement.unique and bool(where) != bool(stored):
         raise unsupported("a unique index where SQLite can't tell the rows", position=statement.at + 1)
@@ -123,7 +123,7 @@ def written_for(draft: Draft, table: Table, index: Index) -> Index:
     where = _where(draft, table, parse_expression(index.where))[1] if index.where else ""
     if index.unique and index.where and not where:
         raise unsupported("a unique index where SQLite can't tell the rows")
-    return replace(index, parts=parts, stored_where=where)
+    return replace(index, parts=bounded(parts), stored_where=where)
 
 
 def is_unique(draft: Draft, table: Table, index: Index) -> Verify:

@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+import re
+from dataclasses import replace
+
 from query.bound import Apply, Bound, BoundQuery, ColumnOf, Constant
 from query.bound_parts import all_parts
 from query.catalog import Catalog
-from query.definitions import Table
+from query.definitions import IndexPart, Table
 from query.emit.expressions import Expressions
 from query.errors import SqlError, unsupported
+
+JOINS_MAX = 16
+"""Of `||` in a key, or a condition. With 32 parts that makes 48 values of the longest, and SQLite takes 59."""
+
+_STRING = re.compile(r"\(*(?:'[^']*')+\)*")
 
 
 class IndexWriter(Expressions):
@@ -29,12 +37,21 @@ class IndexWriter(Expressions):
 
 def stored_key(catalog: Catalog, table: Table, value: Bound) -> str:
     """What the index is ordered by; "": SQLite can't have it."""
-    return _written(IndexWriter(catalog, table), value, is_key=True)
+    text = _written(IndexWriter(catalog, table), value, is_key=True)
+    return f"+{text}" if _STRING.fullmatch(text) else text  # by itself SQLite takes it for the name of a column
+
+
+def bounded(parts: tuple[IndexPart, ...]) -> tuple[IndexPart, ...]:
+    """The same, but nothing for SQLite if together they may get too long for it: see `_may_multiply`."""
+    if sum(part.stored.count("||") for part in parts) <= JOINS_MAX:
+        return parts
+    return tuple(replace(part, stored="") for part in parts)
 
 
 def stored_where(catalog: Catalog, table: Table, value: Bound) -> str:
     """Which rows are in it; "": SQLite can't tell."""
-    return _written(IndexWriter(catalog, table), value, is_key=False)
+    text = _written(IndexWriter(catalog, table), value, is_key=False)
+    return text if text.count("||") <= JOINS_MAX else ""
 
 
 def _written(writer: IndexWriter, value: Bound, *, is_key: bool) -> str:

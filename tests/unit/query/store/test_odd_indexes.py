@@ -20,6 +20,7 @@ from tests.unit.query.store.test_upkeep import check_whole
         "ON t ((name || ''') WHERE ('))",
         "ON t ((name || '''')) WHERE name <> ' WHERE '",
         "ON t (name) WHERE name <> ' ON {stored} '",
+        "ON t (('c1'::text), ('it''s'::text))",
         "by_building ON t ((true))",
         "by_building ON t (name, (7))",
     ],
@@ -42,14 +43,23 @@ async def test_it_is_filled_as_any_other(tmp_path: Path, index: str) -> None:
     script.store.close()
 
 
-@pytest.mark.parametrize(("new", "is_stored"), [("name", False), ("'aa'", False), ("'b'", True), ("''", True)])
+@pytest.mark.parametrize(
+    ("keys", "is_stored"),
+    [
+        *((f"(length(replace(name, 'a', {new})))", len(new) < 4) for new in ("name", "'aa'", "'b'", "''")),
+        (f"((name{' || name' * 16}))", True),
+        (f"((name{' || name' * 17}))", False),
+        (f"(name{', (name || name)' * 17})", False),
+        (f"(name) WHERE name{' || name' * 17} <> ''", False),
+    ],
+)
 async def test_sqlite_gets_no_key_that_may_outgrow_its_longest_text(
-    tmp_path: Path, new: str, *, is_stored: bool
+    tmp_path: Path, keys: str, *, is_stored: bool
 ) -> None:
     script = Script(tmp_path)
     session = await Sessions(script.store).begin("freecloud", "freecloud", {})
     await say(session, "CREATE TABLE t (name text)")
-    await say(session, f"CREATE INDEX ON t (length(replace(name, 'a', {new})))")
+    await say(session, f"CREATE INDEX ON t {keys}")
     found = script.reader.execute("SELECT 1 FROM store.sqlite_schema WHERE name GLOB 'i[0-9]*'").fetchall()
     assert bool(found) == is_stored
     await session.close()

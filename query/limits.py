@@ -31,6 +31,8 @@ class Limit(Enum):
     TEXT = "limit.sql-text", "give the values as arrays, or by COPY"
     DEPTH = "limit.sql-depth", "nest less, and have fewer terms in one expression or UNION"
     PARAMETERS = "limit.sql-parameters", "give the values as arrays, or by COPY"
+    ROW = "limit.sql-row", "keep large values as files (freecloud storage), or in several rows"
+    DEFINITIONS = "limit.sql-definitions", "write shorter definitions, and fewer in one transaction"
     STAGED = "limit.sql-staged", "change fewer rows in one transaction"
 
     def __init__(self, code: str, advice: str) -> None:

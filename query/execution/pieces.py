@@ -9,11 +9,16 @@ import msgpack
 
 from mesh.dataclass import dataclass
 from mesh.versioned import SMALL_BYTES
-from query.store.entries import TableChanges
+from query.errors import SqlError
+from query.limits import Limit
+from query.store.entries import ROW_BYTES_MAX, TableChanges
 from query.types import Value
 
 PIECE_BYTES = 512 * 1024
-"""Half of what an entry may have; a row is no larger than the rest."""
+"""Half of what an entry may have. A larger row is a piece by itself."""
+
+PART_BYTES = 64
+"""What one table's part of a piece counts for without its rows and columns: so they are no more than a list holds."""
 
 FEW_ROWS = 100
 """Are mostly small enough without a look."""
@@ -37,7 +42,7 @@ class ChangedRows:
 
 
 def in_pieces(changes: Iterable[ChangedRows]) -> Iterator[tuple[TableChanges, ...]]:
-    """All of it, each piece small enough for an entry. The last one belongs into the commit."""
+    """All of it, each piece small enough for an entry, or of one row. Raises as `check_row`."""
     changes = tuple(changes)
     if (whole := in_one(changes, PIECE_BYTES)) is not None:
         yield whole
@@ -45,7 +50,8 @@ def in_pieces(changes: Iterable[ChangedRows]) -> Iterator[tuple[TableChanges, ..
     piece: list[TableChanges] = []
     size = 0
     for each in changes:
-        for part, part_size in _parts(each):
+        for part, rows_size in _parts(each):
+            part_size = rows_size + PART_BYTES + 3 * len(part.columns)
             if size + part_size > PIECE_BYTES and piece:
                 yield tuple(piece)
                 piece, size = [], 0
@@ -54,12 +60,18 @@ def in_pieces(changes: Iterable[ChangedRows]) -> Iterator[tuple[TableChanges, ..
     yield tuple(piece)
 
 
+def check_row(size: int) -> None:
+    """Raises SqlError (54000) if no row may have so many bytes."""
+    if size > ROW_BYTES_MAX:
+        raise SqlError("54000", f"row is too big: size {size}, maximum size {ROW_BYTES_MAX}", hint=Limit.ROW.hint)
+
+
 def in_one(changes: Sequence[ChangedRows], bytes_max: int) -> tuple[TableChanges, ...] | None:
     """All of it in one piece; None: it is too large, or there are more rows than are written in a moment."""
     found, left, size = [], FEW_ROWS, 0
     pack = msgpack.Packer(buf_size=SMALL_BYTES).pack
     for each in changes:
-        left -= len(each.inserted) + len(each.updated) + len(each.deleted)
+        left -= len(each.inserted) + len(each.updated) + len(each.deleted) or 1
         if left < 0:
             return None
         inserted = pack(each.inserted) if each.inserted else b""
@@ -105,6 +117,7 @@ def _packed(rows: Sequence[Row]) -> Iterator[bytes]:
         part = rows[place : place + count]
         packed: bytes = msgpack.packb(part)
         if len(packed) <= PIECE_BYTES or len(part) == 1:
+            check_row(len(packed))
             yield packed
             place += len(part)
         count = _fitting(part, packed)

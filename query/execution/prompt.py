@@ -21,6 +21,7 @@ from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Outcome
+from query.execution.heavy_rows import are_light
 from query.execution.locked_rows import RowTaken
 from query.execution.locks import Keys, RowsTaken
 from query.execution.moving import MovedRow, Terms
@@ -135,6 +136,8 @@ class PromptTransaction(Transaction):
         tables = in_one(changes, SMALL_BYTES)
         if not tables:
             return None if tables is None else False
+        if not are_light(self.tools.short_reads, self.stored, changes):
+            return None
         reads = self._tables_read() if is_newest else (*self._tables_read(), TableRead(CATALOG, self.stored.version))
         entry = SQL.encode(Commit((), tables, reads))
         deadline = trio.current_time() + COMMIT_S

@@ -9,6 +9,8 @@ from itertools import count
 
 import trio
 
+from mesh.errors import ProtocolError
+from mesh.versioned import Codec
 from query.access import Access, harmless
 from query.catalog import Catalog
 from query.definitions import CATALOG, Table
@@ -16,38 +18,94 @@ from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changing import Outcome
 from query.execution.clashes import Defined, refuse_clashes
-from query.execution.pieces import ChangedRows, in_pieces
+from query.execution.heavy_rows import in_steps
+from query.execution.pieces import PIECE_BYTES, ChangedRows, in_pieces
 from query.execution.tools import Tools
+from query.limits import Limit
 from query.store import entries
-from query.store.entries import SQL, Commit, ObjectChange, Stage, TableRead
+from query.store.entries import JOINED, SQL, Commit, Fragment, ObjectChange, Stage, TableChanges, TableRead
 
 COMMIT_S = 30.0
 """For an entry to be agreed on."""
+
+ENTRY_BYTES = 1023 * 1024
+"""What the ledger takes, less what it puts around it."""
 
 TRIES_MAX = 100
 """Of definitions, while others are committed between the look at the catalog and their own entry."""
 
 
-async def propose(access: Access, entry: Commit, rows: Sequence[ChangedRows]) -> None:
-    """Have the entry agreed on with all of its rows; what does not fit goes before it."""
-    pieces = in_pieces(rows)
-    last, name, number = next(pieces), b"", 0
+async def propose(tools: Tools, entry: Commit, rows: Sequence[ChangedRows], stored: Catalog) -> None:
+    """Have the entry agreed on with all of its rows, which were read by this catalog; what does not fit goes before."""
+    steps = await in_steps(tools.short_reads, stored, rows)
+    staged = _Staged(tools.access)
+    if (entry.objects or entry.reads) and not _fits(entry):
+        await staged.add_whole(_readable(JOINED, entry, "the definitions of this transaction are too many"))
+        entry = Commit((), ())
+    pieces = in_pieces(steps)
+    last = next(pieces)
     for piece in pieces:
-        name = name or secrets.token_bytes(16)
-        stage = SQL.encode(Stage(name, number, last))
+        await staged.add(last)
+        last = piece
+    payload = SQL.encode(Commit(entry.objects, last, entry.reads, staged.name, entry.sequences))
+    if len(payload) > ENTRY_BYTES or len(steps) > len(rows):  # only what has pieces is sure to be applied in steps
+        await staged.add(last)
+        payload = SQL.encode(replace(entry, staged=staged.name))
+    takes_long = bool(staged.name or entry.objects)
+    await tools.access.propose(payload, deadline=trio.current_time() + COMMIT_S, takes_long=takes_long)
+
+
+class _Staged:
+    """The pieces that go before one commit; without any it has no name."""
+
+    def __init__(self, access: Access) -> None:
+        self._access = access
+        self._count = 0
+        self.name = b""
+
+    async def add(self, tables: tuple[TableChanges, ...]) -> None:
+        payload = SQL.encode(Stage(self._named(), self._count, tables))
+        await (
+            self._send(payload) if len(payload) <= ENTRY_BYTES else self.add_whole(JOINED.encode(Commit((), tables)))
+        )
+
+    async def add_whole(self, joined: bytes) -> None:
+        for start in range(0, len(joined), PIECE_BYTES):
+            end = start + PIECE_BYTES
+            await self._send(SQL.encode(Fragment(self._named(), self._count, joined[start:end], end >= len(joined))))
+
+    def _named(self) -> bytes:
+        self.name = self.name or secrets.token_bytes(16)
+        return self.name
+
+    async def _send(self, payload: bytes) -> None:
         with harmless("a large transaction could not be handed over"):
-            await access.propose(stage, deadline=trio.current_time() + COMMIT_S, takes_long=True)
-        last, number = piece, number + 1
-    payload = SQL.encode(Commit(entry.objects, last, entry.reads, name, entry.sequences))
-    takes_long = bool(name or entry.objects)
-    await access.propose(payload, deadline=trio.current_time() + COMMIT_S, takes_long=takes_long)
+            await self._access.propose(payload, deadline=trio.current_time() + COMMIT_S, takes_long=True)
+        self._count += 1
+
+
+def _fits(entry: Commit) -> bool:
+    return max(len(entry.objects), len(entry.reads)) <= SQL.limits.items_max and len(SQL.encode(entry)) <= ENTRY_BYTES
+
+
+def _readable(codec: Codec, message: object, what: str) -> bytes:
+    """Its bytes; 54000 with these words if no node would read them."""
+    written = codec.encode(message)
+    try:
+        codec.decode(written)
+    except ProtocolError as error:
+        raise SqlError("54000", what, hint=Limit.DEFINITIONS.hint) from error
+    return written
 
 
 async def propose_defined(
     tools: Tools, entry: Commit, rows: Sequence[ChangedRows], defined: Defined, stored: Catalog
 ) -> None:
     """`propose`, with definitions that were made over this catalog; see `execution.clashes`."""
-    written = {oid: b"" if now is None else CATALOG.encode(now) for oid, now in defined.items()}
+    written = {
+        oid: b"" if now is None else _readable(CATALOG, now, f'the definition of "{now.name}" is too long')
+        for oid, now in defined.items()
+    }
     for attempt in count(1):
         newest = tools.short_reads.newest_catalog()
         refuse_clashes(defined, stored, newest)
@@ -55,7 +113,7 @@ async def propose_defined(
         objects = tuple(change for change in changes if change.before or change.definition)
         reads = (*entry.reads, TableRead(entries.CATALOG, newest.version))
         try:
-            return await propose(tools.access, replace(entry, objects=objects, reads=reads), rows)
+            return await propose(tools, replace(entry, objects=objects, reads=reads), rows, stored)
         except SqlError as error:
             if error.sqlstate != "40001" or attempt == TRIES_MAX:
                 raise

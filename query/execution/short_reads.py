@@ -179,6 +179,14 @@ class ShortReads:
         """The number of the row for which SQLite finds this to be true now; None: there is none."""
         return self._number(f"SELECT _id FROM t{table} WHERE {match}", key)
 
+    def numbers(self, text: str, inputs: Sequence[Value]) -> Sequence[Sequence[int]]:
+        """What a short query of ours finds now; nothing if its table is gone, or another one."""
+        self._ends = inf
+        try:
+            return list(self._connected().sqlite.execute(text, inputs))
+        except apsw.SQLError:
+            return ()
+
     def _number(self, text: str, inputs: Sequence[Value]) -> int | None:
         self._ends = inf
         try:

@@ -400,7 +400,7 @@ class Transaction:
                 entry = Commit((), (), self._tables_read(), b"", tuple(at for at in stands if defined.get(at.sequence)))
                 await propose_defined(self.tools, entry, rows, defined, self.stored)
             elif rows:
-                await propose(self.tools.access, Commit((), (), self._tables_read()), rows)
+                await propose(self.tools, Commit((), (), self._tables_read()), rows, self.stored)
             self.holder.has_committed = bool(defined or rows)
             self._keep_temporary()
         finally:

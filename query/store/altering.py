@@ -27,6 +27,7 @@ from query.store.references import ROWS_AT_ONCE, References
 from query.store.refusals import NotApplied
 from query.store.sequences import Sequences
 from query.store.unique_keys import UniqueKey, duplicated, of_index, of_key
+from query.store.weights import rows_of_a_step
 from query.types import Value
 
 
@@ -72,6 +73,7 @@ class Altering:
         for old, new in changes:
             if isinstance(old, Table | None) and isinstance(new, Table | None):
                 yield from self._change_table(old, new)
+                yield
             elif isinstance(old, Sequence | None) and isinstance(new, Sequence | None):
                 self._sequences.change(old, new)
         for old, new in changes:
@@ -107,6 +109,7 @@ class Altering:
                 self._filling.rename(self._spare.pop(place), index.name, index.statement)
             else:
                 self._make(index)
+            yield
         for name in self._spare.values():
             self._leaving.drop_index(name)
 
@@ -163,8 +166,9 @@ class Altering:
         run(create_like("altered", new))
         last: Value = FIRST
         while last is not None:
-            text = f"SELECT {listed} FROM {name} WHERE _id > ? ORDER BY _id LIMIT {ROWS_AT_ONCE}"
-            run(f"INSERT INTO altered ({listed}) {text}", (last,))
+            which = f"WHERE _id > {last!r} ORDER BY _id"
+            count = rows_of_a_step(self._state, name, ROWS_AT_ONCE, which)
+            run(f"INSERT INTO altered ({listed}) SELECT {listed} FROM {name} {which} LIMIT {count}")
             row = self._state.row("SELECT max(_id) FROM altered WHERE _id > ?", (last,))
             last = row[0] if row is not None else None
             yield

@@ -6,7 +6,7 @@ See decisions/certified-rows.md for why, and `query.definitions` for what the ca
 from __future__ import annotations
 
 from mesh.dataclass import dataclass
-from mesh.versioned import Codec
+from mesh.versioned import Codec, Limits
 
 PART = "sql"
 """The part's name in the ledger."""
@@ -20,6 +20,9 @@ TOGETHER_LEVEL = 8
 DEFINITIONS_LEVEL = 10
 """Before it, nobody can read a table's definition as it is written now."""
 
+FRAGMENTS_LEVEL = 11
+"""Before it, no row is larger than an entry."""
+
 BEHIND = "feature.behind"
 """The code of the error that says so."""
 
@@ -28,6 +31,12 @@ CATALOG = 0
 
 SQL = Codec()
 """Of entries: each is one message of the ledger."""
+
+ROW_BYTES_MAX = 16 * 1024 * 1024
+"""Each daemon has a row in its memory, some three times, and writes it in one turn of its loop."""
+
+JOINED = Codec(Limits(total_bytes_max=ROW_BYTES_MAX + 64 * 1024, bytes_max=ROW_BYTES_MAX, items_max=100_000))
+"""Of what is too large for an entry, and comes as `Fragment`s."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +78,7 @@ class SequenceAt:
     is_called: bool  # the next value is the one behind it
 
 
+@JOINED.message("sql.commit")
 @SQL.message("sql.commit")
 @dataclass(frozen=True, slots=True)
 class Commit:
@@ -89,6 +99,21 @@ class Stage:
     transaction: bytes  # 16 random bytes
     number: int  # 0, 1, 2 …
     tables: tuple[TableChanges, ...]
+
+
+@SQL.message("sql.fragment")
+@dataclass(frozen=True, slots=True)
+class Fragment:
+    """Some bytes of a piece that cannot be cut otherwise: one large row, or very many definitions.
+
+    Joined they are a `Commit`, as `JOINED` writes it. Its rows count as those of a `Stage`. If it has none, and is the
+    transaction's first piece, it says in the commit's stead what is defined and what was read.
+    """
+
+    transaction: bytes
+    number: int  # counted together with each `Stage`
+    data: bytes
+    is_last: bool  # of its piece
 
 
 @SQL.message("sql.together")
@@ -127,6 +152,8 @@ class SetSequence:
 
 def level_of(payload: bytes) -> int:
     """The feature level that an entry needs which goes alone."""
+    if payload.startswith(SQL.encode(Fragment(b"", 0, b"", is_last=True)).partition(b"\xc4")[0]):  # up to its fields
+        return FRAGMENTS_LEVEL
     head, no_objects, _ = SQL.encode(Commit((), ())).partition(b"\x90")  # msgpack's empty list; the rest may be large
     defines = payload.startswith(head) and not payload.startswith(head + no_objects)
     return DEFINITIONS_LEVEL if defines else FEATURE_LEVEL

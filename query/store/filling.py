@@ -35,6 +35,7 @@ from query.definitions import Table
 from query.store.catalog import Catalog
 from query.store.physical import create_like, order_of
 from query.store.schema_edits import edit_schema
+from query.store.weights import rows_of_a_step
 
 FIRST = -(2**63)
 
@@ -181,10 +182,11 @@ class Filling:
         return bool(gap and self._state.row(f"SELECT 1 FROM t{index.table} WHERE _id BETWEEN ? AND ?", gap))
 
     def narrow_gap(self, index: Unfilled, count: int) -> None:
-        """Give it so many rows of its gap, within a batch."""
+        """Give it so many rows of its gap, fewer if they are heavy; within a batch."""
         statement = self._statement(index.name)
         gap = _gap_of(statement)
         assert gap is not None, "it is on expressions"
+        count = rows_of_a_step(self._state, f"t{index.table}", count, f"WHERE _id >= {gap[0]} ORDER BY _id")
         some = f"SELECT _id FROM t{index.table} WHERE _id BETWEEN ? AND ? ORDER BY _id LIMIT {count}"
         ((last,),) = self._state.rows(f"SELECT max(_id) FROM ({some})", gap)
         assert isinstance(last, int), "somebody has seen that there are rows"

@@ -15,9 +15,10 @@ from itertools import count
 from consensus.sqlite_state import SqliteState
 from consensus.state_copies import LEAVING
 from query.store.schema_edits import edit_schema
+from query.store.weights import rows_of_a_step
 
 LARGE_ROWS = 1_000
-"""A table with fewer is dropped at once; rows may be long."""
+"""A table with fewer is dropped at once, unless they are heavy."""
 
 ROWS_AT_ONCE = 100
 KEYS_AT_ONCE = 500
@@ -82,7 +83,8 @@ class Leaving:
             self._state.run(statement)
 
     def _is_large(self, name: str) -> bool:
-        return self._state.row(f"SELECT 1 FROM {name} LIMIT 1 OFFSET {LARGE_ROWS}") is not None
+        count = rows_of_a_step(self._state, name, LARGE_ROWS)
+        return self._state.row(f"SELECT 1 FROM {name} LIMIT 1 OFFSET {count}") is not None
 
     def first(self) -> str | None:
         """The next one to be rid of; None: there is none."""
@@ -94,7 +96,7 @@ class Leaving:
         if name.startswith(_INDEX):
             self._remove_keys(name)
             return
-        some = f"SELECT _id FROM {name} ORDER BY _id LIMIT {ROWS_AT_ONCE}"
+        some = f"SELECT _id FROM {name} ORDER BY _id LIMIT {rows_of_a_step(self._state, name, ROWS_AT_ONCE)}"
         row = self._state.row(f"SELECT max(_id) FROM ({some})")
         if row is None or row[0] is None:
             self._state.run(f"DROP TABLE {name}")
@@ -102,7 +104,8 @@ class Leaving:
             self._state.run(f"DELETE FROM {name} WHERE _id <= ?", row)
 
     def _remove_keys(self, name: str) -> None:
-        keys = list(self._state.rows(f"SELECT * FROM {name} LIMIT {KEYS_AT_ONCE}"))
+        count = rows_of_a_step(self._state, name, KEYS_AT_ONCE)
+        keys = list(self._state.rows(f"SELECT * FROM {name} LIMIT {count}"))
         if keys:
             same = " AND ".join(f"k{place} IS ?" for place in range(len(keys[0])))
             self._state.run_each(f"DELETE FROM {name} WHERE {same}", keys)

@@ -9,7 +9,7 @@ from consensus.ledger_entries import ForPart
 from consensus.outcomes import Committed, committed
 from consensus.proposer import Outcome
 from mesh.errors import FreecloudError, RefusedError
-from query.store.entries import BEHIND, FEATURE_LEVEL, PART
+from query.store.entries import BEHIND, FEATURE_LEVEL, FRAGMENTS_LEVEL, PART
 
 
 def propose_soon(
@@ -47,4 +47,5 @@ def _check(ledger: Ledger, level: int) -> None:
     mesh = ledger.state.mesh
     if mesh is not None and mesh.feature_level < level:
         hint = "upgrade them; `freecloud nodes list` shows their versions"
-        raise RefusedError("some nodes are too old for SQL tables", hint=hint, code=BEHIND)
+        what = "more than 1 MiB in a row, or of definitions" if level == FRAGMENTS_LEVEL else "SQL tables"
+        raise RefusedError(f"some nodes are too old for {what}", hint=hint, code=BEHIND)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from consensus.ledger_facts import Context
 from consensus.sqlite_state import SqliteState
-from query.store.entries import SQL, Stage, TableChanges
+from mesh.errors import ProtocolError
+from query.store.entries import JOINED, SQL, Commit, Fragment, Stage, TableChanges
 from query.store.refusals import NotApplied, stale
 
 KEPT_MS = 10 * 60 * 1000
@@ -31,7 +33,7 @@ class Staging:
     def __init__(self, state: SqliteState) -> None:
         self._state = state
 
-    def add(self, stage: Stage, payload: bytes, context: Context) -> None:
+    def add(self, stage: Stage | Fragment, payload: bytes, context: Context) -> None:
         """Keep a piece, and throw away what was forgotten."""
         for (transaction,) in list(self._state.rows(_OLD, (context.time_ms - KEPT_MS,))):
             assert isinstance(transaction, bytes), "the table is STRICT"
@@ -51,13 +53,35 @@ class Staging:
 
     def tables(self, transaction: bytes) -> Iterator[TableChanges]:
         """What the pieces of a transaction say, in their order."""
-        number = 0
+        for piece in self._pieces(transaction):
+            yield from piece.tables
+
+    def with_definitions(self, commit: Commit) -> Commit:
+        """A commit that came in pieces, with the definitions that were too many to stand in it."""
+        first = None
+        if self._state.row("SELECT 1 FROM staged WHERE transaction_id = ?", (commit.staged,)):  # else `tables` tells
+            first = next(self._pieces(commit.staged))
+        if isinstance(first, Commit) and not first.tables:
+            return replace(first, tables=commit.tables, staged=commit.staged)
+        return commit
+
+    def _pieces(self, transaction: bytes) -> Iterator[Stage | Commit]:
+        number, joined = 0, bytearray()
         while row := self._state.row(
             "SELECT piece FROM staged WHERE transaction_id = ? AND number = ?", (transaction, number)
         ):
             assert isinstance(row[0], bytes), "the table is STRICT"
-            yield from SQL.decode(row[0], Stage).tables
+            piece: Stage | Fragment = SQL.decode(row[0])
             number += 1
+            if isinstance(piece, Stage):
+                yield piece
+                continue
+            joined += piece.data
+            if piece.is_last or len(joined) > JOINED.limits.total_bytes_max:  # which the decoder refuses
+                whole, joined = JOINED.decode(joined, Commit), bytearray()
+                yield whole
+        if joined:
+            raise ProtocolError("a piece of a transaction lacks its last fragment")
         if not number:
             raise stale("The pieces of this transaction were thrown away.")
 

@@ -30,6 +30,7 @@ from query.store.entries import (
     REFUSED,
     SQL,
     Commit,
+    Fragment,
     ObjectChange,
     Reserve,
     SetSequence,
@@ -232,7 +233,7 @@ class StoreTables:
                 else:
                     for _ in self._commit(entry, context.index):
                         pass
-            case Stage():
+            case Stage() | Fragment():
                 self._staging.add(entry, payload, context)
             case Reserve():
                 return self._sequences.reserve(entry)
@@ -257,6 +258,9 @@ class StoreTables:
 
     def _commit(self, commit: Commit, index: int, at_once: int = sys.maxsize) -> Iterator[None]:
         """Step by step; `at_once`: rows in each."""
+        if commit.staged:
+            commit = self._staging.with_definitions(commit)
+            yield
         for read in commit.reads:
             self._check_unchanged(read)
         references = References(self._state, self._catalog)

@@ -14,6 +14,7 @@ Here are 3 (pgbench, psql's `\\watch`), 5, 7, 8, 10 and 11. The others, and more
 
 from __future__ import annotations
 
+import os
 import select
 import socket
 import subprocess
@@ -352,3 +353,13 @@ def test_the_last_of_a_stream_of_inserts_is_seen_by_the_next_query(mesh: Cluster
                 connection.execute(f"INSERT INTO {table} VALUES (%s)".encode(), [number])
                 if number >= 200:
                     assert connection.execute(f"SELECT max(id) FROM {table}".encode()).fetchone() == (number,)
+
+
+def test_a_row_that_is_larger_than_an_entry_comes_to_every_node(follower: Daemon, clients: list[Connection]) -> None:
+    picture = os.urandom(5_000_000)
+    with connect(follower) as client:
+        client.execute("CREATE TABLE pictures (content bytea)")
+        client.execute("INSERT INTO pictures VALUES (%s)", [picture])
+    assert all(client.execute("TABLE pictures").fetchall() == [(picture,)] for client in clients)
+    assert bytes.fromhex(ask(follower, "TABLE pictures", "--csv").removeprefix("content\n\\x")) == picture
+    clients[0].execute("DROP TABLE pictures")

@@ -15,7 +15,7 @@ import msgpack
 from consensus.ledger_entries import Entry, ForPart
 from consensus.ledger_state import LedgerState
 from query.definitions import CATALOG, Column, Table
-from query.store.entries import PART, SQL, Commit, ObjectChange, Reserve, Stage, TableChanges
+from query.store.entries import JOINED, PART, SQL, Commit, Fragment, ObjectChange, Reserve, Stage, TableChanges
 from query.store.sequences import OIDS
 from query.types import INT4, TEXT
 from tests.sim.checkers.once import check_once
@@ -38,6 +38,7 @@ class Inserts(Workload):
     def __init__(self, world: World, clients: Clients) -> None:
         super().__init__(world, clients)
         self._pieces: dict[str, int] = {}  # of each transaction, by its mark; the commit is the last one
+        self._joined: dict[str, bytes] = {}  # of those whose first two rows come in two fragments
 
     def act(self, client: str, done: Callable[[], None]) -> None:
         host, act = self.clients.any_host(self.rng), pick_weighted(self.rng, ACTS)
@@ -65,9 +66,14 @@ class Inserts(Workload):
 
     def _entry(self, host: Host, mark: str, piece: int, is_last: bool, state: LedgerState) -> Entry | None:
         known = tables_of(state).rows(f"SELECT entry FROM objects WHERE oid = {NOTES.oid}")
-        rows = (TableChanges(NOTES.oid, known[0][0] if known else 0, (1, 2), msgpack.packb([[mark, piece]])),)
+        is_fragment = self._pieces[mark] == 3 and not is_last and int(mark[1:]) % 2
+        values = [[mark, 0], [mark, 1]] if is_fragment else [[mark, piece]]
+        rows = (TableChanges(NOTES.oid, known[0][0] if known else 0, (1, 2), msgpack.packb(values)),)
         self.world.reached(host, Step.STAGED if piece else Step.COMPUTED)
         name = mark.encode().ljust(16)
+        if is_fragment:
+            joined = self._joined.setdefault(mark, JOINED.encode(Commit((), rows)))
+            return ForPart(PART, SQL.encode(Fragment(name, piece, joined[30:] if piece else joined[:30], bool(piece))))
         if not is_last:
             return ForPart(PART, SQL.encode(Stage(name, piece, rows)))
         made = () if known else (ObjectChange(NOTES.oid, 0, CATALOG.encode(NOTES)),)

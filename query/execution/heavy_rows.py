@@ -1,0 +1,95 @@
+"""Rows that are quickly named and slowly changed: ten bytes of an entry delete one of ten megabytes.
+
+The store takes a step for each part of a transaction that comes in pieces. So heavy rows are given to it in many parts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+import msgpack
+import trio
+
+from query.catalog import Catalog
+from query.definitions import Table
+from query.execution.pieces import ChangedRows, Row, check_row
+from query.execution.short_reads import ShortReads
+from query.store.columns import stored_type
+from query.store.weights import STEP_BYTES, weight_of
+from query.types import Value
+
+LIGHT_BYTES = 2048
+"""Such a row lies in one page, and is counted rather than weighed."""
+
+ROWS_AT_ONCE = 500
+
+Weights = Mapping[Value, tuple[int, int]]
+"""Of rows that are not light, by their numbers: the bytes that an update keeps, and those that it replaces."""
+
+
+def are_light(reads: ShortReads, stored: Catalog, changes: Sequence[ChangedRows]) -> bool:
+    """Whether these few rows can be changed in one step. A table's only one has to be, and is not looked at."""
+    for each in changes:
+        if len(each.updated) + len(each.deleted) > 1:
+            weights = _weigh(reads, stored, each, (*each.updated, *each.deleted))
+            if sum(map(sum, weights.values())) > STEP_BYTES:
+                return False
+    return True
+
+
+async def in_steps(reads: ShortReads, stored: Catalog, changes: Sequence[ChangedRows]) -> list[ChangedRows]:
+    """The same changes in the same order; there are more of them if some had to be cut.
+
+    Raises:
+        SqlError: 54000, a row would grow too big.
+    """
+    found = []
+    for each in changes:
+        weights: dict[Value, tuple[int, int]] = {}
+        for rows in (each.deleted, each.updated):
+            for start in range(0, len(rows), ROWS_AT_ONCE):
+                if start:
+                    await trio.lowlevel.checkpoint()
+                weights.update(_weigh(reads, stored, each, rows[start : start + ROWS_AT_ONCE]))
+        if sum(map(sum, weights.values())) <= STEP_BYTES:
+            found.append(each)
+            continue
+        _check_growth(each.updated, weights)
+        none = ChangedRows(each.table, each.definition, each.columns)
+        found += [replace(none, deleted=some) for some in _cut(each.deleted, weights)]
+        found += [replace(none, updated=some) for some in _cut(each.updated, weights)]
+        found += [replace(none, inserted=each.inserted)] if each.inserted else []
+    return found
+
+
+def _weigh(reads: ShortReads, stored: Catalog, changes: ChangedRows, rows: Sequence[Row]) -> Weights:
+    table = stored.find(changes.table)
+    if not isinstance(table, Table) or changes.emptied:
+        return {}
+    long = {column.number for column in table.columns if stored_type(column) != "INTEGER"}
+    if not long:
+        return {}
+    written = {*changes.columns, *(column.number for column in table.columns if column.dropped)}
+    kept, replaced = (weight_of([f"c{number}" for number in sorted(some)]) for some in (long - written, long & written))
+    text = (
+        f"SELECT _id, {kept} AS kept, {replaced} AS replaced FROM json_each(?) CROSS JOIN t{table.oid} ON _id = value"
+        f" WHERE kept + replaced > {LIGHT_BYTES}"
+    )
+    return {row[0]: (row[1], row[2]) for row in reads.numbers(text, (str([row[0] for row in rows]),))}
+
+
+def _check_growth(updated: Sequence[Row], weights: Weights) -> None:
+    for row in updated:
+        kept, replaced = weights.get(row[0], (0, 0))
+        if kept and (written := len(msgpack.packb(row))) > replaced + LIGHT_BYTES:
+            check_row(kept + written)
+
+
+def _cut(rows: Sequence[Row], weights: Weights) -> Iterator[Sequence[Row]]:
+    start = total = 0
+    for end, row in enumerate(rows, 1):
+        total += sum(weights.get(row[0], ()))
+        if total >= STEP_BYTES or end == len(rows):
+            yield rows[start:end]
+            start, total = end, 0

@@ -192,12 +192,14 @@ class Catalog:
         return self._all_parts().referring[table] > 0
 
     def _all_parts(self) -> Parts:
-        """Made when somebody asks: most statements don't."""
+        """Made when somebody asks: most statements don't. Kept only when it is whole: a statement is ended wherever it
+        is when its turn is over, and other threads ask meanwhile."""
         if self._parts is None:
-            self._parts = Parts()
+            parts = Parts()
             for _, found in self.objects.values():
                 if isinstance(found, Table):
-                    self._parts.add(found)
+                    parts.add(found)
+            self._parts = parts
         return self._parts
 
     # --- by name ----------------------------------------------------------------------------------------------

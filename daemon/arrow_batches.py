@@ -20,7 +20,7 @@ DAYS_OF_400_YEARS = 146_097
 
 MOMENT = re.compile(r"(\d{4,})-(\d\d)-(\d\d)(?: ([\d:.]+)([+-][\d:]+)?)?( BC)?")
 INTERVAL = re.compile(r"(?:(\S+) years? ?)?(?:(\S+) mons? ?)?(?:(\S+) days? ?)?([+-]?\d+:[\d:.]+)?")
-ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*)"|[^,]+', re.DOTALL)
+ELEMENT = re.compile(r'"((?:[^"\\]++|\\.)*)"|[^,]+', re.DOTALL)
 
 
 class Batches:

@@ -23,7 +23,7 @@ from daemon.sending import body_of
 from mesh.errors import FailedError, FreecloudError, Kind, ProtocolError, UnreachableError, UsageError, rebuild
 
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
-LINE_BYTES_MAX = 1024 * 1024
+LINE_BYTES_MAX = 128 * 1024 * 1024  # the largest row of a table, if JSON takes six bytes for each of its own
 PIECE_BYTES = 64 * 1024
 CONNECT_TIMEOUT_S = 5.0
 DEFAULT_TIMEOUT_S = 30.0
@@ -308,14 +308,17 @@ def _pieces_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
 
 def _lines_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
     """Not by `readline`: that takes the end of a connection for the end of the answer."""
-    rest = b""
+    rest = bytearray()
     while piece := response.read1(PIECE_BYTES):
-        *whole, rest = (rest + piece).split(b"\n")
-        yield from whole
+        *ends, begun = piece.split(b"\n")
+        for end in ends:
+            yield bytes(rest) + end
+            rest.clear()
+        rest += begun
         if len(rest) > LINE_BYTES_MAX:
             raise ProtocolError("a line of the daemon's answer is too long", why=f"the limit is {LINE_BYTES_MAX} bytes")
     if rest:
-        yield rest
+        yield bytes(rest)
 
 
 class _Closing:

@@ -18,10 +18,10 @@ from query.values.codecs import Codec, codec_of
 
 _SPACES = " \t\n\r\f\v"
 _BOUNDS = re.compile(r"[ \t\n\r\f\v]*\[([-+]?\d*)(?::([-+]?\d*))?\]", re.ASCII)
-_UNQUOTED = re.compile(r'(?:[^"\\{},]|\\.)+', re.DOTALL)
+_UNQUOTED = re.compile(r'(?:[^"\\{},]++|\\.)+', re.DOTALL)
 _LETTERS = re.compile(r"\\.|[^\\]", re.DOTALL)
 _SIMPLE = re.compile(r'\{([^"\\{}]+)\}')
-_QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"', re.DOTALL)
+_QUOTED = re.compile(r'"((?:[^"\\]++|\\.)*)"', re.DOTALL)
 _NEEDS_QUOTES = re.compile(r'["\\{}, \t\n\r\f\v]')
 _ESCAPED = re.compile(r'(["\\])')
 

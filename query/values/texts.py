@@ -6,6 +6,7 @@ Source: PostgreSQL 15, `varlena.c`, `varchar.c`, `uuid.c` and `char.c`, for what
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 
 from query import types
 from query.errors import SqlError, unsupported
@@ -77,7 +78,9 @@ def _padded(value: Value, typmod: int, _settings: object = None) -> str:
     return value.ljust(typmod - TYPMOD_OFFSET) if typmod > TYPMOD_OFFSET else value
 
 
-_HEX_PAIRS = re.compile(r"(?:[ \t\n\r]|[0-9A-Fa-f]{2})*")
+_HEX_PAIRS = re.compile(r"(?:[ \t\n\r]|[0-9A-Fa-f]{2}|(?!))*+")
+"""Possessive, or each byte takes a hundred; `(?!)` is for Python before 3.11.5 (CPython issue 106052)."""
+
 _ESCAPES = re.compile(r"[^\\]+|\\\\|\\[0-3][0-7]{2}")
 
 
@@ -104,10 +107,11 @@ def read_bytea(text: str, _typmod: int = -1, _settings: object = None) -> bytes:
 
 def unhex(digits: str) -> bytes:
     """What hexadecimal digits say; white space may stand between the bytes."""
+    if "\v" not in digits and "\f" not in digits:  # which Python passes over, too
+        with suppress(ValueError):
+            return bytes.fromhex(digits)
     match = _HEX_PAIRS.match(digits)
     assert match is not None
-    if match.end() == len(digits):
-        return bytes.fromhex(digits)
     wrong = next((digit for digit in digits[match.end() :][:2] if digit not in "0123456789abcdefABCDEF"), None)
     if wrong is None:
         raise SqlError("22023", "invalid hexadecimal data: odd number of digits")

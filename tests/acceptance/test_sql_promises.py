@@ -362,4 +362,5 @@ def test_a_row_that_is_larger_than_an_entry_comes_to_every_node(follower: Daemon
         client.execute("INSERT INTO pictures VALUES (%s)", [picture])
     assert all(client.execute("TABLE pictures").fetchall() == [(picture,)] for client in clients)
     assert bytes.fromhex(ask(follower, "TABLE pictures", "--csv").removeprefix("content\n\\x")) == picture
+    assert picture.hex() in ask(follower, "TABLE pictures", "--json")
     clients[0].execute("DROP TABLE pictures")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from collections.abc import AsyncIterator, Generator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -17,6 +18,7 @@ from query.errors import SqlError
 from query.session.session import SqlSession
 from query.sessions import Sessions
 from query.store.entries import FEATURE_LEVEL, FRAGMENTS_LEVEL, JOINED, SQL, Commit, Fragment, Stage, level_of
+from query.values.texts import read_bytea
 from tests.unit.query.clients import ask, say
 from tests.unit.query.store.script import Script
 from tests.unit.query.store.test_short_steps import pages_read, stored
@@ -106,6 +108,18 @@ def test_fragments_wait_for_their_level_and_count_only_if_all_are_there(script: 
     script.store.apply(fragment)
     with pytest.raises(ProtocolError, match="lacks its last fragment"):
         script.commit(staged=name)
+
+
+def test_bytes_are_read_in_a_few_times_their_own_memory() -> None:
+    text = "\\x" + "ab" * MIB
+    tracemalloc.start()
+    try:
+        assert len(read_bytea(text)) == MIB
+        with pytest.raises(SqlError, match="odd number of digits"):
+            read_bytea(text + "a")
+        assert tracemalloc.get_traced_memory()[1] < 10 * MIB
+    finally:
+        tracemalloc.stop()
 
 
 def count_pages(script: Script, monkeypatch: pytest.MonkeyPatch) -> list[int]:

@@ -5,7 +5,8 @@ Source: PostgreSQL 15, section 5.14; `dependency.c` (findDependentObjects, repor
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
@@ -44,11 +45,12 @@ def drop(draft: Draft, wanted: list[Thing], *, cascade: bool) -> None:
     automatic = set(wanted)
     waiting = list(reversed(wanted))
     order: list[Thing] = []
+    on_relations = _on_relations(draft)
     while waiting:
         thing = waiting.pop()
         order.append(thing)
         new = []
-        for dependent, is_automatic in sorted(dependents(draft, thing), key=_age):
+        for dependent, is_automatic in sorted(_dependents(draft, thing, on_relations), key=_age):
             if is_automatic:
                 automatic.add(dependent)
             if not {dependent, Thing(dependent.oid), Thing(dependent.oid, dependent.column)} & found.keys():
@@ -114,7 +116,7 @@ def describe(draft: Draft, thing: Thing) -> str:
 # --- who depends on it ----------------------------------------------------------------------------------------
 
 
-def dependents(draft: Draft, thing: Thing) -> Iterator[Dependent]:
+def _dependents(draft: Draft, thing: Thing, on_relations: Mapping[int, list[Dependent]]) -> Iterator[Dependent]:
     """What depends on a thing, without what depends on that."""
     found = draft.catalog.find(thing.oid)
     match found:
@@ -124,12 +126,8 @@ def dependents(draft: Draft, thing: Thing) -> Iterator[Dependent]:
             yield from _on_constraint(draft, found, thing.constraint)
         case Table() if thing.column and not thing.default:
             yield from _on_column(draft, found, thing.column)
-        case Table() if not thing.column:
-            yield from _on_table(draft, found)
-        case View():
-            yield from ((Thing(view.oid), False) for view in views_on(draft, found.oid))
-        case Sequence():
-            yield from _on_sequence(draft, found)
+        case _ if not thing.column:
+            yield from on_relations.get(thing.oid, ())
 
 
 def _is_part(found: Relation) -> bool:
@@ -148,22 +146,30 @@ def tables(draft: Draft) -> Iterator[Table]:
     return (table for table in every if isinstance(table, Table))
 
 
-def _on_table(draft: Draft, table: Table) -> Iterator[Dependent]:
-    yield from ((Thing(index.oid), True) for index in draft.catalog.indexes(table.oid))
-    for sequence in _owned_by(draft, table):
-        yield Thing(sequence.oid), True
-    for other in tables(draft):
-        if other.oid != table.oid:
-            for foreign in other.foreign_keys:
-                if foreign.target == table.oid:
-                    yield Thing(other.oid, constraint=foreign.oid), False
-    yield from ((Thing(view.oid), False) for view in views_on(draft, table.oid))
+def _on_relations(draft: Draft) -> Mapping[int, list[Dependent]]:
+    """What depends on each whole relation. In one look at all of them, for a schema may go with thousands."""
+    found: dict[int, list[Dependent]] = defaultdict(list)
+    for each in draft.catalog.everything(draft.context.database):
+        match each:
+            case Index() | Sequence():
+                found[each.table].append((Thing(each.oid), True))
+            case View():
+                for oid in each.needs:
+                    found[oid].append((Thing(each.oid), False))
+            case Table():
+                for foreign in each.foreign_keys:
+                    if foreign.target != each.oid:
+                        found[foreign.target].append((Thing(each.oid, constraint=foreign.oid), False))
+                for column in each.columns:
+                    for oid in relations_in(column.default) if column.default else ():
+                        if isinstance(draft.catalog.find(oid), Sequence):
+                            found[oid].append((Thing(each.oid, column.number, default=True), False))
+    return found
 
 
-def _owned_by(draft: Draft, table: Table, column: int = 0) -> list[Sequence]:
+def _owned_by(draft: Draft, table: Table, column: int) -> list[Sequence]:
     every = draft.catalog.everything(draft.context.database)
-    owned = (found for found in every if isinstance(found, Sequence) and found.table == table.oid)
-    return [found for found in owned if column in (0, found.column)]
+    return [each for each in every if isinstance(each, Sequence) and (each.table, each.column) == (table.oid, column)]
 
 
 def _on_constraint(draft: Draft, table: Table, oid: int) -> Iterator[Dependent]:
@@ -200,13 +206,6 @@ def _on_column(draft: Draft, table: Table, number: int) -> Iterator[Dependent]:
             yield Thing(view.oid), False
 
 
-def _on_sequence(draft: Draft, sequence: Sequence) -> Iterator[Dependent]:
-    for table in tables(draft):
-        for column in table.columns:
-            if column.default and sequence.oid in relations_in(column.default):
-                yield Thing(table.oid, column.number, default=True), False
-
-
 # --- without them ---------------------------------------------------------------------------------------------
 
 
@@ -219,6 +218,7 @@ def _remove(draft: Draft, things: list[Thing]) -> None:
             hidden = (part.column for part in index.parts if part.column and table.columns[part.column - 1].hidden)
             if gone := [Thing(table.oid, number) for number in hidden]:
                 draft.put(_without(table, gone))
+    for oid in whole:  # apart, for to look at the catalog behind a change copies it
         draft.remove(oid)
     parts: dict[int, list[Thing]] = {}
     for thing in things:

@@ -31,6 +31,9 @@ COMMIT_S = 30.0
 ENTRY_BYTES = 1023 * 1024
 """What the ledger takes, less what it puts around it."""
 
+FEW_OBJECTS = 50
+"""Are made, or dropped, in one step."""
+
 TRIES_MAX = 100
 """Of definitions, while others are committed between the look at the catalog and their own entry."""
 
@@ -48,7 +51,8 @@ async def propose(tools: Tools, entry: Commit, rows: Sequence[ChangedRows], stor
         await staged.add(last)
         last = piece
     payload = SQL.encode(Commit(entry.objects, last, entry.reads, staged.name, entry.sequences))
-    if len(payload) > ENTRY_BYTES or len(steps) > len(rows):  # only what has pieces is sure to be applied in steps
+    is_heavy = len(steps) > len(rows) or len(entry.objects) > FEW_OBJECTS
+    if len(payload) > ENTRY_BYTES or is_heavy:  # only what has pieces is sure to be applied in steps
         await staged.add(last)
         payload = SQL.encode(replace(entry, staged=staged.name))
     takes_long = bool(staged.name or entry.objects)

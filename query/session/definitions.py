@@ -20,7 +20,7 @@ from query.definitions import Database, Index, Table
 from query.errors import SqlError
 from query.execution.plans import Place, make_plan
 from query.execution.portals import Said
-from query.execution.sequences import NoValueLeft
+from query.execution.sequences import AT_ONCE, NoValueLeft
 from query.parse.definition_tree import Alter, CreateDatabase, CreateIndex, Definition, Drop
 from query.pgwire.scram import make_verifier, read_verifier
 from query.session.cursors import read_by_them
@@ -91,6 +91,7 @@ async def define(state: SessionState, statement: Definition, *, is_alone: bool =
 async def _planned(state: SessionState, transaction: Transaction, statement: Definition) -> tuple[Planned, list[Index]]:
     """What it comes to, and the indexes that could be made ahead of it."""
     place = state.place(transaction.catalog)
+    wanted = 0
     while True:
         context = context_of(state, place)
         try:
@@ -100,7 +101,8 @@ async def _planned(state: SessionState, transaction: Transaction, statement: Def
             state.notices += context.notices
             raise
         except NoValueLeft as error:  # numbers for objects
-            await state.tools.sequences.fetch(error.sequence, transaction.catalog, 0)
+            await state.tools.sequences.fetch(error.sequence, transaction.catalog, wanted)
+            wanted = 2 * wanted + AT_ONCE  # those of a try are lost, so one fetch has to bring all
 
 
 async def _define(state: SessionState, statement: Definition) -> Execution:

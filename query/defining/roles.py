@@ -15,6 +15,7 @@ from query.parameters import NOTHING_SET
 from query.parse.definition_tree import AlterRole, AlterRoleSetting, CreateRole, Drop, GrantRole, RoleOption
 from query.parse.table_tree import RoleName
 from query.privileges import is_member, owner_of
+from query.store.catalog import OWNER
 
 ATTRIBUTES = {
     "superuser": "s",
@@ -58,7 +59,10 @@ def alter_role(draft: Draft, statement: AlterRole) -> str:
         _require_createrole(draft, "permission denied")
     if "s" in role.attributes and "s" not in draft.context.role.attributes:
         raise SqlError("42501", "must be superuser to alter superuser roles or change superuser attribute")
-    draft.put(_with_options(draft, role, statement.options))
+    changed = _with_options(draft, role, statement.options)
+    if {"s", "l"} & (set(role.attributes) - set(changed.attributes)):
+        _spare_owner(role, "taking LOGIN or SUPERUSER from")
+    draft.put(changed)
     return "ALTER ROLE"
 
 
@@ -94,7 +98,14 @@ def role_to_rename(draft: Draft, name: RoleName) -> Role:
             raise SqlError("0A000", f"{which} user cannot be renamed")
     _spare_superuser(draft, role, "rename")
     _require_createrole(draft, "permission denied to rename role")
+    _spare_owner(role, "renaming")
     return role
+
+
+def _spare_owner(role: Role, doing: str) -> None:
+    """Commands and deploys come in as this role, and there is no single-user mode in which to get it back."""
+    if role.oid == OWNER.oid and role.name == OWNER.name:
+        raise unsupported(f'{doing} the role "{role.name}"')
 
 
 def _spare_superuser(draft: Draft, role: Role, verb: str) -> None:
@@ -135,6 +146,7 @@ def drop_roles(draft: Draft, statement: Drop) -> None:
         if lines := _depending(draft, role):
             what = f'role "{name}" cannot be dropped because some objects depend on it'
             raise SqlError("2BP01", what, detail="\n".join(lines))
+        _spare_owner(role, "dropping")
         for member in draft.catalog.roles():
             if role.oid in member.member_of:
                 draft.put(replace(member, member_of=tuple(oid for oid in member.member_of if oid != role.oid)))

@@ -6,8 +6,8 @@ Source: PostgreSQL 15, `parse_relation.c` (errorMissingColumn, errorMissingRTE).
 from __future__ import annotations
 
 from query.bind.context import Context
-from query.bind.scope import Relation, Scope
-from query.errors import SqlError
+from query.bind.scope import OF_VERSIONS, Relation, Scope
+from query.errors import SqlError, unsupported
 
 DISTANCE_MAX = 3
 """Letters between a name and what may have been meant by it."""
@@ -15,6 +15,8 @@ DISTANCE_MAX = 3
 
 def missing_column(name: str, at: int, scope: Scope, relation: str = "") -> SqlError:
     """That there is no such column; `relation` is what stands before the name."""
+    if name in OF_VERSIONS:
+        return unsupported(f'the system column "{name}"', position=at + 1)
     what = f"column {relation}.{name} does not exist" if relation else f'column "{name}" does not exist'
     return SqlError("42703", what, hint=_hint(name, scope, relation), position=at + 1)
 

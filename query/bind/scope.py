@@ -12,8 +12,11 @@ from dataclasses import field, replace
 from mesh.dataclass import dataclass
 from query.bind.listed_rows import ListedRows
 from query.bound import Bound, ColumnOf, Output
-from query.errors import SqlError
+from query.errors import SqlError, unsupported
 from query.parse import tree
+
+OF_VERSIONS = ("xmin", "xmax", "cmin", "cmax")
+"""Columns that each of PostgreSQL's tables has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +148,8 @@ class Scope:
             return found[0]
         if found:
             raise SqlError("42702", f'column reference "{name}" is ambiguous', position=at + 1)
+        if name in OF_VERSIONS:
+            raise unsupported(f'the system column "{name}"', position=at + 1)
         raise SqlError("42703", f"column {relation}.{name} does not exist", position=at + 1)
 
     def relation(self, name: str, schema: str = "") -> Relation | None:

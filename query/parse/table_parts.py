@@ -148,6 +148,7 @@ class TableParts(Changes):
     def _column_constraint(self, column: str, name: str, at: int) -> ConstraintClause | None:
         is_primary = self.take("primary", "key")
         if is_primary or self.take("unique"):
+            self._nulls_distinct()
             self._index_parameters()
             deferrable, deferred, _ = self.timing()
             return KeyClause(name, (column,), is_primary, at, deferrable, deferred)
@@ -218,6 +219,7 @@ class TableParts(Changes):
         primary = self.take("primary", "key")
         if not primary:
             self.expect("unique")
+            self._nulls_distinct()
         if self.is_word("using"):
             raise unsupported("a constraint that takes an index that is there", position=self.next.at + 1)
         columns = self.column_names()
@@ -225,13 +227,15 @@ class TableParts(Changes):
         deferrable, deferred, _ = self.timing()
         return KeyClause(name, columns, primary, at, deferrable, deferred)
 
-    def _index_parameters(self) -> None:
-        """How the index lies on PostgreSQL's disks."""
+    def _nulls_distinct(self) -> None:
         if self.is_word("nulls", "not") or self.is_word("nulls", "distinct"):
             self.advance()
             if self.take("not", "distinct"):
                 raise unsupported("NULLS NOT DISTINCT", position=self.next.at + 1)
             self.expect("distinct")
+
+    def _index_parameters(self) -> None:
+        """How the index lies on PostgreSQL's disks."""
         if self.take("include"):
             self.column_names()
         self.storage_parameters()

@@ -6,7 +6,10 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import pytest
+
 from query.backend import Row
+from query.errors import SqlError
 from query.session.session import SqlSession
 from query.sessions import Sessions
 from query.store.alone import Alone
@@ -52,4 +55,19 @@ async def test_a_column_of_a_changed_table_can_be_told_by_schema_table_and_name(
 async def test_a_pool_can_take_back_what_a_session_has_set(tmp_path: Path) -> None:
     async with begun(tmp_path) as session:
         for text in ("select pg_advisory_unlock_all()", "close all", "unlisten *", "reset all"):
+            await ask(session, text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "insert into t values (1) returning xmax = 0",
+        "select t.xmin from t",
+        "alter table t add unique nulls not distinct (n)",
+    ],
+)
+async def test_what_postgresql_has_is_not_called_a_mistake(tmp_path: Path, text: str) -> None:
+    async with begun(tmp_path) as session:
+        await ask(session, "create table t (n int)")
+        with pytest.raises(SqlError, match="is not supported"):
             await ask(session, text)

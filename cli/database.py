@@ -10,7 +10,7 @@ from cli import migrate, output
 from cli.dialects import takes_dialect, translated
 from cli.options import client_of, verb, verbs
 from cli.statements import common_to_sql, mistake_in, place_of, read_any_bytes
-from mesh.errors import FreecloudError, UsageError
+from mesh.errors import FreecloudError, UnreachableError, UsageError
 
 if TYPE_CHECKING:
     from daemon.client import Client
@@ -60,12 +60,22 @@ def query(options: argparse.Namespace) -> int:
     if options.csv and options.json:
         raise UsageError("--csv and --json exclude each other")
     if options.csv:
-        body = {"sql": text, "parameters": options.parameters} | place_of(options)
-        for piece in client_of(options).content("POST", "/v1/db/query", body=body, accept="text/csv", timeout=None):
-            sys.stdout.buffer.write(piece)
-        sys.stdout.buffer.flush()
-        return 0
+        return _print_csv(options, text)
     return _show(options, text, options.parameters or None)
+
+
+def _print_csv(options: argparse.Namespace, text: str) -> int:
+    body, written = {"sql": text, "parameters": options.parameters} | place_of(options), 0
+    try:
+        for piece in client_of(options).content("POST", "/v1/db/query", body=body, accept="text/csv", timeout=None):
+            written += sys.stdout.buffer.write(piece)
+    except UnreachableError as error:
+        if not written:
+            raise
+        why = "the statement failed at a later row, or the daemon went away"
+        raise UnreachableError("the answer broke off", why=why, hint="without --csv the error is told") from error
+    sys.stdout.buffer.flush()
+    return 0
 
 
 def list_tables(options: argparse.Namespace) -> int:
@@ -86,7 +96,7 @@ def _show(options: argparse.Namespace, text: str, parameters: list[str] | None) 
                 continue
             table.take(part)
             if part["tag"] is not None and not table.rows:
-                output.note("no rows" if part["tag"].startswith("SELECT") else part["tag"])
+                output.note("no rows" if part["tag"] == "SELECT 0" else part["tag"])
     except FreecloudError as error:
         if place := mistake_in(text, error):
             output.note(place, as_is=True)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import hashlib
 import io
+import re
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,11 +25,15 @@ if TYPE_CHECKING:
     from cli.documents import MigrationStep
 
 DONE = "freecloud_migrations"
-"""The table of what was done, in the first schema of the search path."""
+"""The table of what was done, made in the first schema of the search path."""
 
 CREATE = f"CREATE TABLE IF NOT EXISTS {DONE} (name text PRIMARY KEY, checksum text NOT NULL, done_at timestamptz)"
 ASK = f"SELECT name, checksum FROM {DONE} ORDER BY name"  # noqa: S608 (a constant)
+IS_OURS = f"SELECT 1 FROM pg_class WHERE oid = to_regclass('{DONE}') AND pg_get_userbyid(relowner) = current_user"  # noqa: S608
 TAKEN = "sql.23505"
+
+WAY_BACK = re.compile(r"^--[ \t]*(?:migrate:|\+goose[ \t]+|\+migrate[ \t]+)down\b", re.I | re.M)
+"""Behind this, files of dbmate, goose and sql-migrate undo what they have done."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +95,7 @@ def left_of(steps: list[Step], done: dict[str, str]) -> list[Step]:
     Raises:
         ConflictError: The folder is not the one that the database was made with.
         MissingError: A step that was done is not there any more.
+        UsageError: One is what other programs keep for going back.
     """
     names = {step.name for step in steps}
     if gone := [name for name in done if name not in names]:
@@ -99,6 +105,10 @@ def left_of(steps: list[Step], done: dict[str, str]) -> list[Step]:
             hint = "bring back what it was, and write another step"
             raise ConflictError(f"{step.name} was changed after it was done", hint=hint)
     left = [step for step in steps if step.name not in done]
+    for step in left:
+        if step.name.endswith(".down.sql") or WAY_BACK.search(step.text):
+            why = "all of each file is carried out"
+            raise UsageError(f"{step.name} says how to undo a step", why=why, hint="keep that in another folder")
     if left and done and left[0].name < max(done):
         why = f"{max(done)} was done before"
         raise ConflictError(
@@ -125,6 +135,8 @@ def as_one_transaction(name: str, text: str) -> tuple[str, str]:
 
 
 def _make_table(options: argparse.Namespace) -> None:
+    if carry_out(options, IS_OURS):  # a step may have put another schema before its own: all would be done again
+        return
     try:
         carry_out(options, CREATE)
     except FreecloudError as error:

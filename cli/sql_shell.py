@@ -13,7 +13,7 @@ import signal
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 
 from cli import output
@@ -42,6 +42,7 @@ FROM pg_attribute LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
 WHERE attrelid = '{}'::text::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum"""
 
 NAMES = """\
+SET freecloud.read_level = local;
 SELECT table_name FROM information_schema.tables WHERE table_schema <> 'pg_catalog'
 UNION SELECT column_name FROM information_schema.columns
 WHERE table_schema NOT IN ('pg_catalog', 'information_schema')"""
@@ -69,7 +70,7 @@ def is_complete(text: str) -> bool:
 
 
 def run_shell(options: argparse.Namespace) -> int:
-    """Until the person leaves; the status tells whether the last statement failed."""
+    """Until the person leaves; the status tells whether the last statement failed, or any of a script."""
     read_any_bytes()
     shell = _Shell(options)
     with _line_editing(Home(home_of(options)).sql / "history", shell) if sys.stdin.isatty() else nullcontext():
@@ -82,11 +83,12 @@ class _Shell:
         self._session = session_of(options)
         self._is_person = sys.stdin.isatty()
         self._names: list[str] | None = None
+        self._status = 0
 
     def run(self) -> int:
         if self._is_person:
             output.note(r"\? says what there is")
-        text, status = "", 0
+        text = ""
         while True:
             try:
                 line = self._read(text)
@@ -94,26 +96,28 @@ class _Shell:
                 output.note("")
                 text = ""
                 continue
-            if line is None:
+            if line is None or (line.strip() == "\\q" and is_complete(text + ";")):
                 break
             if line.lstrip().startswith("\\") and not any(each.words for each in statements_in(io.StringIO(text))):
                 text = ""  # comments at most
-                if line.strip() == "\\q":
-                    break
-                status = self._command(line.strip())
+                self._ended_with(self._command(line.strip()))
                 continue
             text += line + "\n"
             if (";" in line or "*/" in line) and is_complete(text):
-                status = self._carry_out(text)
+                self._ended_with(self._carry_out(text))
                 text = ""
             elif not text.strip():
                 text = ""
-        if text:
-            status = self._carry_out(text)
+        if text and not self._is_person:  # who leaves in the middle of a DELETE has not said its WHERE yet
+            self._ended_with(self._carry_out(text))
         self._session.close()
         if self._session.standing != "I":
             raise RefusedError("the transaction was left open, and is rolled back", hint="end it with COMMIT")
-        return status
+        return self._status
+
+    def _ended_with(self, status: int) -> None:
+        if status or self._is_person:
+            self._status = status
 
     def _read(self, begun: str) -> str | None:
         """The next line; None at the end."""
@@ -168,11 +172,14 @@ class _Shell:
         return output.fail(error)
 
     def names(self) -> list[str]:
-        """Of tables and columns, as they were after the last statement; none within a transaction that has failed."""
+        """Of tables and columns, as they were committed after the last statement.
+
+        By a session of its own: the person's would take its snapshot, and after Ctrl-C be one answer behind.
+        """
         if self._names is None:
-            rows = [row for said in self._session.ask(NAMES) for row in getattr(said, "rows", ())]
-            self._names = [name for (name,) in rows if name]
-        return self._names
+            with suppress(FreecloudError), closing(session_of(self._options)) as session:
+                self._names = [name for (name,) in session.rows(NAMES) if name]
+        return self._names or []
 
 
 @contextmanager
@@ -193,6 +200,8 @@ def _line_editing(history: Path, shell: _Shell) -> Iterator[None]:
     found: list[str] = []
 
     def complete(begun: str, number: int) -> str | None:
+        if not begun:  # pasted lines are indented so: each would list all words
+            return None if number else " "
         if number == 0:
             small = begun == begun.lower()
             words = [word.lower() if small else word for word in WORDS.split()]

@@ -109,7 +109,8 @@ class SqlSession:
                     yield error
                 case CopyBegins(into=True) if rows is not None:
                     for piece in rows:
-                        self._socket.sendall(requests.copy_data(piece))
+                        if not self._send(requests.copy_data(piece)):
+                            break
                     self._protocol.ask(requests.COPY_DONE)
                 case CopyBegins(into=into):
                     if into:
@@ -117,11 +118,19 @@ class SqlSession:
                 case _:
                     yield event
 
+    def _send(self, message: bytes) -> bool:
+        """False if the database has hung up: its last word, which says why, is still to be read."""
+        try:
+            self._socket.sendall(message)
+        except ConnectionError:
+            return False
+        return True
+
     def _next_event(self) -> Event:
         while (event := self._protocol.next_event()) is None:
             try:
                 if output := self._protocol.take_output():
-                    self._socket.sendall(output)
+                    self._send(output)
                 received = self._socket.recv(RECEIVED_BYTES_MAX)
             except OSError as error:
                 raise UnreachableError("the database went away", why=error.strerror or str(error)) from error

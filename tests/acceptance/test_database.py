@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import re
+import select
 import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from pathlib import Path
@@ -15,6 +17,8 @@ from pathlib import Path
 import pytest
 
 from daemon.api.database import ARROW
+from daemon.home import Home
+from daemon.sql_session import SqlSession
 from mesh.errors import FreecloudError
 from tests.conformance.test_backup import SHOP
 from tests.e2e.cluster import COMMAND, WAIT_S, Cluster, cluster
@@ -67,6 +71,55 @@ def test_the_shell_completes_names_tells_times_and_remembers(mesh: Cluster) -> N
     for typed in ("CREATE TABLE zebras AS SELECT 6 * 7 AS n;\nTABLE zeb\t;\n", f"{arrow_up * 2}\n"):
         shown = in_terminal("db", "shell", home=mesh.nodes[0].home, prompt="freecloud=> ", typed=f"{typed}\\q\n")
         assert re.search(r"\n42\nSELECT 1, [\d.]+ ms", "\n".join(shown.lines))
+
+
+def typed_into_the_shell(mesh: Cluster, typed: str) -> str:
+    shown = in_terminal("db", "shell", home=mesh.nodes[0].home, prompt="freecloud=> ", typed=typed, timeout=WAIT_S)
+    assert shown.status == 0, shown.raw
+    return "\n".join(shown.lines)
+
+
+def test_completion_leaves_the_shells_session_alone(mesh: Cluster) -> None:
+    typed = "BEGIN;\nSET TRANSACTION ISOLATION LEVEL SERIALIZABLE\t;\nCOMMIT;\n\\q\n"
+    assert "COMMIT, " in typed_into_the_shell(mesh, typed)
+
+
+def test_the_shell_takes_lines_that_are_indented_by_tabs(mesh: Cluster) -> None:
+    assert "savepoint" not in typed_into_the_shell(mesh, "SELECT\n\t\t\t1;\n\\q\n")
+
+
+def test_who_leaves_the_shell_amid_a_statement_has_not_said_it(mesh: Cluster) -> None:
+    assert "42" not in typed_into_the_shell(mesh, "SELECT 6 * 7\n\\q\n")
+
+
+def test_a_script_of_the_shell_fails_if_its_transaction_did(mesh: Cluster) -> None:
+    assert mesh.nodes[0].run("db", "shell", stdin="BEGIN;\nSELECT 1 / 0;\nCOMMIT;\n").status == 4
+
+
+def test_a_command_is_told_why_its_session_was_ended(mesh: Cluster) -> None:
+    with closing(SqlSession(Home(mesh.nodes[0].home).sql_socket, "freecloud", "freecloud")) as session:
+        list(session.rows("SET idle_in_transaction_session_timeout = 1; BEGIN"))
+        hung_up = select.poll()
+        hung_up.register(session._socket, select.POLLHUP)
+        assert hung_up.poll(WAIT_S * 1000)
+        with pytest.raises(FreecloudError, match="idle-in-transaction"):
+            list(session.rows("COMMIT"))
+
+
+def test_a_query_tells_of_rows_that_it_does_not_show(mesh: Cluster) -> None:
+    run = mesh.nodes[0].run
+    assert run("db", "query", "CREATE TEMP TABLE made AS SELECT 1").err == "SELECT 1\n"
+    late = "SELECT repeat('x', 100), 1 / (9000 - n) FROM generate_series(1, 9000) n"
+    assert "failed at a later row" in run("db", "query", late, "--csv").err
+
+
+def test_psql_copies_a_file_in_through_one_node_and_out_through_another(mesh: Cluster, tmp_path: Path) -> None:
+    first, second = (node.run("db", "url").out.strip() for node in mesh.nodes)
+    rows, file = '1,"ä,\n""b"\n2,\n3,""\n', tmp_path / "rows.csv"
+    file.write_text(rows)
+    psql(second, "CREATE TABLE copied (id int, t text)", f"\\copy copied FROM '{file}' CSV")
+    assert psql(first, "\\copy (TABLE copied ORDER BY id) TO stdout CSV") == rows
+    assert psql(second, "\\d copied") == "id|integer|||\nt|text|||\n"
 
 
 def test_the_shell_describes_the_table_that_a_statement_would_mean(mesh: Cluster) -> None:
@@ -163,6 +216,13 @@ def test_a_step_that_fails_behind_its_own_commit_is_not_done(mesh: Cluster, tmp_
         done = mesh.nodes[0].run("db", "migrate", str(tmp_path))
         assert done.status == status, done.err
         assert "1.sql" in (done.err if status else done.out)
+
+
+def test_steps_stay_done_when_one_puts_a_schema_first_in_the_search_path(mesh: Cluster, tmp_path: Path) -> None:
+    ask(mesh.nodes[0], "CREATE DATABASE stepped")
+    (tmp_path / "1.sql").write_text("CREATE SCHEMA IF NOT EXISTS freecloud")
+    told = [mesh.nodes[0].run("db", "migrate", str(tmp_path), "--database", "stepped") for _ in range(2)]
+    assert [(each.status, each.out) for each in told] == [(0, "done 1.sql\n"), (0, "")]
 
 
 def test_migrations_through_two_nodes_at_once_are_done_once_and_a_dry_run_not_at_all(

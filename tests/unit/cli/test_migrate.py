@@ -78,3 +78,11 @@ def test_it_goes_on_if_another_run_has_just_made_its_table(tmp_path: Path, monke
     monkeypatch.setattr("cli.migrate.carry_out", carry_out)
     (tmp_path / "1.sql").write_text("SELECT 1")
     assert run(["db", "migrate", str(tmp_path)]) == 0
+
+
+@pytest.mark.parametrize(
+    ("name", "mark"), [("1.down.sql", ""), ("1.sql", "-- migrate:down"), ("1.sql", "-- +goose Down")]
+)
+def test_what_other_programs_keep_for_going_back_is_no_step(name: str, mark: str) -> None:
+    with pytest.raises(UsageError, match="undo"):
+        left_of([Step(name, f"SELECT 1;\n{mark}\nDROP TABLE guests;")], {})

@@ -11,6 +11,7 @@ from decimal import Decimal
 
 import psycopg
 from psycopg.types.json import Json, Jsonb
+from psycopg.types.numeric import Float4, Int4, Oid
 
 DAY = datetime.date(2020, 1, 2)
 MOMENT = datetime.datetime(2020, 1, 2, 3, 4, 5, 6)
@@ -22,6 +23,11 @@ VALUES = (
         DAY,
         MOMENT,
         MOMENT.time(),
+        MOMENT.replace(tzinfo=datetime.UTC),
+        datetime.time(3, 4, tzinfo=datetime.timezone(datetime.timedelta(hours=2))),
+        Float4(1.1),
+        Int4(2**31 - 1),
+        Oid(2**32 - 1),
         datetime.timedelta(days=3, seconds=5),
         uuid.UUID(int=7),
         Jsonb({"a": [1]}),

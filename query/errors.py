@@ -59,6 +59,9 @@ class SqlUnavailable(SqlError):
     kind = Kind.UNAVAILABLE
 
 
+OTHER_RESULT = "cached plan must not change result type"
+
+
 def aborted() -> SqlError:
     """The transaction has failed, and this does not end it."""
     return SqlError("25P02", "current transaction is aborted, commands ignored until end of transaction block")

@@ -26,7 +26,7 @@ from query.definitions import Role, Table
 from query.distribution import groups_of
 from query.emit.changes import ChangeEmitter, WrittenChange
 from query.emit.queries import Emitter, Written, write_query
-from query.errors import SqlError
+from query.errors import OTHER_RESULT, SqlError
 from query.execution.runner import Runner
 from query.execution.settling import Part
 from query.execution.short_reads import LIGHT, ShortRead
@@ -187,6 +187,19 @@ class Planner:
             if len(plans) > count_max:
                 plans.popitem(last=False)
         return made
+
+    async def anew(self, prepared: PreparedStatement, catalog: Catalog, place: Place, runner: Runner) -> Plan:
+        """Its plan for another catalog, or place. Parameters keep their types: the values are read by those."""
+        try:
+            plan = await self.plan(prepared.text, prepared.types, catalog, place, runner)
+            if plan.parameters != prepared.parameter_types:
+                plan = await self.plan(prepared.text, prepared.parameter_types, catalog, place, runner)
+        except SqlError as error:
+            error.position += prepared.source.find(prepared.text) if error.position else 0
+            raise
+        if plan.columns != prepared.columns and not are_alike(plan.columns, prepared.columns):
+            raise SqlError("0A000", OTHER_RESULT)
+        return plan
 
 
 def _plan_of(text: str, types: Sequence[int], catalog: Catalog, place: Place) -> Plan:

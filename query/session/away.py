@@ -79,9 +79,9 @@ async def execute_text(
         given = await executed(state, prepared, inputs, has_looked=False)
         if given is not None:
             return given
-    catalog, types = state.catalog, prepared.types
+    catalog = state.catalog
     place = state.place(catalog)
-    plan = await state.shared.planner.plan(prepared.text, types, catalog, place, state.tools.runner)
+    plan = await state.shared.planner.anew(prepared, catalog, place, state.tools.runner)
     prepared.become(plan, catalog, place)
     prepared.stays = True
     return None
@@ -139,7 +139,8 @@ async def executed(
     statement.lender = Lender(state)
     asker, text = _as_asker(state, state.held, has_looked=has_looked), prepared.text.encode()
     types, columns, sent = prepared.types, prepared.columns, packed([tuple(inputs)])
-    found = await statement.ask(Execute(statement.number, asker, text, types, columns, sent, FIRST_ROWS))
+    question = Execute(statement.number, asker, text, types, columns, sent, FIRST_ROWS, prepared.parameter_types)
+    found = await statement.ask(question)
     if isinstance(found, Stays):
         prepared.stays = True
         return None

@@ -15,7 +15,7 @@ from query.catalog import Catalog
 from query.copying.transfer import ROWS_IN
 from query.cursor import Cursor
 from query.errors import SqlError, aborted
-from query.execution.plans import LOCKING, SHORT_TEXT, OldPlan, Plan, PreparedStatement, are_alike, understand
+from query.execution.plans import LOCKING, SHORT_TEXT, OldPlan, Plan, PreparedStatement, understand
 from query.execution.portals import Failed, Given, Reading, carried_out
 from query.execution.runner import TakesLong
 from query.execution.sequence_calls import ASKING
@@ -155,13 +155,7 @@ class SqlSession:
         place = state.place(catalog)
         if catalog is prepared.catalog and prepared.place is place:
             return prepared.plan
-        try:
-            plan = await state.shared.planner.plan(prepared.text, prepared.types, catalog, place, state.tools.runner)
-        except SqlError as error:
-            error.position += prepared.source.find(prepared.text) if error.position else 0
-            raise
-        if plan.columns != prepared.columns and not are_alike(plan.columns, prepared.columns):
-            raise SqlError("0A000", "cached plan must not change result type")
+        plan = await state.shared.planner.anew(prepared, catalog, place, state.tools.runner)
         prepared.plan, prepared.catalog, prepared.place = plan, catalog, place
         return plan
 

@@ -20,7 +20,7 @@ from query.channel.line import Line
 from query.channel.messages import Answer, Begin, Failure
 from query.channel.node_access import access_by
 from query.copying.transfer import FromClient
-from query.errors import SqlError, told_of
+from query.errors import OTHER_RESULT, SqlError, told_of
 from query.execution.connection import Connection
 from query.execution.moving import Extent, MovedRow, Terms
 from query.execution.plans import LONG_PLANS, PreparedStatement, are_alike
@@ -211,6 +211,8 @@ class Executing:
     async def _statement(self, question: Understand | Execute, job: Job) -> messages.Answer:
         session, text = job.session, question.text.decode()
         prepared = await session.prepare(text, question.types)
+        if isinstance(question, Execute) and prepared.parameter_types != question.read_as:
+            prepared = await session.prepare(text, question.read_as)
         assert isinstance(prepared, PreparedStatement), "sessions have no others"
         is_copy = isinstance(prepared.plan.statement, Copy)
         if not is_copy and not may_leave(prepared.plan):
@@ -220,7 +222,7 @@ class Executing:
             types, columns, only_reads = prepared.parameter_types, prepared.columns, prepared.plan.only_reads
             return Understood(question.number, types, columns, only_reads, notices)
         if not are_alike(prepared.columns, question.columns):
-            raise SqlError("0A000", "cached plan must not change result type")
+            raise SqlError("0A000", OTHER_RESULT)
         self._sessions.turns.was_long(hash(text))  # or it would not be here
         (inputs,) = unpacked(question.inputs)
         job.refuse_cancelled()

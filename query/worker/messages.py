@@ -75,6 +75,7 @@ class Execute:
     columns: tuple[ResultColumn, ...] | None  # that its client was told of
     inputs: bytes  # packed
     rows_max: int
+    read_as: tuple[int, ...] = ()  # the types of the inputs, also those that the client has not told
 
 
 @WORK.message("more")

@@ -8,11 +8,14 @@ from typing import Any
 import pytest
 
 from query.errors import SqlError
+from query.execution.plans import PLAN_TEXT_MAX
 from query.session.session import SqlSession
 from query.sessions import Sessions
 from query.settings import DEFAULT_SETTINGS
 from query.store.alone import Alone
 from query.values.codecs import codec_of
+from tests.unit.query import clients
+from tests.unit.query.worker_within import hand_over_all
 
 Texts = list[tuple[str | None, ...]]
 
@@ -178,3 +181,21 @@ async def test_a_plan_of_a_session_that_has_temporary_tables_grows_old_as_any_ot
     assert clients.first.is_old(prepared)
     await clients.first.renew(prepared)
     assert not clients.first.is_old(prepared)
+
+
+@pytest.mark.parametrize("way", ["here", "worker", "long", "long and back"])
+async def test_parameters_keep_their_types_when_their_column_gets_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str
+) -> None:
+    if way != "here":
+        hand_over_all(monkeypatch, to_and_fro=False)
+    one, other = await clients.sessions_at(tmp_path, 2)
+    await clients.say(one, "create table t (d date, n int)")
+    insert = await one.prepare("insert into t values ($1, $2)" + " " * PLAN_TEXT_MAX * ("long" in way), ())
+    await clients.say(other, "alter table t alter d type timestamp, alter n type smallint")
+    if "back" in way:
+        await clients.say(one, "create temporary table own ()")
+    await clients.ask(one, insert, 1, 1)
+    assert await clients.say(one, "select d::text from t") == [("2000-01-02 00:00:00",)]
+    with pytest.raises(SqlError, match="out of range"):
+        await clients.ask(one, insert, 1, 100_000)

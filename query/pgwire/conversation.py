@@ -25,7 +25,7 @@ from query.pgwire.portals import Portals
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.row_codecs import RowsWriter
 from query.pgwire.shortcut import Series, Shortcut
-from query.pgwire.statements import NOTHING, KnownWays, Portal, Statements, bind, no_portal, portal_of
+from query.pgwire.statements import NOTHING, KnownWays, Portal, Statements, bind, executed_simply, no_portal, portal_of
 from query.types import Value
 
 logger = logging.getLogger(__name__)
@@ -207,7 +207,7 @@ class Conversation:
             self._tell_notices()
             if prepared.parameter_types:
                 raise SqlError("42P02", "there is no parameter $1", position=text.find("$1") + 1)
-            execution = await session.execute(prepared, (), is_last=number == len(texts))
+            prepared, execution = await executed_simply(session, prepared, is_last=number == len(texts))
             try:
                 tag = await self._give_result(prepared, execution)
             finally:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from mesh.dataclass import dataclass
 from query import types
 from query.backend import Execution, Prepared, ResultColumn, Session
-from query.errors import SqlError
+from query.errors import OTHER_RESULT, SqlError
 from query.pgwire import replies
 from query.pgwire.messages import Bind, Parse, malformed
 from query.pgwire.row_codecs import (
@@ -253,3 +253,16 @@ def bind(statement: Statement, message: Bind, settings: Settings) -> Portal:
         raise prepared.failure.again()
     ways = statement.ways((message.parameter_formats, message.result_formats), settings)
     return Portal(prepared, read_parameters(message.parameters, ways.readers), ways)
+
+
+async def executed_simply(session: Session, prepared: Prepared, *, is_last: bool) -> tuple[Prepared, Execution]:
+    """A statement of a simple query. Nobody was told its columns yet, so they may have become others meanwhile."""
+    while True:
+        try:
+            return prepared, await session.execute(prepared, (), is_last=is_last)
+        except SqlError as error:
+            if error.what != OTHER_RESULT:
+                raise
+            before, prepared = prepared, await session.prepare(prepared.text, ())
+            if prepared.columns == before.columns:  # EXECUTE, of what was prepared earlier
+                raise

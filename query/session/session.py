@@ -140,6 +140,9 @@ class SqlSession:
         catalog = state.catalog
         place = state.place(catalog)
         plan = await state.shared.planner.plan(text, parameter_types, catalog, place, state.tools.runner)
+        if (plan.parameters or plan.columns) and state.learn_definitions():  # the client is told their types
+            catalog, place = state.catalog, state.place(state.catalog)
+            plan = await state.shared.planner.plan(text, parameter_types, catalog, place, state.tools.runner)
         state.notices += plan.notices
         prepared = PreparedStatement(text, tuple(parameter_types), plan, catalog, place)
         if plan.read is None and plan.change is None:

@@ -186,6 +186,20 @@ class SessionState:
         known = self.shared.catalogs.newest if is_newest_seen else None
         return known or self.stored_catalog()
 
+    def learn_definitions(self) -> bool:
+        """Have the transaction know what others have defined since its last statement; returns whether that is news.
+
+        Raises:
+            SqlError: As `Transaction.know`.
+        """
+        transaction, is_reading = self.transaction, self.reading is not None and not self.reading.is_over
+        if transaction is None or transaction.has_snapshot or self.held is not None or is_reading:
+            return False
+        if (newest := self.stored_catalog()).version <= transaction.stored.version:
+            return False
+        transaction.know(newest)
+        return True
+
     def place(self, catalog: Catalog) -> Place:
         """Where statements are understood now; the same object for as long as it is equal."""
         if catalog is self._place_in and self._known_place is not None:

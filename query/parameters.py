@@ -151,7 +151,7 @@ class Parameters:
         if name:
             return self.changed(name, None, superuser=superuser)
         kept = {each: value for each, value in self.session.items() if each in OF_ROLES}
-        return self._with(kept, {})
+        return self._with(kept, {each: value for each, value in self.local.items() if each in OF_A_TRANSACTION})
 
     def told(self, texts: Texts, *, local: bool = False) -> Parameters:
         """With what the session knows by itself: `is_superuser`, `session_authorization`; nobody has set them."""

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 from query.backend import Execution, Notice, ResultColumn, Standing
 from query.execution.portals import Given, Said
 from query.parameter_values import parameter_named
-from query.parameters import values_of
+from query.parameters import OF_A_TRANSACTION, values_of
 from query.parse import command_tree as commands
 from query.parse import tokens
+from query.session.modes import change_modes
 from query.session.roles import ROLE, SESSION, acting_role, check_role, is_superuser, told_who
 from query.types import TEXT
 
@@ -39,6 +40,10 @@ def change(state: SessionState, name: str, values: Sequence[str] | None, *, loca
         check_role(state.parameters, catalog, state.user, key, values[0] if values else None)
     superuser = is_superuser(catalog.role(acting_role(state.parameters)))
     changed = state.parameters.changed(name, values, local=local, superuser=superuser)
+    if key in OF_A_TRANSACTION:  # they end with it, LOCAL or not
+        if state.standing is not Standing.IDLE:
+            change_modes(state, changed.modes)
+        return
     if key == SESSION:
         changed = changed.changed(ROLE, None, local=local)
     if key in (ROLE, SESSION):

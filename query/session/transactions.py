@@ -9,6 +9,7 @@ from query.errors import SqlError
 from query.execution.portals import Said
 from query.parse import command_tree as commands
 from query.session import away, cursors
+from query.session.modes import change_modes, check_modes, take_modes
 
 if TYPE_CHECKING:
     from query.session.state import SessionState
@@ -29,7 +30,9 @@ def begin(state: SessionState, statement: commands.Begin) -> Execution:
     tag = "START TRANSACTION" if statement.is_start else "BEGIN"
     if state.standing is not Standing.IDLE:
         state.notices.append(Notice("WARNING", "25001", "there is already a transaction in progress"))
+        change_modes(state, statement.modes)
         return Said(tag)
+    check_modes(state, statement.modes)
     _open(state, statement.modes)
     return Said(tag)
 
@@ -42,15 +45,8 @@ def _open(state: SessionState, modes: commands.Modes) -> None:
         last = state.last_begun = state.parameters, modes, state.parameters.begun(modes)
     state.before, state.before_alone = state.before_alone or state.parameters, None
     state.set(last[2])
-    _take_modes(state)
+    take_modes(state)
     state.standing = Standing.OPEN
-
-
-def _take_modes(state: SessionState) -> None:
-    assert state.transaction is not None, "it has begun"
-    isolation = state.parameters.value("transaction_isolation") or ""
-    state.transaction.isolation = "read committed" if isolation == "read uncommitted" else isolation
-    state.transaction.is_read_only = state.parameters.value("transaction_read_only") == "on"
 
 
 def set_modes(state: SessionState, statement: commands.SetTransaction) -> Execution:
@@ -58,27 +54,11 @@ def set_modes(state: SessionState, statement: commands.SetTransaction) -> Execut
     if not statement.for_session and state.standing is Standing.IDLE:
         state.notices.append(Notice("WARNING", "25P01", "SET TRANSACTION can only be used in transaction blocks"))
         return Said("SET")
-    if not statement.for_session:
-        _check_modes(state, statement.modes)
-    state.set(state.parameters.with_modes(statement.modes, for_session=statement.for_session))
-    if not statement.for_session:
-        _take_modes(state)
+    if statement.for_session:
+        state.set(state.parameters.with_modes(statement.modes, for_session=True))
+    else:
+        change_modes(state, statement.modes)
     return Said("SET")
-
-
-def _check_modes(state: SessionState, modes: commands.Modes) -> None:
-    """What a transaction has seen already can't be seen in another way."""
-    transaction = state.transaction
-    if transaction is None:
-        return
-    if modes.isolation and transaction.savepoints:
-        raise SqlError("25001", "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction")
-    if not transaction.has_begun:
-        return
-    if modes.isolation and modes.isolation != state.parameters.value("transaction_isolation"):
-        raise SqlError("25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query")
-    if modes.read_only is False and transaction.is_read_only:
-        raise SqlError("25001", "transaction read-write mode must be set before any query")
 
 
 async def commit(state: SessionState, statement: commands.Commit) -> Execution:
@@ -143,6 +123,7 @@ def savepoint(state: SessionState, statement: commands.Savepoint | commands.Rele
             return Said("RELEASE")
         case commands.RollbackTo():
             state.set(transaction.roll_back_to(statement.name))
+            take_modes(state)
             away.go_back(state, transaction.savepoints[-1].version)
             cursors.end_behind(state, transaction.savepoints[-1])
             state.standing = Standing.OPEN

@@ -78,16 +78,12 @@ async def test_what_is_read_beside_the_held_rows_counts(
     assert await refusal(one, "COMMIT") == "40001"
 
 
-async def test_a_snapshot_that_begins_behind_the_hand_over_holds(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_no_snapshot_begins_behind_the_hand_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hand_over_all(monkeypatch, to_and_fro=False)
     one, other = await two(tmp_path)
     await one.execute(await one.prepare(UPDATE, ()), ())
-    await say(one, "BEGIN ISOLATION LEVEL REPEATABLE READ")
-    before = await say(one, ALL)
-    await say(other, NEW_ROW)
-    assert await say(one, ALL) == before
+    assert await refusal(one, "BEGIN ISOLATION LEVEL REPEATABLE READ") == "25001"
+    assert await say(other, "SELECT max(n) FROM p") == [(0,)]
 
 
 @pytest.mark.parametrize("seed", range(4))

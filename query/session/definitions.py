@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from query.backend import Execution
+from query.backend import Execution, Standing
 from query.defining.ahead import ahead
 from query.defining.in_use import refuse_in_use
 from query.defining.plan import plan_definition
@@ -127,6 +127,8 @@ async def _define(state: SessionState, statement: Definition) -> Execution:
     if stopped and state.begun().catalog is not catalog:  # by somebody whom it has waited for
         return await _define(state, statement)
     transaction.lock(relied)
+    if state.standing is Standing.OPEN:  # what follows may go by their rows, and locks may lapse
+        transaction.lock([oid for oid, now in planned.changes if now is not None and oid in stopped])
     state.notices += planned.notices
     refuse_in_use(statement, planned, transaction.catalog, read_by_them(state))
     tag = await _carry_out(state, transaction, planned, place)

@@ -44,14 +44,18 @@ def relied_on(planned: Planned, stored: Catalog) -> Iterator[int]:
 
 
 def reshaped(planned: Planned, stored: Catalog) -> Iterator[int]:
-    """The tables that it drops, or gives other columns: who has begun to change one could not commit behind it."""
+    """The tables that it drops, or gives another name, other columns, defaults or checks.
+
+    Who has begun to change one could not commit behind it; and what follows in a migration counts on having all rows.
+    """
     for oid, now in planned.changes:
         if isinstance(old := stored.find(oid), Table) and (not isinstance(now, Table) or _shape(now) != _shape(old)):
             yield oid
 
 
-def _shape(table: Table) -> list[int]:
-    return [column.number for column in table.columns if not column.dropped]
+def _shape(table: Table) -> object:
+    columns = [(column.number, column.name, column.default) for column in table.columns if not column.dropped]
+    return table.schema, table.name, columns, [check.oid for check in table.checks]
 
 
 async def stop_writers(

@@ -36,7 +36,9 @@ async def waits(session: SqlSession) -> None:
             await trio.lowlevel.checkpoint()
 
 
-@pytest.mark.parametrize("definition", BY_THE_ROWS)
+@pytest.mark.parametrize(
+    "definition", [*BY_THE_ROWS, "ALTER TABLE t RENAME TO old", "ALTER TABLE t ADD k int; UPDATE t SET k = j"]
+)
 async def test_a_row_from_another_node_has_a_definition_refused(tmp_path: Path, definition: str) -> None:
     here, there = await sessions_at(tmp_path, 1, 1)
     await run(here, f"{SETUP}; BEGIN; {definition}")

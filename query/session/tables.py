@@ -83,9 +83,13 @@ async def lock(state: SessionState, statement: commands.Lock) -> Execution:
     """LOCK TABLE. Should the lock lapse, and somebody else change the table, the commit is refused (40001)."""
     if state.standing is Standing.IDLE:
         raise SqlError("25P01", "LOCK TABLE can only be used in transaction blocks")
-    transaction = state.begun()
-    draft = _draft(state, transaction)
+    transaction = state.own_transaction()
+    if transaction.has_snapshot:
+        state.begun()
+    else:  # the first query takes it, and sees what those have done whom this waits for
+        transaction.know(state.stored_catalog())
     for name in statement.tables:
+        draft = _draft(state, transaction)
         table = draft.table(name, statement.at)
         privileges = TO_LOCK.get(statement.mode, "wdD")
         if not any(may(draft.catalog, draft.context.role, table, letter) for letter in privileges):
@@ -93,6 +97,8 @@ async def lock(state: SessionState, statement: commands.Lock) -> Execution:
         if statement.mode in AGAINST_WRITING:
             await stop_writers(state, transaction, table.oid, statement.mode, wait=not statement.nowait)
         await take_table(transaction, table.oid, statement.mode, wait=not statement.nowait)
+        if state.learn_definitions() and _draft(state, transaction).table(name, statement.at).oid != table.oid:
+            return await lock(state, statement)
         if statement.mode not in OTHERS_MAY_WRITE:
             transaction.lock([table.oid])
     return Said("LOCK TABLE")

@@ -108,8 +108,11 @@ class Cascades:
                 now = None if values is None else tuple(values[places[column]] for column in key.target_columns)
                 if None not in was and now != was:
                     self._rules.note_left(key, was)
+                    action = key.on_delete if now is None else key.on_update
+                    if action in CASCADES:
+                        self._rules.refuse_unseen(referred, was)
                     if referring := self._rules.referring(referred, was):
-                        yield Left(referred, was, now, key.on_delete if now is None else key.on_update, referring)
+                        yield Left(referred, was, now, action, referring)
 
     def _act(self, left: Left, wave: Wave) -> None:
         table, action = wave.table, (left.referred.key.oid, left.now is None)

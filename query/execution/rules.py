@@ -199,6 +199,15 @@ class Rules:
         text = f"SELECT _id, _stamp FROM t{referred.table.oid} WHERE {match}"  # numbers
         return list(self._connection.execute(text, key))
 
+    def refuse_unseen(self, referred: Referred, key: Row) -> None:
+        """Raise 40001 if a row refers to this key that did not in the snapshot: an action would pass it over."""
+        if self._newest is None:
+            return
+        oid, match = referred.table.oid, _match(named(referred.table, referred.key.columns))
+        since = f"{match} AND _stamp > ?{len(key) + 1}"
+        if self._newest.row_with(oid, since, (*key, self._connection.changed_by(oid))) is not None:
+            raise SqlError("40001", "could not serialize access due to concurrent update")
+
     def check_left(self, referred: Referred, was: Row, action: str) -> None:
         """Raise 23503 if rows still refer to a key that its row has no more, and may not."""
         key, table = referred.key, self._catalog.table(referred.key.target)

@@ -24,6 +24,7 @@ from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Changing, Outcome
 from query.execution.clashes import refuse_clashes
 from query.execution.holders import Holder
+from query.execution.implied_reads import read_by_rules
 from query.execution.locked_rows import LockedRows, RowTaken
 from query.execution.own_sequences import OwnSequences
 from query.execution.pieces import ChangedRows
@@ -158,10 +159,10 @@ class Transaction:
         shared = (each for each in self.taken if self.own_sequences(each[0]) is None)
         return not newest.plans_as(self.stored) or any(self.tools.sequences.is_void(each, newest) for each in shared)
 
-    def note_read(self, plan: Plan) -> None:
+    def note_read(self, plan: Plan, *, has_failed: bool = False) -> None:
         """This is executed: SERIALIZABLE means that nobody changes meanwhile what it reads."""
         if self.isolation == SERIALIZABLE:
-            self.lock(plan.relations_read)
+            self.lock([*plan.relations_read, *read_by_rules(plan, self.catalog, has_failed=has_failed)])
 
     def lock(self, tables: Several[int]) -> None:
         """The transaction can only be committed if nobody else changes these from now on."""

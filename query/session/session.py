@@ -316,6 +316,8 @@ class SqlSession:
                     raise
                 state.stored_catalog()
             except SqlError as error:
+                if transaction.savepoints and error.sqlstate.startswith("23"):
+                    transaction.note_read(prepared.plan, has_failed=True)
                 # What came before it in a pipeline belongs to the same transaction, and would be forgotten.
                 if error.sqlstate != "40001" or not is_alone or attempt == TRIES_MAX:
                     raise

@@ -51,7 +51,7 @@ async def two(folder: Path) -> list[SqlSession]:
         (NEW_ROW, UPSERT, False),
         ("INSERT INTO p VALUES (3, 0)", UPDATE, False),
         (UPDATE, "INSERT INTO c VALUES (2)", False),
-        ("INSERT INTO g VALUES (1)", "DELETE FROM p", False),
+        ("INSERT INTO g VALUES (1)", "DELETE FROM p WHERE id = 2", False),
         ("DROP VIEW v", UPDATE, False),
     ],
 )

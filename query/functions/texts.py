@@ -129,6 +129,8 @@ def left(text: str, count: int) -> str:
 
 @LIBRARY.scalar("text_right")
 def right(text: str, count: int) -> str:
+    if count == -(2**31):  # PostgreSQL negates it, and it stays what it is
+        return text
     return text[-count:] if count else ""
 
 

@@ -112,7 +112,7 @@ def zone_named(name: str) -> Zone | None:
     if name.upper() in ("UTC", "GMT"):
         return _fixed(name.upper(), 0, name.upper())
     found = _in_database(name)
-    if found is None and (exact := _names().get(name.lower())) is not None:
+    if found is None and (exact := _names().get(name.lower().removeprefix(":"))) is not None:
         found = _in_database(exact)
     return found or _by_rule(name.upper())
 
@@ -150,7 +150,7 @@ def _readable(name: re.Match[str]) -> str:
 
 def _by_rule(text: str) -> Zone | None:
     match = _RULE.fullmatch(text)
-    if match is None:
+    if match is None or text.startswith(":"):  # POSIX keeps that for the names of files
         return None
     hours, minutes, seconds = (*(int(part) for part in match["offset"].lstrip("+-").split(":")), 0, 0)[:3]
     if hours > 167 or minutes > 59 or seconds > 60:

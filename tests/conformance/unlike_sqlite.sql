@@ -97,6 +97,8 @@ select substring(t,'x','abc') from a where id=3
 select id from a where t::int not in (null,g)
 select coalesce(1,id), case when 1>2 then 1/0 else g end, g, count(*) from a group by cube(1,2,3)
 select timezone('"12"', ts), timezone('a b3:30c d', ts) from a
+select timezone('::1', ts) from a
+select timezone(':Asia/Tokyo', ts), right(t, 1 << 31), left(t, 1 << 31) from a
 select count(*) from a where id = nextval('s')
 select q, row(c, 1)::text, to_json(q)::text, to_jsonb(q) from (select 'a'::char(3) c) q
 select a = b, a < b, (select count(distinct x) from (values (a), (b)) v (x)) from (select row('a'::char(3)) a, row('a'::char(5)) b) q

@@ -38,7 +38,7 @@ class ColumnOf:
 
     type: int
     source: int
-    column: int  # of a table: its number, or 0 for the row's own (`ctid`); else its place, from 1
+    column: int  # of a table: its number, 0 for the row's own (`ctid`), -1 for its stamp; else its place, from 1
     typmod: int = -1
     not_null: bool = False
 

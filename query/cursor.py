@@ -43,7 +43,7 @@ class Cursor:
         columns = rows.columns or ()
         self._width = len(columns) - places
         self.columns: tuple[ResultColumn, ...] | None = columns[: self._width]
-        self.tables = {column.table: place for place, column in enumerate(columns[self._width :], self._width)}
+        self.tables = {columns[place].table: place for place in range(self._width, len(columns), 2)}
         """Whose rows it shows, and which column says which ones."""
         self.tag = ""
         self.verb = "FETCH"  # in the tag
@@ -104,6 +104,10 @@ class Cursor:
     def row_of(self, table: int) -> Value:
         """Where the row on which it stands lies in a table, as `ctid` says it; None: it stands on none."""
         return here[0][self.tables[table]] if (here := self._here()) else None
+
+    def stamp_of(self, table: int) -> Value:
+        """Of that row, when it was found."""
+        return self._here()[0][self.tables[table] + 1]
 
     async def keep(self, pace: Pace) -> None:
         """Have all rows: the transaction ends, and the cursor does not."""

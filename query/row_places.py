@@ -11,16 +11,19 @@ from dataclasses import replace
 
 from query.parse import tree
 
+STAMP = "ctid stamp"
+"""A hidden column beside `ctid`, which alone does not tell a row from one that has got its number since."""
+
 
 def with_places(query: tree.Query) -> tree.Query | None:
-    """The query with a column more for each of its tables: where the row lies. None: its rows are those of no table."""
+    """The query with `ctid` and the stamp for each of its tables. None: its rows are those of no table."""
     body = query.body
     if not isinstance(body, tree.Select) or body.distinct is not None or body.group_by or body.having is not None:
         return None
     names = [name for source in body.sources for name in _names(source)]
     if not names or (len(names) > 1 and not query.locking):
         return None
-    places = (tree.Target(tree.Name((name, "ctid"), query.at), "", query.at) for name in names)
+    places = (tree.Target(tree.Name((name, of), query.at), "", query.at) for name in names for of in ("ctid", STAMP))
     return replace(query, body=replace(body, targets=(*body.targets, *places)))
 
 

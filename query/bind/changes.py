@@ -270,7 +270,9 @@ class ChangeBinder(ThroughViews):
         conditions = list(changed.conditions)
         if written.cursor:
             asked = (Constant(TEXT, written.cursor), Constant(OID, scan.table))
-            conditions.append(Apply(BOOL, "tideq", (ColumnOf(TID, source, 0), Apply(TID, "current_of", asked))))
+            place, stamp = ColumnOf(TID, source, 0), ColumnOf(INT8, source, -1)
+            conditions.append(Apply(BOOL, "tideq", (place, Apply(TID, "current_of", asked))))
+            conditions.append(Apply(BOOL, "is_current", (*asked, place, stamp)))
         elif written.where is not None:
             scope.clause = Clause("WHERE")
             conditions.append(self.truth(self.bind(written.where, scope), "WHERE", written.at))

@@ -51,7 +51,7 @@ def _used(statement: BoundQuery | BoundChange, catalog: Catalog) -> set[tuple[in
     def look(part: Any) -> None:
         if isinstance(part, TableScan):
             tables[part.source] = part.table
-        elif isinstance(part, ColumnOf) and part.column:
+        elif isinstance(part, ColumnOf) and part.column > 0:
             columns.add((part.source, part.column))
 
     if isinstance(statement, BoundChange):

@@ -33,7 +33,8 @@ from query.errors import SqlError
 from query.parse import tree
 from query.parse.statement import parse
 from query.resolution.system_tables import OF_A_SEQUENCE, SEQUENCE, columns_of, system_table_named
-from query.types import OID, TID
+from query.row_places import STAMP
+from query.types import INT8, OID, TID
 
 
 class Sources(FunctionSources):
@@ -100,8 +101,9 @@ class Sources(FunctionSources):
         """What the rows of a table make known that lie there already."""
         known = self.table_columns(table, source, alias, schema, at)
         place = Visible("ctid", ColumnOf(TID, source, 0), Output("ctid", TID, table=table.oid))
+        stamp = Visible(STAMP, ColumnOf(INT8, source, -1), Output(STAMP, INT8))
         (relation,) = known.relations
-        return Namespace((replace(relation, hidden=(*relation.hidden, place)),), known.columns)
+        return Namespace((replace(relation, hidden=(*relation.hidden, place, stamp)),), known.columns)
 
     def table_columns(self, table: Table, source: int, alias: tree.Alias | None, schema: str, at: int) -> Namespace:
         """What the rows of a table make known."""

@@ -74,7 +74,7 @@ class ThroughViews(Binder):
         for place, (column, value) in enumerate(zip(relation.columns, values, strict=True), 1):
             output = Output(column.name, column.type, column.typmod, relation.oid, place)
             visible.append(Visible(column.name, value, output))
-            if isinstance(value, ColumnOf) and value.source == source and value.column:
+            if isinstance(value, ColumnOf) and value.source == source and value.column > 0:
                 columns.append(replace(below.table.columns[value.column - 1], name=column.name))
             else:
                 columns.append(Column(0, column.name, column.type))

@@ -196,7 +196,7 @@ class Expressions:
 
     def _definition(self, value: Bound) -> Column | None:
         """The column of a stored table that this is; None: it is something else."""
-        if not isinstance(value, ColumnOf) or not value.column or value.source not in self._stored:
+        if not isinstance(value, ColumnOf) or value.column <= 0 or value.source not in self._stored:
             return None
         return self._stored[value.source].columns[value.column - 1]
 
@@ -366,8 +366,8 @@ class Expressions:
 
 
 def stored_name(column: int) -> str:
-    """What a table's column is called in SQLite, by its number; 0 is that of the row."""
-    return f"c{column}" if column else "_id"
+    """What a table's column is called in SQLite, by its number; 0 is that of the row, -1 its stamp."""
+    return f"c{column}" if column > 0 else "_stamp" if column else "_id"
 
 
 def _extreme_of(type_: int, greatest: bool, *values: types.Value) -> types.Value:

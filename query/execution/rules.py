@@ -163,8 +163,8 @@ class Rules:
     def _is_taken(self, table: Table, match: str, key: Sequence[Value]) -> bool:
         """Whether a row has this key that has come since the state that the transaction sees."""
         row = None if self._newest is None else self._newest.row_with(table.oid, match, key)
-        before = f"SELECT 1 FROM store.t{table.oid} WHERE _id = ?"  # a number
-        return row is not None and self._connection.sqlite.execute(before, (row,)).fetchone() is None
+        before = f"SELECT 1 FROM store.t{table.oid} WHERE {match} AND _id = ?{len(key) + 1}"  # numbers come again
+        return row is not None and self._connection.sqlite.execute(before, (*key, row)).fetchone() is None
 
     def _unique(self, table: Table, rows: Sequence[ChangedRow]) -> Iterator[tuple[int, str, tuple[int, ...], str]]:
         """Number, name, columns and condition of all that is looked at now; the others are put off for these rows."""

@@ -233,10 +233,20 @@ def current_of(moment: Moment, name: str, table: int) -> Value:
     return row
 
 
+def is_current(moment: Moment, name: str, table: int, row: int, stamp: int) -> bool:
+    """Whether the cursor stands on this row. 40001: somebody has updated it, or another row has its number by now."""
+    if row != current_of(moment, name, table):
+        return False
+    if stamp != session_of(moment).cursors[name].stamp_of(table):
+        raise SqlError("40001", "could not serialize access due to concurrent update")
+    return True
+
+
 def _rows_of_step(moment: Moment, _columns: object, number: int) -> Iterable[tuple[Value, ...]]:
     return session_of(moment).rows_of_step(number)
 
 
 LIBRARY.add("lock_row", Scalar(lock_row, momentary=True))
 LIBRARY.add("current_of", Scalar(current_of, momentary=True))
+LIBRARY.add("is_current", Scalar(is_current, momentary=True))
 LIBRARY.add("rows_of_step", Rows(_rows_of_step, columns=(), momentary=True, defined=True))

@@ -1,0 +1,36 @@
+"""Rows that others have changed since a transaction saw them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from query.session.session import SqlSession
+from tests.unit.query.clients import refusal, say, sessions_at
+
+
+async def two(folder: Path, level: str) -> tuple[SqlSession, SqlSession]:
+    one, other = await sessions_at(folder, 2)
+    await say(one, "create table t (id int primary key)")
+    await say(one, "insert into t values (1)")
+    await say(one, f"begin isolation level {level}")
+    await say(one, "select 1")
+    return one, other
+
+
+@pytest.mark.parametrize("change", ["delete from t", "update t set id = 5"])
+async def test_a_cursor_does_not_stand_on_a_row_that_has_got_the_same_number(tmp_path: Path, change: str) -> None:
+    one, other = await two(tmp_path, "read committed")
+    await say(one, "declare c cursor for select * from t")
+    assert await say(one, "fetch c") == [(1,)]
+    await say(other, "delete from t")
+    await say(other, "insert into t values (2)")
+    assert await refusal(one, f"{change} where current of c") == "40001"
+
+
+async def test_a_key_is_taken_by_a_row_whose_number_the_snapshot_has(tmp_path: Path) -> None:
+    one, other = await two(tmp_path, "repeatable read")
+    await say(other, "delete from t")
+    await say(other, "insert into t values (2)")
+    assert await refusal(one, "insert into t values (2)") == "23505"

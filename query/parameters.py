@@ -180,11 +180,11 @@ class Parameters:
         return Modes(self.value("transaction_isolation") or "", read_only, deferrable)
 
     def begun(self, modes: Modes) -> Parameters:
-        """In a transaction that begins with these modes; what they don't say is as the session has its default."""
+        """In a transaction that begins with these modes; what they don't say is as it was set before."""
         local = {
-            "transaction_isolation": modes.isolation or self.value("default_transaction_isolation") or "",
-            "transaction_read_only": _mode(modes.read_only) or self.value("default_transaction_read_only") or "",
-            "transaction_deferrable": _mode(modes.deferrable) or self.value("default_transaction_deferrable") or "",
+            "transaction_isolation": modes.isolation or self.value("transaction_isolation") or "",
+            "transaction_read_only": _mode(modes.read_only) or self.value("transaction_read_only") or "",
+            "transaction_deferrable": _mode(modes.deferrable) or self.value("transaction_deferrable") or "",
         }
         return self._with(self.session, {**self.local, **local})
 

@@ -361,10 +361,12 @@ class Transaction:
         made = Savepoint(name, version, locks, self.catalog, objects, restarts, parameters, reads, self.timing.save())
         self.savepoints.append(made)
 
-    def release(self, name: str) -> None:
-        """RELEASE, with all behind it."""
-        del self.savepoints[place_of(name, self.savepoints) :]
+    def release(self, name: str) -> Parameters:
+        """RELEASE, with all behind it. Returns what was set then."""
+        found = self.savepoints[place := place_of(name, self.savepoints)]
+        del self.savepoints[place:]
         self.holder.forget(self.savepoints[-1].locks if self.savepoints else 0)
+        return found.parameters
 
     def roll_back_to(self, name: str) -> Parameters:
         """ROLLBACK TO: the savepoint itself stays. Returns what was set then."""

@@ -59,7 +59,7 @@ async def carry_out(session: SqlSession, statement: Statement | None, given: Arg
         case commands.Savepoint() | commands.Release() | commands.RollbackTo():
             return transactions.savepoint(state, statement)
         case commands.SetTransaction():
-            return transactions.set_modes(state, statement)
+            return transactions.set_modes(state, statement, is_alone=given.is_alone)
         case _ if isinstance(statement, Definition):
             return await define(state, statement, is_alone=given.is_alone)
         case _ if isinstance(statement, commands.Speaking):

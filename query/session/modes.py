@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from query.backend import Standing
 from query.errors import SqlError
 from query.parse.command_tree import Modes
 
@@ -15,8 +16,11 @@ if TYPE_CHECKING:
 
 
 def change_modes(state: SessionState, modes: Modes) -> None:
-    """Within a transaction block; raises as `check_modes`."""
+    """Outside of a transaction block they hold until the series of statements ends; raises as `check_modes`."""
     check_modes(state, modes)
+    if state.standing is Standing.IDLE:
+        state.before_alone = state.before_alone or state.parameters
+        state.own_transaction()
     state.set(state.parameters.with_modes(modes, for_session=False))
     take_modes(state)
 

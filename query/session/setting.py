@@ -41,8 +41,7 @@ def change(state: SessionState, name: str, values: Sequence[str] | None, *, loca
     superuser = is_superuser(catalog.role(acting_role(state.parameters)))
     changed = state.parameters.changed(name, values, local=local, superuser=superuser)
     if key in OF_A_TRANSACTION:  # they end with it, LOCAL or not
-        if state.standing is not Standing.IDLE:
-            change_modes(state, changed.modes)
+        change_modes(state, changed.modes)
         return
     if key == SESSION:
         changed = changed.changed(ROLE, None, local=local)

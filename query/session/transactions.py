@@ -43,15 +43,17 @@ def _open(state: SessionState, modes: commands.Modes) -> None:
     last = state.last_begun
     if last is None or last[0] is not state.parameters or last[1] != modes:
         last = state.last_begun = state.parameters, modes, state.parameters.begun(modes)
-    state.before, state.before_alone = state.before_alone or state.parameters, None
+    state.before = state.parameters
+    if state.before_alone is not None:  # what its series has set counts for `has_set`
+        state.before, state.before_alone, state.last_begun = state.before_alone, None, None
     state.set(last[2])
     take_modes(state)
     state.standing = Standing.OPEN
 
 
-def set_modes(state: SessionState, statement: commands.SetTransaction) -> Execution:
+def set_modes(state: SessionState, statement: commands.SetTransaction, *, is_alone: bool) -> Execution:
     """SET TRANSACTION, and SET SESSION CHARACTERISTICS."""
-    if not statement.for_session and state.standing is Standing.IDLE:
+    if not statement.for_session and is_alone:
         state.notices.append(Notice("WARNING", "25P01", "SET TRANSACTION can only be used in transaction blocks"))
         return Said("SET")
     if statement.for_session:
@@ -119,7 +121,10 @@ def savepoint(state: SessionState, statement: commands.Savepoint | commands.Rele
             transaction.save(statement.name, state.parameters)
             return Said("SAVEPOINT")
         case commands.Release():
-            transaction.release(statement.name)
+            before = transaction.release(statement.name)
+            if transaction.is_read_only:  # unlike all else that was set, that ends with its savepoint
+                state.set(state.parameters.with_modes(before.modes, for_session=False))
+                take_modes(state)
             return Said("RELEASE")
         case commands.RollbackTo():
             state.set(transaction.roll_back_to(statement.name))

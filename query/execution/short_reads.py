@@ -16,6 +16,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 import apsw
+from trio.lowlevel import in_trio_run
 
 from mesh.dataclass import dataclass
 from query.access import Access
@@ -84,7 +85,7 @@ class ShortRead:
 
 
 class ShortReads:
-    """Those of one process.
+    """Those of one process. Threads may ask for `stamp` and `row_with`; all else is for the loop.
 
     Args:
         access: To the node.
@@ -96,6 +97,7 @@ class ShortReads:
         self._catalogs = catalogs
         self._connection: Connection | None = None
         self._sqlite: apsw.Connection | None = None  # of that
+        self._aside: list[Connection] = []  # that no thread has at the moment
         self._known: OrderedDict[str, bool] = OrderedDict()  # whether it is short, by SQLite's text
         self._looked_at = -1  # the state of the tables that has the newest catalog
         self._ends = NOT_SEEN  # the query at work, by the processor's time
@@ -188,12 +190,24 @@ class ShortReads:
             return ()
 
     def _number(self, text: str, inputs: Sequence[Value]) -> int | None:
-        self._ends = inf
+        found = (self.numbers if in_trio_run() else self._numbers_aside)(f"{text} LIMIT 1", inputs)
+        return int(found[0][0]) if found else None
+
+    def _numbers_aside(self, text: str, inputs: Sequence[Value]) -> Sequence[Sequence[int]]:
+        """`numbers` for a thread. On the loop's connection it would hold all others up, or at the state that it sees.
+
+        If the thread is ended halfway, its connection is not used again.
+        """
         try:
-            found = self._connected().sqlite.execute(text, inputs).fetchone()
+            connection = self._aside.pop()
+        except IndexError:
+            connection = Connection(self._access.connect())
+        try:
+            found = list(connection.sqlite.execute(text, inputs))
         except apsw.SQLError:
-            return None
-        return None if found is None else int(found[0])
+            found = []
+        self._aside.append(connection)
+        return found
 
     def _look_at(self, sqlite: apsw.Connection, stored: Catalog) -> bool:
         """Whether the tables are in a state that has this catalog."""

@@ -5,7 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import trio
 
+from query.definitions import Table
 from query.session.session import SqlSession
 from tests.unit.query.clients import refusal, say, sessions_at
 
@@ -34,3 +36,13 @@ async def test_a_key_is_taken_by_a_row_whose_number_the_snapshot_has(tmp_path: P
     await say(other, "delete from t")
     await say(other, "insert into t values (2)")
     assert await refusal(one, "insert into t values (2)") == "23505"
+
+
+async def test_threads_and_the_loop_do_not_keep_each_other_at_an_old_state(tmp_path: Path) -> None:
+    one, other = await two(tmp_path, "repeatable read")
+    reads = one.state.tools.short_reads
+    (table,) = (each for each in one.state.catalog.everything(one.state.database) if isinstance(each, Table))
+    under_way = reads._connected().sqlite.execute("SELECT 1 FROM changed UNION ALL SELECT 2")
+    await say(other, "insert into t values (2)")
+    assert await trio.to_thread.run_sync(reads.row_with, table.oid, "c1 = ?", (2,)) is not None
+    under_way.close()

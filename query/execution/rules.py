@@ -10,8 +10,11 @@ Source: PostgreSQL 15, section 5.4; `ri_triggers.c`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
+
+import apsw
 
 from mesh.dataclass import dataclass
 from query.catalog import PG_TEMP, Catalog
@@ -146,7 +149,7 @@ class Rules:
                     continue
                 self._note(UPDATE, oid, tuple(key))
                 is_taken = self._is_taken(table, match, key)
-                if is_taken and conflict is not None:
+                if is_taken and (conflict is not None or table.oid in self._timing.read):
                     raise SqlError("40001", "could not serialize access due to concurrent update")
                 if is_taken or self._connection.execute(text, (*key, row.number)).fetchone():
                     raise self._duplicate(table, name, columns, key)
@@ -241,6 +244,7 @@ class Rules:
         """Raise 23503 unless the row is there that one of this table refers to by these values, or may still come."""
         target = self._catalog.table(key.target)
         if self._is_there(target, key.target_columns, values):
+            self._refuse_gone(target, key, values)
             return
         if self._timing.ahead is not None and key.target == table.oid:
             self._timing.ahead.append((key, values))
@@ -249,6 +253,17 @@ class Rules:
         columns = [table.columns[number - 1] for number in key.columns]
         detail = f'Key {shown_key(columns, values)} is not present in table "{target.name}".'
         raise SqlError("23503", what, detail=detail, fields={"n": key.name, "t": table.name})
+
+    def _refuse_gone(self, target: Table, key: ForeignKey, values: Row) -> None:
+        """Raise 40001 if the snapshot has a row with this key, and by now there is none."""
+        if self._newest is None:
+            return
+        match = _match(named(target, key.target_columns))
+        if self._newest.row_with(target.oid, match, values) is None:
+            before = f"SELECT 1 FROM store.t{target.oid} WHERE {match}"  # numbers
+            with suppress(apsw.SQLError):  # the table, or the column, is the transaction's own
+                if self._connection.sqlite.execute(before, values).fetchone():
+                    raise SqlError("40001", "could not serialize access due to concurrent update")
 
     def _is_there(self, table: Table, numbers: Sequence[int], values: Row) -> bool:
         columns = [table.columns[number - 1] for number in numbers]

@@ -29,6 +29,8 @@ class Timing:
         Each has the version of the overlay at which it was noted first; later ones lie behind."""
         self.found_free: set[str] = set()
         """Names of the unique keys that a statement with ON CONFLICT has looked at."""
+        self.read: set[int] = set()
+        """Tables that were read under SERIALIZABLE: a key that has come since was seen to be free."""
 
     def save(self) -> SavedTiming:
         """SAVEPOINT."""

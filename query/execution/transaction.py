@@ -163,6 +163,7 @@ class Transaction:
         """This is executed: SERIALIZABLE means that nobody changes meanwhile what it reads."""
         if self.isolation == SERIALIZABLE:
             self.lock([*plan.relations_read, *read_by_rules(plan, self.catalog, has_failed=has_failed)])
+            self.timing.read.update(plan.relations_read)
 
     def lock(self, tables: Several[int]) -> None:
         """The transaction can only be committed if nobody else changes these from now on."""

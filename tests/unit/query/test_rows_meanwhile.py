@@ -46,3 +46,28 @@ async def test_threads_and_the_loop_do_not_keep_each_other_at_an_old_state(tmp_p
     await say(other, "insert into t values (2)")
     assert await trio.to_thread.run_sync(reads.row_with, table.oid, "c1 = ?", (2,)) is not None
     under_way.close()
+
+
+@pytest.mark.parametrize(
+    ("level", "query", "key", "sqlstate"),
+    [
+        ("serializable", "table t", 2, "40001"),
+        ("serializable", "table t", 1, "23505"),
+        ("serializable", "select 1", 2, "23505"),
+        ("repeatable read", "table t", 2, "23505"),
+    ],
+)
+async def test_a_key_that_was_seen_to_be_free(tmp_path: Path, level: str, query: str, key: int, sqlstate: str) -> None:
+    one, other = await two(tmp_path, level)
+    await say(one, query)
+    await say(other, "insert into t values (2)")
+    assert await refusal(one, f"insert into t values ({key})") == sqlstate
+
+
+async def test_who_refers_to_a_row_that_went_behind_the_snapshot_may_try_again(tmp_path: Path) -> None:
+    one, other = await two(tmp_path, "repeatable read")
+    await say(other, "delete from t")
+    await say(one, "create table c (id int primary key references t, own int references c)")
+    await say(one, "insert into t values (2)")
+    await say(one, "insert into c values (2, 2)")
+    assert await refusal(one, "insert into c values (1)") == "40001"

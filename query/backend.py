@@ -171,6 +171,10 @@ class Session(Protocol):
     async def prepare(self, text: str, parameter_types: Sequence[int]) -> Prepared:
         """Understand one statement; 0 among the types, or too few of them, leaves it to the statement."""
 
+    async def parsed(self, prepared: Prepared, *, is_kept: bool) -> Prepared:
+        """What `prepare` has just made, for a client that goes by its types. If it `is_kept`, they are made sure of,
+        which may wait; else it fails with 40001 should they turn out to be old."""
+
     def is_old(self, prepared: Prepared) -> bool:
         """Whether the catalog has changed since it was understood, so that `renew` has to be asked."""
 

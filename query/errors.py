@@ -62,6 +62,12 @@ class SqlUnavailable(SqlError):
 OTHER_RESULT = "cached plan must not change result type"
 
 
+def other_types() -> SqlError:
+    """A new statement was understood by definitions that have turned out to be old."""
+    detail = "A table was altered while this statement was parsed."
+    return SqlError("40001", "could not serialize access due to concurrent update", detail=detail)
+
+
 def aborted() -> SqlError:
     """The transaction has failed, and this does not end it."""
     return SqlError("25P02", "current transaction is aborted, commands ignored until end of transaction block")

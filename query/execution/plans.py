@@ -26,7 +26,7 @@ from query.definitions import Role, Table
 from query.distribution import groups_of
 from query.emit.changes import ChangeEmitter, WrittenChange
 from query.emit.queries import Emitter, Written, write_query
-from query.errors import OTHER_RESULT, SqlError
+from query.errors import OTHER_RESULT, SqlError, other_types
 from query.execution.runner import Runner
 from query.execution.settling import Part
 from query.execution.short_reads import LIGHT, ShortRead
@@ -37,7 +37,7 @@ from query.parse.tokens import cut_names
 from query.parse.tree import Delete, Insert, Query, Update
 from query.privileges import Need
 from query.settings import Settings
-from query.types import UNKNOWN
+from query.types import INT2, INT4, INT8, TEXT, UNKNOWN, VARCHAR
 
 T = TypeVar("T")
 
@@ -55,6 +55,9 @@ PLAN_TEXT_MAX = 20_000
 
 LONG_PLANS = 2
 """That the worker remembers: it is asked to understand a statement, and then to execute it."""
+
+READ_ALIKE = frozenset(((INT2, INT4), (INT2, INT8), (INT4, INT8), (VARCHAR, TEXT), (TEXT, VARCHAR)))
+"""What was read as the first type would have been the same as the second."""
 
 
 class OldPlan(SqlError):
@@ -138,6 +141,7 @@ class PreparedStatement:
         self.is_away = False  # the worker has understood it; here it is known what clients are told
         self.reads_away = False  # and it changes nothing
         self.stays = False  # the worker cannot execute it
+        self.is_unsure = False  # of its types: see `session.told_types`
 
     def become(self, plan: Plan, catalog: Catalog, place: Place) -> None:
         """It is understood here from now on."""
@@ -192,6 +196,8 @@ class Planner:
         """Its plan for another catalog, or place. Parameters keep their types: the values are read by those."""
         try:
             plan = await self.plan(prepared.text, prepared.types, catalog, place, runner)
+            if prepared.is_unsure:
+                refuse_other_types(plan, prepared.parameter_types, prepared.columns)
             if plan.parameters != prepared.parameter_types:
                 plan = await self.plan(prepared.text, prepared.parameter_types, catalog, place, runner)
         except SqlError as error:
@@ -200,6 +206,13 @@ class Planner:
         if plan.columns != prepared.columns and not are_alike(plan.columns, prepared.columns):
             raise SqlError("0A000", OTHER_RESULT)
         return plan
+
+
+def refuse_other_types(plan: Plan, read_as: Sequence[int], columns: Sequence[ResultColumn] | None) -> None:
+    """Raise 40001 unless what a client was told of a statement is as good as what this plan would have told it."""
+    others = {(old, new) for old, new in zip(read_as, plan.parameters, strict=True) if old != new}
+    if others - READ_ALIKE or not are_alike(plan.columns, columns):
+        raise other_types()
 
 
 def _plan_of(text: str, types: Sequence[int], catalog: Catalog, place: Place) -> Plan:

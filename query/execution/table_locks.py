@@ -18,6 +18,9 @@ MODES = (
 WRITING = "row exclusive"
 """What changes rows takes this by itself, where it matters: as long as somebody has locked a table."""
 
+PARSING, RETYPING = "access share", "access exclusive"
+"""Who is about to be told the types of its columns, and who changes them."""
+
 AGAINST_WRITING = frozenset(MODES[4:])
 
 EXCLUDED = {
@@ -88,9 +91,9 @@ class TableLocks:
 
     def take(self, holder: Holder, table: int, mode: str) -> Holder | None:
         """Lock a table, or tell who has it in a mode that excludes this one."""
-        if mode == WRITING and table not in self._modes.get(holder, ()) and not has_rows_of(holder, table):
+        if mode in (WRITING, PARSING) and table not in self._modes.get(holder, ()) and not has_rows_of(holder, table):
             for other, closed in self._closing.items():
-                if closed == table and other is not holder:
+                if closed == table and other is not holder and (mode == WRITING or other.refused == (table, RETYPING)):
                     return other
         who = next(self.against(holder, table, mode), None)
         if who is None:
@@ -114,8 +117,10 @@ class TableLocks:
         """It has let go of the rows behind a savepoint; a writer it stays."""
         if holder in self._lockers:
             marks, tables = {mark for layer in holder.layers for mark in layer}, self._modes[holder]
-            for table, modes in tables.items():
+            for table, modes in list(tables.items()):
                 tables[table] = {mode for mode in modes if mode == WRITING or _mark(table, mode) in marks}
+                if not tables[table]:
+                    del tables[table]
             if all(modes <= {WRITING} for modes in tables.values()):
                 self._lockers.discard(holder)
 

@@ -127,3 +127,9 @@ def split(script: str) -> list[str]:
             start = token.end
         last = token.end
     return found
+
+
+def is_one(script: str) -> bool:
+    """Whether there is certainly one statement in it, and nothing else: no sign of another, nor of a comment."""
+    text = script.rstrip()
+    return bool(text) and text.find(";", 0, -1) < 0 and "--" not in text and "/*" not in text

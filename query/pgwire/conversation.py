@@ -17,7 +17,7 @@ from mesh.errors import FreecloudError
 from query.backend import CopyIn, CopyOut, Execution, Prepared, Session, Standing
 from query.errors import SqlError, aborted, told_of, unsupported
 from query.limits import Limit
-from query.pgwire import messages, replies, requests
+from query.pgwire import messages, replies, requests, statements
 from query.pgwire.client_line import ClientGone, Line, TooQuiet
 from query.pgwire.framing import FatalError
 from query.pgwire.limits import Streaming, WireLimits
@@ -310,13 +310,7 @@ class Conversation:
             raise SqlError("42P05", f'prepared statement "{name}" already exists')
         else:
             self._limits.check_statements(session.statements)
-        text = message.text
-        if not text or ";" in text or "--" in text or "/*" in text or "\\" in text or text.isspace():
-            texts = await session.split(text)
-            if len(texts) > 1:
-                raise SqlError("42601", "cannot insert multiple commands into a prepared statement")
-            text = texts[0] if texts else ""
-        prepared = await session.prepare(text, message.parameter_types) if text else NOTHING
+        prepared = await statements.parsed(session, message)
         self._tell_notices()
         if name:
             session.statements[name] = prepared
@@ -341,7 +335,10 @@ class Conversation:
             raise SqlError("42P03", f'cursor "{name}" already exists')
         else:
             self._limits.check_portals(portals)
-        portal = bind(statement, message, session.settings)
+        try:
+            portal = bind(statement, message, session.settings)
+        except SqlError as error:
+            return statements.refuse_values(session, message, statement.prepared, error)
         portals.keep(name, portal)
         self._say(replies.BIND_COMPLETE)
         if not name and self._protocol.take(DESCRIBE_AND_EXECUTE):

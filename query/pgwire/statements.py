@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from mesh.dataclass import dataclass
 from query import types
 from query.backend import Execution, Prepared, ResultColumn, Session
-from query.errors import OTHER_RESULT, SqlError
+from query.errors import OTHER_RESULT, SqlError, other_types
 from query.pgwire import replies
 from query.pgwire.messages import Bind, Parse, malformed
 from query.pgwire.row_codecs import (
@@ -234,6 +234,28 @@ def portal_of(name: str, cursor: Execution, known: KnownWays, settings: Settings
     portal = Portal(prepared, (), Statement(prepared, known).ways(TEXT_FORMATS, settings))
     portal.execution = cursor
     return portal
+
+
+async def parsed(session: Session, message: Parse) -> Prepared:
+    """The statement that a client asks for."""
+    text = message.text
+    if not text or ";" in text or "--" in text or "/*" in text or "\\" in text or text.isspace():
+        texts = await session.split(text)
+        if len(texts) > 1:
+            raise SqlError("42601", "cannot insert multiple commands into a prepared statement")
+        text = texts[0] if texts else ""
+    if not text:
+        return NOTHING
+    return await session.parsed(await session.prepare(text, message.parameter_types), is_kept=bool(message.name))
+
+
+async def refuse_values(session: Session, message: Bind, prepared: Prepared, error: SqlError) -> None:
+    """Raise what `bind` has raised; or 40001, if that was for types of which nobody had made sure."""
+    if not message.statement and prepared.parameter_types:
+        sure = await session.parsed(prepared, is_kept=True)
+        if sure.parameter_types != prepared.parameter_types:
+            raise other_types() from error
+    raise error
 
 
 def bind(statement: Statement, message: Bind, settings: Settings) -> Portal:

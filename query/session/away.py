@@ -139,7 +139,8 @@ async def executed(
     statement.lender = Lender(state)
     asker, text = _as_asker(state, state.held, has_looked=has_looked), prepared.text.encode()
     types, columns, sent = prepared.types, prepared.columns, packed([tuple(inputs)])
-    question = Execute(statement.number, asker, text, types, columns, sent, FIRST_ROWS, prepared.parameter_types)
+    read_as, is_unsure = prepared.parameter_types, prepared.is_unsure
+    question = Execute(statement.number, asker, text, types, columns, sent, FIRST_ROWS, read_as, is_unsure)
     found = await statement.ask(question)
     if isinstance(found, Stays):
         prepared.stays = True

@@ -22,6 +22,7 @@ from query.parse.written import qualified, quoted
 from query.privileges import require
 from query.session import away
 from query.session.asked import require_changeable
+from query.session.told_types import wait_for_types
 
 if TYPE_CHECKING:
     from query.session.session import SqlSession
@@ -44,6 +45,8 @@ async def copy(session: SqlSession, statement: commands.Copy) -> Execution:
     if statement.query is not None:
         source = statement.text
     else:
+        if statement.is_from:
+            await wait_for_types(state, [_copied(state, statement).oid])
         table = _copied(state, statement)
         targets = _columns(table, statement)
         listed = ", ".join(quoted(column.name) for column in targets)

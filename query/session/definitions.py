@@ -26,7 +26,7 @@ from query.pgwire.scram import make_verifier, read_verifier
 from query.session.cursors import read_by_them
 from query.session.new_rows import converted, fill
 from query.session.roles import SESSION
-from query.session.standstill import relied_on, reshaped, stop_writers
+from query.session.standstill import mode_for, relied_on, reshaped, stop_writers
 from query.session.transactions import abandon, fail, finish, require_alone
 from query.store.filling import UNFILLED
 from query.values.codecs import codec_of
@@ -123,7 +123,7 @@ async def _define(state: SessionState, statement: Definition) -> Execution:
     catalog, relied = transaction.catalog, list(relied_on(planned, transaction.stored))
     stopped = (*relied, *filter(transaction.stored.find, planned.emptied), *reshaped(planned, transaction.stored))
     for table in stopped:
-        await stop_writers(state, transaction, table)
+        await stop_writers(state, transaction, table, mode_for(planned, transaction.stored, table))
     if stopped and state.begun().catalog is not catalog:  # by somebody whom it has waited for
         return await _define(state, statement)
     transaction.lock(relied)

@@ -22,19 +22,20 @@ from query.execution.sequence_calls import ASKING
 from query.execution.transaction import Transaction
 from query.parse.command_tree import AboutTables, Copy, Fetch
 from query.parse.definition_tree import Definition
-from query.parse.statement import parse, split
+from query.parse.statement import is_one, parse, split
 from query.privileges import require_all
 from query.session import at_once, away, commands, cursors, setting, transactions
 from query.session.read_levels import NEWEST, see
 from query.session.state import Arguments, SessionState, now_us
+from query.session.told_types import made_sure
 from query.settings import Settings
 from query.types import Value
 
 BARRIER_S = 10.0
 TRIES_MAX = 20
 
-NOT_THERE = ("42", "3F")
-"""SQLSTATEs that begin so may be about something that another node has just made, and this one has not heard of."""
+NOT_THERE = ("42", "3F", "22")
+"""SQLSTATEs that begin so may be about something that another node has just defined, unknown to this one."""
 
 
 class SqlSession:
@@ -88,7 +89,7 @@ class SqlSession:
         self._forget_cancel()
         if "\\" in script and state.parameters.value("standard_conforming_strings") == "off":
             script = setting.in_standard_form(state, script)
-        if len(script) > SHORT_TEXT and _is_one(script):
+        if len(script) > SHORT_TEXT and is_one(script):
             return [script]
         return await understand(script, partial(split, script), state.tools.runner)
 
@@ -116,6 +117,13 @@ class SqlSession:
             if before is not None and state.catalog.version == before.version:
                 raise
         return await self.understood(text, parameter_types)
+
+    async def parsed(self, prepared: Prepared, *, is_kept: bool) -> Prepared:
+        assert isinstance(prepared, PreparedStatement), "this session has made it"
+        if is_kept:
+            return await made_sure(self, prepared)
+        prepared.is_unsure = True
+        return prepared
 
     async def prepare_within(self, text: str, parameter_types: Sequence[int]) -> Prepared:
         """Understand what stands in the statement under way, by whose text places in errors count."""
@@ -149,7 +157,8 @@ class SqlSession:
             prepared.columns = commands.columns_of(state, plan.statement)
             prepared.is_binary = isinstance(plan.statement, Fetch) and state.cursors[plan.statement.cursor].binary
             if "$" in text and (query := commands.within(plan.statement)):
-                prepared.parameter_types = (await self.prepare(query, parameter_types)).parameter_types
+                inner = await made_sure(self, await self.prepare(query, parameter_types))
+                prepared.parameter_types = inner.parameter_types
         return prepared
 
     async def _plan(self, prepared: PreparedStatement, catalog: Catalog) -> Plan:
@@ -434,9 +443,3 @@ class SqlSession:
         at_once.forget(state)
         state.shared.known.pop(state.process_number, None)
         state.connection.close()
-
-
-def _is_one(script: str) -> bool:
-    """Whether there is certainly one statement in it, and nothing else: no sign of another, nor of a comment."""
-    text = script.rstrip()
-    return bool(text) and text.find(";", 0, -1) < 0 and "--" not in text and "/*" not in text

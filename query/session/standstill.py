@@ -15,10 +15,10 @@ from query.access import harmless, see_newest
 from query.backend import Standing
 from query.catalog import Catalog
 from query.defining.planned import Planned, Verify
-from query.definitions import Table
+from query.definitions import Object, Table
 from query.execution.holders import Holder
 from query.execution.proposing import COMMIT_S
-from query.execution.table_locks import has_rows_of
+from query.execution.table_locks import RETYPING, has_rows_of
 from query.execution.taking import take_table
 from query.store.entries import SQL, Commit
 
@@ -51,6 +51,23 @@ def reshaped(planned: Planned, stored: Catalog) -> Iterator[int]:
     for oid, now in planned.changes:
         if isinstance(old := stored.find(oid), Table) and (not isinstance(now, Table) or _shape(now) != _shape(old)):
             yield oid
+
+
+def mode_for(planned: Planned, stored: Catalog, table: int) -> str:
+    """In which it locks a table; see `session.told_types`."""
+    retypes = any(oid == table and is_retyped(stored.find(oid), now) for oid, now in planned.changes)
+    return RETYPING if retypes else MODE
+
+
+def is_retyped(old: Object | None, now: Object | None) -> bool:
+    """Whether the name of one of a table's columns has another type by now, or is free to get one."""
+    return old is not now and not _types(old) <= _types(now)
+
+
+def _types(table: Object | None) -> set[object]:
+    if not isinstance(table, Table):
+        return set()
+    return {(table.schema, table.name, column.name, column.type) for column in table.columns if column.is_visible}
 
 
 def _shape(table: Table) -> object:

@@ -43,7 +43,7 @@ async def prepare(session: SqlSession, statement: commands.Prepare) -> Execution
         raise SqlError("42P05", f'prepared statement "{statement.name}" already exists')
     state.shared.limits.check_statements(state.statements)
     types = [type_named(name)[0] for name in statement.types]
-    prepared = await session.prepare_within(statement.text, types)
+    prepared = await session.parsed(await session.prepare_within(statement.text, types), is_kept=True)
     assert isinstance(prepared, PreparedStatement), "this session has made it"
     prepared.come_from(state.statement)
     state.statements[statement.name] = prepared

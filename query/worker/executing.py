@@ -23,7 +23,7 @@ from query.copying.transfer import FromClient
 from query.errors import OTHER_RESULT, SqlError, told_of
 from query.execution.connection import Connection
 from query.execution.moving import Extent, MovedRow, Terms
-from query.execution.plans import LONG_PLANS, PreparedStatement, are_alike
+from query.execution.plans import LONG_PLANS, PreparedStatement, are_alike, refuse_other_types
 from query.execution.turns import lower_priority, spare_a_processor
 from query.parse.command_tree import Copy
 from query.sessions import Sessions
@@ -211,6 +211,9 @@ class Executing:
     async def _statement(self, question: Understand | Execute, job: Job) -> messages.Answer:
         session, text = job.session, question.text.decode()
         prepared = await session.prepare(text, question.types)
+        if isinstance(question, Execute) and question.is_unsure and isinstance(prepared, PreparedStatement):
+            refuse_other_types(prepared.plan, question.read_as, question.columns)
+            prepared.is_unsure = True
         if isinstance(question, Execute) and prepared.parameter_types != question.read_as:
             prepared = await session.prepare(text, question.read_as)
         assert isinstance(prepared, PreparedStatement), "sessions have no others"

@@ -76,6 +76,7 @@ class Execute:
     inputs: bytes  # packed
     rows_max: int
     read_as: tuple[int, ...] = ()  # the types of the inputs, also those that the client has not told
+    is_unsure: bool = False  # of those: see `session.told_types`
 
 
 @WORK.message("more")

@@ -122,6 +122,9 @@ class FewWords:
     def is_old(self, prepared: Prepared) -> bool:
         return False
 
+    async def parsed(self, prepared: Prepared, *, is_kept: bool) -> Prepared:
+        return prepared
+
     async def renew(self, prepared: Prepared) -> None:
         """There is no catalog that could change."""
 

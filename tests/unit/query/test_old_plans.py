@@ -199,3 +199,44 @@ async def test_parameters_keep_their_types_when_their_column_gets_another(
     assert await clients.say(one, "select d::text from t") == [("2000-01-02 00:00:00",)]
     with pytest.raises(SqlError, match="out of range"):
         await clients.ask(one, insert, 1, 100_000)
+
+
+@pytest.mark.parametrize("way", ["here", "worker", "long"])
+async def test_a_statement_without_a_name_is_refused_if_its_values_were_read_by_old_types(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str
+) -> None:
+    if way != "here":
+        hand_over_all(monkeypatch, to_and_fro=False)
+    one, other = await clients.sessions_at(tmp_path, 2)
+    await clients.say(one, "create table t (d date)")
+    text = "insert into t values ($1)" + " " * PLAN_TEXT_MAX * (way == "long")
+    insert = await one.parsed(await one.prepare(text, ()), is_kept=False)
+    await clients.say(other, "alter table t alter d type timestamp")
+    with pytest.raises(SqlError, match="could not serialize"):
+        await clients.ask(one, insert, 1)
+
+
+async def test_a_node_that_lags_catches_up_before_it_tells_types_for_good(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    two = await two_clients(tmp_path)
+    held: list[bytes] = []
+    two.store.held = held
+    await ask(two.second, "alter table t alter id type text")
+
+    async def catch_up(*, deadline: float) -> None:
+        while held:
+            two.store.apply(held.pop(0))
+
+    monkeypatch.setattr(two.store, "is_newest", lambda: False)
+    monkeypatch.setattr(two.store, "read_barrier", catch_up)
+    old = await two.first.prepare("update t set id = $1", ())
+    assert (await two.first.parsed(old, is_kept=True)).parameter_types != old.parameter_types
+
+
+async def test_no_statement_keeps_the_types_of_an_old_snapshot(tmp_path: Path) -> None:
+    two = await two_clients(tmp_path)
+    await ask(two.first, "begin isolation level repeatable read")
+    await ask(two.first, "select 1")
+    await ask(two.second, "alter table t alter id type text")
+    assert await clients.refusal(two.first, "prepare s as update t set id = $1") == "40001"

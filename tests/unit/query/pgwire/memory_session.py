@@ -165,6 +165,9 @@ class MemorySession:
     def is_old(self, prepared: Prepared) -> bool:
         return False
 
+    async def parsed(self, prepared: Prepared, *, is_kept: bool) -> Prepared:
+        return prepared
+
     async def renew(self, prepared: Prepared) -> None:
         """There is no catalog that could change."""
 

@@ -140,8 +140,14 @@ class PreparedStatement:
         self.small_for: Plan | None = None
         self.is_away = False  # the worker has understood it; here it is known what clients are told
         self.reads_away = False  # and it changes nothing
+        self.relations_away: tuple[int, ...] = ()
         self.stays = False  # the worker cannot execute it
         self.is_unsure = False  # of its types: see `session.told_types`
+
+    @property
+    def relations(self) -> tuple[int, ...]:
+        """The numbers of those that it speaks of."""
+        return self.relations_away if self.is_away else tuple({oid for oid, _, _ in self.plan.privileges})
 
     def become(self, plan: Plan, catalog: Catalog, place: Place) -> None:
         """It is understood here from now on."""

@@ -117,7 +117,7 @@ async def understood(state: SessionState, text: str, types: Sequence[int]) -> Pr
     catalog = state.catalog
     plan = Plan(None, told.types, told.columns)
     prepared = PreparedStatement(text, tuple(types), plan, catalog, state.place(catalog))
-    prepared.is_away, prepared.reads_away = True, told.only_reads
+    prepared.is_away, prepared.reads_away, prepared.relations_away = True, told.only_reads, told.relations
     return prepared
 
 

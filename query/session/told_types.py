@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 async def made_sure(session: SqlSession, prepared: Prepared) -> Prepared:
     """What was just understood, with the types that hold behind all definitions that were begun by now."""
     assert isinstance(prepared, PreparedStatement), "this session has made it"
-    state, relations = session.state, {oid for oid, _, _ in prepared.plan.privileges}
+    state, relations = session.state, prepared.relations
     has_inferred = prepared.parameter_types != prepared.types
-    if not (relations or prepared.is_away) or not (has_inferred or prepared.columns):
+    if not relations or not (has_inferred or prepared.columns):
         return prepared
     if state.bearings.read_level not in NEWEST and (prepared.plan.only_reads or prepared.reads_away):
         return prepared

@@ -223,7 +223,7 @@ class Executing:
         notices = tuple(session.take_notices())  # who has it executed has heard them
         if isinstance(question, Understand):
             types, columns, only_reads = prepared.parameter_types, prepared.columns, prepared.plan.only_reads
-            return Understood(question.number, types, columns, only_reads, notices)
+            return Understood(question.number, types, columns, only_reads, notices, prepared.relations)
         if not are_alike(prepared.columns, question.columns):
             raise SqlError("0A000", OTHER_RESULT)
         self._sessions.turns.was_long(hash(text))  # or it would not be here

@@ -182,6 +182,7 @@ class Understood:
     columns: tuple[ResultColumn, ...] | None
     only_reads: bool
     notices: tuple[Notice, ...]
+    relations: tuple[int, ...]
 
 
 @WORK.message("refused")

@@ -103,3 +103,21 @@ def test_nobody_waits_for_a_dead_node_nor_at_one(mesh: Cluster) -> None:
     _, answer = mesh.in_one_term(lambda: kill_holder(0))
     assert answer.result(WAIT_S) == DONE
     mesh.in_one_term(lambda: wait_for_commit(mesh, change, block, DONE))
+
+
+def test_a_long_text_that_is_prepared_waits_for_who_retypes_its_table(mesh: Cluster) -> None:
+    text = f"INSERT INTO days VALUES ({' ' * 30_000}$1)".encode()
+
+    def run() -> None:
+        leader, follower, *_ = leader_first(mesh)
+        with connect(leader) as altering, connect(follower) as other:
+            other.execute("DROP TABLE IF EXISTS days; CREATE TABLE days (day date); SET lock_timeout = 100")
+            with altering.transaction():
+                altering.execute("ALTER TABLE days ALTER day TYPE timestamp")
+                assert b"lock timeout" in other.pgconn.prepare(b"long", text).error_message
+            other.execute("RESET lock_timeout")
+            other.pgconn.prepare(b"long", text)
+            other.pgconn.exec_prepared(b"long", [b"2020-01-02 10:00"])
+            assert value(other, "SELECT day::text FROM days") == "2020-01-02 10:00:00"
+
+    mesh.in_one_term(run)

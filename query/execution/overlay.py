@@ -147,18 +147,21 @@ class Overlay:
 
     def _show(self, table: Table, base: Table | None) -> None:
         self._is_changed = True
-        if self._unused.get(table.oid, 0) > IN_VAIN_MAX:
-            self._drop(table.oid)
-        self._unused.pop(table.oid, None)
-        known = self._shown.get(table.oid)
-        if known is not None and (known.table is table or known.table == table):
-            return
-        if known is None:
+        oid, known = table.oid, self._shown.get(table.oid)
+        if known is None or self._unused.get(oid, 0) > IN_VAIN_MAX:
+            if known is not None and known.table != table:
+                self._drop(oid)
+            # Should the statement be ended amid this, what there is of it counts as half dropped.
+            self._shown[oid], self._unused[oid] = Shown(table, base), IN_VAIN_MAX + 1
             self._create(table, _types_of(table))
-        else:
-            self._altered.add(table.oid)
+            self._view(self._shown[oid])
+            del self._unused[oid]
+            return
+        self._unused.pop(oid, None)
+        if known.table is not table and known.table != table:
+            self._altered.add(oid)
             self._fit(table)
-        self._view(Shown(table, base, known.emptied if known is not None else 0))
+            self._view(Shown(table, base, known.emptied))
 
     def _fit(self, table: Table) -> None:
         """Have the temporary table hold rows of this definition beside those of earlier ones, which may come back.
@@ -207,7 +210,7 @@ class Overlay:
         """Many changed rows are about to be looked for by the columns of this index, or constraint."""
         if table.oid in self._unseen:
             self._lay(table.oid)
-        if table.oid in self._shown:
+        if table.oid in self._shown and table.oid not in self._unused:
             self._index(table, oid, columns)
 
     def _index(self, table: Table, oid: int, columns: Sequence[int]) -> None:
@@ -218,8 +221,8 @@ class Overlay:
     def _drop(self, oid: int) -> None:
         self._writes.run(f"DROP VIEW IF EXISTS temp.t{oid}")  # the last try may have been ended halfway
         self._writes.run(f"DROP TABLE IF EXISTS main.x{oid}")
+        del self._shown[oid]  # first: a statement can be ended behind a call
         self._unused.pop(oid, None)
-        del self._shown[oid]
 
     # --- changes ----------------------------------------------------------------------------------------------
 
@@ -397,6 +400,8 @@ class Overlay:
             self._lay(oid)
         found: list[MovedRow] = []
         for oid, shown in self._shown.items():
+            if oid in self._unused:
+                continue
             values = "".join(f", c{column.number}" for column in shown.table.columns if not column.dropped)
             statement = f"SELECT _made, _id, _stamp, _gone{values} FROM main.x{oid} WHERE _made > ? ORDER BY _n"
             for made, number, stamp, gone, *rest in self._sqlite.execute(statement, (version,)):

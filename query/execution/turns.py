@@ -87,7 +87,7 @@ class Turns:
         return result
 
     def _end(self, _signal: int, frame: FrameType | None) -> None:
-        if _is_within_index(frame):
+        if _is_within_index(frame) or _is_importing(frame):
             return
         if self._is_taken and frame is not None and frame.f_code is not TAKE:  # else it has ended in this very moment
             self._is_over = True
@@ -100,6 +100,15 @@ TAKE = Turns.take.__code__
 def _is_within_index(frame: FrameType | None) -> bool:
     """There it may be a write that is ended: see `whole_writes`."""
     return frame is not None and frame.f_globals is vars(equal_values)
+
+
+def _is_importing(frame: FrameType | None) -> bool:
+    """An import that is ended may keep Python's lock for all imports, and the thread would wait for it for ever."""
+    while frame is not None and frame.f_code is not TAKE:
+        if frame.f_code.co_filename == "<frozen importlib._bootstrap>":
+            return True
+        frame = frame.f_back
+    return False
 
 
 class Aside:

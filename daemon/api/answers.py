@@ -17,7 +17,7 @@ from daemon.documents.problem import BrokenOff
 from mesh.errors import FreecloudError
 from mesh.failures import sole_error
 from mesh.http.limits import SOON_BYTES_MAX
-from mesh.http.messages import PeerGone
+from mesh.http.messages import BROKEN_OFF, PeerGone
 
 JSON = "application/json"
 LINES = "application/x-ndjson"
@@ -163,7 +163,8 @@ class Content(Response):
             if self.failed is not None:
                 self.failed(error)
             if begun:
-                return  # the answer stays cut short
+                scope[BROKEN_OFF] = True
+                return
             told = problem(error)
             refusal = document(told, told["status"])
             refusal.headers["Content-Type"] = MEDIA_TYPE

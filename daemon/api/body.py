@@ -15,7 +15,7 @@ from mesh.errors import ExhaustedError, UsageError
 TYPES: dict[str, type | tuple[type, ...]] = {
     "string": str,
     "integer": int,
-    "number": (int, float),
+    "number": (int, float, bytes),  # see `json_of`
     "null": NoneType,
     "boolean": bool,
     "array": list,
@@ -35,8 +35,8 @@ _TO_A_BRACKET = re.compile(rb'(?:[^"\[{]++|"(?:[^"\\]++|\\.)*+"?)*+[\[{]', re.DO
 """To the next one that opens and stands in no string; nothing is looked at twice."""
 
 
-async def json_of(call: Call, schema: dict[str, Any]) -> dict[str, Any]:
-    """The body as an object that fits the schema.
+async def json_of(call: Call, schema: dict[str, Any], *, exact: bool = False) -> dict[str, Any]:
+    """The body as an object that fits the schema. `exact`: a fraction is no float, but the bytes that were written.
 
     Raises:
         ExhaustedError: Larger than the node takes, or one of too many large ones.
@@ -53,16 +53,16 @@ async def json_of(call: Call, schema: dict[str, Any]) -> dict[str, Any]:
                 raise ExhaustedError("the request's body is too large", why=why, code="limit.body")
             await arrival.make_room(len(content))
             await arrival.pace(len(piece))
-    return parse(bytes(content), schema)
+    return parse(bytes(content), schema, exact=exact)
 
 
-def parse(content: bytes, schema: dict[str, Any]) -> dict[str, Any]:
+def parse(content: bytes, schema: dict[str, Any], *, exact: bool = False) -> dict[str, Any]:
     """The object in a whole body, which is UTF-8 (RFC 8259 §8.1); raises as `json_of` does."""
     if _has_too_many_containers(content):
         why = f"the limit is {CONTAINERS_MAX}"
         raise ExhaustedError("the request's body has too many lists and objects", why=why, code="limit.body")
     try:
-        value = json.loads(content.decode("utf-8-sig") or "{}")
+        value = json.loads(content.decode("utf-8-sig") or "{}", parse_float=str.encode if exact else None)
     except (ValueError, RecursionError) as error:
         raise UsageError("the request's body is no JSON", why=str(error)) from error
     if not isinstance(value, dict):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Awaitable, Callable
 
 from daemon.api.answers import LINES, Content, Lines
@@ -19,37 +20,54 @@ QUERY["properties"]["parameters"] = {"type": "array", "items": {"type": ["string
 JSON, CSV, ARROW = "application/json", "text/csv", "application/vnd.apache.arrow.stream"
 """What may be asked for instead of lines; each holds the result of one statement."""
 
+_WEIGHT = re.compile(r";\s*q=([01](?:\.[0-9]*)?|\.[0-9]+)")
+
 
 async def query(call: Call) -> Lines[QueryResult] | Content:
     from daemon.queries import Query, carry_out  # of use to nobody before
 
-    wanted = await json_of(call, QUERY)
-    accept = call.request.headers.get("accept", "")
+    wanted = await json_of(call, QUERY, exact=True)
+    accept = _preferred(call.request.headers.get("accept", ""))
     for name in ("sql", "role", "database"):
         if "\0" in (wanted.get(name) or ""):
             raise UsageError(f"the field {name!r} has a character that no text has", why="its number is 0")
     given = wanted.get("parameters")
-    if "apache.arrow" in accept and ARROW not in accept:
-        raise UsageError("Arrow is answered as a stream only", hint=f"ask for {ARROW}", code="accept")
-    is_whole = ARROW in accept or CSV in accept or (JSON in accept and LINES not in accept)
+    is_whole = accept != LINES
     parameters = None if given is None and not is_whole else tuple(map(_text_of, given or ()))
     asked = Query(wanted["sql"], parameters, wanted.get("role") or OWNER, wanted.get("database") or OWNER)
     socket = call.services.home.sql_socket
-    if ARROW in accept:
+    if accept == ARROW:
         from daemon.arrow_answers import answer_in_arrow
 
         return Content(200, {}, ARROW, lambda give: answer_in_arrow(socket, asked, give))
-    if CSV in accept:
+    if accept == CSV:
         return Content(200, {}, f"{CSV}; charset=utf-8", lambda give: carry_out(socket, asked, _Csv(give).take, {}))
     if is_whole:
         return Content(200, {}, JSON, lambda give: carry_out(socket, asked, _Json(give).take))
     return Lines(lambda emit: carry_out(socket, asked, emit))
 
 
-def _text_of(value: str | float | bool | None) -> str | None:
+def _preferred(accept: str) -> str:
+    """The type of the answer (RFC 9110 §12.5.1). Who names none of ours gets lines."""
+    weights = {}
+    for each in accept.lower().split(","):
+        found = _WEIGHT.search(each)
+        weights[each.partition(";")[0].strip()] = float(found[1]) if found else 1.0
+    named = [kind for kind in (ARROW, CSV, LINES, JSON) if weights.get(kind)]
+    if not named and any(weight and "apache.arrow" in kind for kind, weight in weights.items()):
+        raise UsageError("Arrow is answered as a stream only", hint=f"ask for {ARROW}", code="accept")
+    others = [kind for kind in (LINES, JSON, CSV) if kind not in weights]
+    for kind in others:
+        weights[kind] = weights.get(f"{kind.partition('/')[0]}/*", weights.get("*/*", 0.0))
+    if not named and not others:
+        raise UsageError("no type of answer is accepted", hint=f"ask for {LINES}", code="accept")
+    return max((*named, *others), key=weights.__getitem__)
+
+
+def _text_of(value: str | bytes | float | bool | None) -> str | None:
     if value is None or isinstance(value, str):
         return value
-    return json.dumps(value)
+    return value.decode() if isinstance(value, bytes) else json.dumps(value)
 
 
 class _Json:

@@ -18,7 +18,7 @@ import trio
 
 from mesh.http.exchange import Exchange, Handler
 from mesh.http.limits import DEFAULT_LIMITS, SEND_PIECE_BYTES, HttpLimits
-from mesh.http.messages import PeerGone
+from mesh.http.messages import BROKEN_OFF, PeerGone
 from mesh.http.responses import BadAnswer
 from mesh.http.server import HttpServer, Shed
 from mesh.http.streams import BROKEN
@@ -66,7 +66,7 @@ def asgi_handler(application: Application) -> Handler:
             return
         if cycle.told_gone:
             raise PeerGone("the client left before its answer was whole")
-        if exchange.started:
+        if exchange.started and BROKEN_OFF not in scope:
             raise BadAnswer("the application ended before its answer did")
 
     return handle

@@ -129,6 +129,10 @@ class HttpRefused(ProtocolError):
         self.status = status
 
 
+BROKEN_OFF = "freecloud.broken_off"
+"""An application sets this in its scope when it leaves an answer unfinished on purpose."""
+
+
 class PeerGone(ConnectionError):
     """The other side of an HTTP connection went away in the middle; an OSError, as ASGI asks of `send`."""
 

@@ -15,6 +15,7 @@ import httpx
 import pytest
 import trio
 
+from daemon.api.answers import Content, Give
 from daemon.api.app import Api
 from daemon.api.auth import make_token
 from daemon.api.database import ARROW
@@ -22,8 +23,11 @@ from daemon.config import Config
 from daemon.home import Home
 from daemon.refusals import Refusals
 from daemon.services import Services
+from mesh.http.asgi import asgi_handler
+from query.errors import SqlError
 from tests.unit.api.test_app import some_time
 from tests.unit.consensus.test_ledger_state import HOUR
+from tests.unit.http.served import wire_to
 from tests.unit.query.pgwire.served import Served, serving
 
 
@@ -151,3 +155,36 @@ async def test_without_pyarrow_nothing_is_carried_out(tmp_path: Path, monkeypatc
         assert not node.database.sessions
     assert answer.status_code == 406
     assert "pyarrow" in answer.text
+
+
+async def test_a_number_keeps_its_digits(tmp_path: Path) -> None:
+    async with api(tmp_path) as node:
+        body = '{"sql": "SELECT $1::text", "parameters": [12345678901234567.89]}'
+        answer = await node._client.post("/v1/db/query", content=body, headers={"Content-Type": "application/json"})
+    assert answer.json()["rows"] == [["12345678901234567.89"]]
+
+
+@pytest.mark.parametrize(
+    ("accept", "kind"),
+    [
+        ("Text/CSV", "text/csv"),
+        ("text/csv;q=0", "application/x-ndjson"),
+        (f"{ARROW}; Q=0.0, text/csv;q=0.5, application/json", "application/json"),
+        ("application/json, text/plain, */*", "application/json"),
+        ("application/x-ndjson;q=0, */*", "application/json"),
+    ],
+)
+async def test_the_answer_has_the_type_that_is_liked_best(tmp_path: Path, accept: str, kind: str) -> None:
+    async with api(tmp_path) as node:
+        assert (await node.ask("SELECT 1", accept)).headers["content-type"].startswith(kind)
+
+
+async def test_an_answer_that_is_broken_off_is_no_bug_for_the_log(caplog: pytest.LogCaptureFixture) -> None:
+    async def read(give: Give) -> None:
+        await give(b"a row")
+        raise SqlError("22012", "division by zero")
+
+    async with wire_to(asgi_handler(Content(200, {}, "text/csv", read))) as wire:
+        await wire.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+        assert (await wire.receive_to_end()).endswith(b"a row\r\n")
+    assert not caplog.records

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import argparse
+import re
 import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from cli import migrate, output
@@ -26,6 +28,10 @@ WITH placed AS MATERIALIZED (SELECT * FROM pg_catalog.freecloud_tables)
 SELECT table_schema AS schema, table_name AS name, lower(table_type) AS type, strategy, slot_map
 FROM information_schema.tables LEFT JOIN placed USING (table_schema, table_name)
 WHERE table_schema NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2"""
+
+OWN_PASSWORD = """\
+SET freecloud.read_level = local;
+SELECT 1 FROM pg_catalog.pg_authid WHERE rolname = session_user AND rolpassword IS NOT NULL"""
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -106,11 +112,21 @@ def _show(options: argparse.Namespace, text: str, parameters: list[str] | None) 
 
 def print_url(options: argparse.Namespace) -> int:
     answer: DatabaseUrl = client_of(options).get("/v1/db/url")
+    if options.tcp and _has_own_password(client_of(options)):
+        answer["tcp"] = re.sub(r"passfile=[^&]*&?", "", answer["tcp"]).rstrip("?")
+        output.note("the role freecloud has a password of its own: give the client that one")
     if options.json:
         output.result(answer)
     else:
         output.line(answer["tcp"] if options.tcp else answer["url"])
     return 0
+
+
+def _has_own_password(client: Client) -> bool:
+    """Then the node's is not valid, and a client that is told of its file asks for no other."""
+    with suppress(FreecloudError):  # the address is of use while the database is not
+        return any(part["rows"] for part in list(client.lines("POST", "/v1/db/query", body={"sql": OWN_PASSWORD})))
+    return False
 
 
 def _backup(options: argparse.Namespace) -> int:

@@ -12,7 +12,7 @@ import re
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 
@@ -162,9 +162,22 @@ class _Shell:
             if not self._is_person:
                 raise
             status = output.fail(error)
-            self._session = session_of(self._options)
-            output.note("a new session has begun; what was not committed is lost")
+            self._begin_anew(text)
         return status
+
+    def _begin_anew(self, last: str) -> None:
+        """A transaction that went with its session stays a failed one: the rest of it may have been pasted already."""
+        is_open = self._session.standing != "I"
+        for each in statements_in(io.StringIO(last)):
+            ends = (each.commits or each.rolls_back) and each.modes != ("and", "chain")
+            is_open = each.begins or (is_open and not ends)
+        self._session.close()
+        self._session = session_of(self._options)
+        output.note("a new session has begun; what was set, or not committed, is lost")
+        if is_open:
+            for text in ("BEGIN", "no statement"):
+                list(self._session.ask(text))
+            output.note("the rest of the transaction is refused: end it with ROLLBACK")
 
     def _tell(self, text: str, error: FreecloudError) -> int:
         if place := mistake_in(text, error):
@@ -192,6 +205,16 @@ def _cancelled_by_ctrl_c(session: SqlSession) -> Iterator[None]:
         signal.signal(signal.SIGINT, before)
 
 
+def without_passwords(lines: Iterable[str]) -> Iterator[str]:
+    """All but those from that word to the end of its statement, be it a mistyped one."""
+    is_secret = False
+    for line in lines:
+        if is_secret or re.search(r"\bpassword\b", line, re.IGNORECASE):
+            is_secret = not line.rstrip().endswith(";")
+        else:
+            yield line
+
+
 @contextmanager
 def _line_editing(history: Path, shell: _Shell) -> Iterator[None]:
     """What was typed before comes back with the arrows, also the next time; Tab completes names and words."""
@@ -217,6 +240,10 @@ def _line_editing(history: Path, shell: _Shell) -> Iterator[None]:
     try:
         yield
     finally:
+        typed = [readline.get_history_item(place + 1) for place in range(readline.get_current_history_length())]
+        readline.clear_history()
+        for line in without_passwords(typed):
+            readline.add_history(line)
         with suppress(OSError):
             readline.write_history_file(history)
             history.chmod(0o600)

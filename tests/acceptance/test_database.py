@@ -79,6 +79,23 @@ def typed_into_the_shell(mesh: Cluster, typed: str) -> str:
     return "\n".join(shown.lines)
 
 
+def test_the_rest_of_a_pasted_transaction_goes_with_its_session(mesh: Cluster) -> None:
+    lost = "BEGIN;\nSELECT pg_terminate_backend(pg_backend_pid());\nSELECT 1;\nCREATE TABLE rest (a int);\nCOMMIT;\n"
+    assert "\nNULL\n" in typed_into_the_shell(mesh, f"{lost}SELECT to_regclass('rest');\n\\q\n")
+
+
+def test_the_owners_own_password_is_in_no_history_and_no_other_in_the_address(mesh: Cluster) -> None:
+    node = mesh.nodes[0]
+    typed_into_the_shell(mesh, "ALTER ROLE freecloud PASSWORD\n'quiet';\nSELECT 'loud';\n\\q\n")
+    try:
+        history = (Home(node.home).sql / "history").read_text()
+        assert "loud" in history and "quiet" not in history
+        url = node.run("db", "url", "--tcp").out.strip()
+        assert psql(f"{url}?password=quiet", "SELECT 6 * 7") == "42\n"
+    finally:
+        ask(node, "ALTER ROLE freecloud PASSWORD NULL")
+
+
 def test_completion_leaves_the_shells_session_alone(mesh: Cluster) -> None:
     typed = "BEGIN;\nSET TRANSACTION ISOLATION LEVEL SERIALIZABLE\t;\nCOMMIT;\n\\q\n"
     assert "COMMIT, " in typed_into_the_shell(mesh, typed)

@@ -72,3 +72,8 @@ def test_a_mistake_is_shown_where_it_is() -> None:
     error = problem_to_error({"code": "sql.42601", "kind": "refused", "title": "syntax error", "position": 16})
     assert mistake_in("SELECT 1,\n  2 + FORM", error) == "line 2:   2 + FORM\n             ^"
     assert mistake_in("SELECT 1", problem_to_error({"title": "another"})) == ""
+
+
+def test_values_may_follow_a_flag() -> None:
+    assert parser_of("db").parse(["query", "SELECT $1", "--csv", "5"]).parameters == ["5"]
+    assert parser_of("db").parse(["query", "SELECT 1", "--csv"]).parameters == []

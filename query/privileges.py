@@ -11,7 +11,7 @@ from dataclasses import replace
 from mesh.dataclass import dataclass
 from query.catalog import PG_TEMP, Catalog
 from query.definitions import PUBLIC, Database, Grant, Index, Object, Role, Schema, Sequence, Table, View
-from query.errors import SqlError
+from query.errors import SqlError, unsupported
 
 Need = tuple[int, str, int]
 """A relation or a schema, a privilege as a letter of `definitions.Grant`, and who has to have it; 0: who asks.
@@ -86,6 +86,17 @@ class Rights:
 
     roles: frozenset[int]
     is_superuser: bool
+
+
+PREDEFINED = """pg_checkpoint pg_database_owner pg_execute_server_program pg_monitor pg_read_all_data
+    pg_read_all_settings pg_read_all_stats pg_read_server_files pg_signal_backend pg_stat_scan_tables pg_write_all_data
+    pg_write_server_files"""
+
+
+def refuse_predefined(name: str) -> None:
+    """Raises 0A000 for a role that PostgreSQL has from the beginning."""
+    if name in PREDEFINED.split():
+        raise unsupported(f'the predefined role "{name}"')
 
 
 def rights_of(catalog: Catalog, role: Role) -> Rights:

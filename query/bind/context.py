@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 from query.bound import Constant, Input
 from query.catalog import PG_CATALOG, Catalog
-from query.definitions import Relation, Role, Schema
-from query.errors import SqlError
+from query.definitions import Relation, Role, Schema, Table, View
+from query.errors import SqlError, unsupported
 from query.parse.dotted_names import parts_of
 from query.privileges import Need, may_look_into, usable_path
 from query.settings import DEFAULT_SETTINGS, Settings
@@ -16,6 +16,12 @@ from query.types import UNKNOWN
 
 PARAMETERS_MAX = 65535
 """As many as the protocol can number."""
+
+
+def refuse_row_type(named: Relation | None) -> None:
+    """Raises 0A000 if this has the name of a type that was not found: in PostgreSQL it is one."""
+    if isinstance(named, Table | View):
+        raise unsupported(f'the row type of "{named.name}"')
 
 
 @dataclass(slots=True)

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from query.bind.array_casts import with_cast_items
 from query.bind.blanks import width_of
 from query.bind.coercions import Coercions, common_typmod, located
+from query.bind.context import refuse_row_type
 from query.bind.folding import folded
 from query.bind.guesses import missing_column, missing_relation
 from query.bind.rows_compared import rows_compared
@@ -365,6 +366,7 @@ class Expressions(Coercions):
         with located(name.at):
             found = read_type(f"{base} {name.fields}{text.removeprefix(base)}" if name.fields else text)
             if found is None or (len(name.name) > 1 and name.name[0] != "pg_catalog"):
+                refuse_row_type(self.context.find_relation(name.name))
                 raise SqlError("42704", f'type "{".".join(name.name)}" does not exist')
             return (array_of(found[0]), found[1]) if name.dimensions else found
 

@@ -59,7 +59,7 @@ def alter(draft: Draft, statement: Alter) -> str:
         return tag
     types = tuple(action for action in statement.actions if isinstance(action, SetType))
     for each in types:
-        check_collation(each.collation, type_named(each.type)[0])
+        check_collation(each.collation, type_named(each.type, draft)[0])
     for action in sorted(statement.actions, key=_pass):
         now = draft.catalog.find(found.oid)
         assert now is not None, "ALTER drops no object"

@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from query.bind.coercions import located
+from query.bind.context import refuse_row_type
 from query.defining.draft import Draft
 from query.defining.expressions import bind, columns_in, is_immutable, is_untyped, plain_type, stored
 from query.definitions import Column, Table
@@ -33,8 +34,8 @@ COLLATIONS = frozenset({"C", "POSIX", "default", "ucs_basic", "C.UTF-8", "C.utf8
 """All the same here: text is ordered by its bytes."""
 
 
-def type_named(name: tree.TypeName) -> tuple[int, int]:
-    """A type's number and modifier.
+def type_named(name: tree.TypeName, draft: Draft | None = None) -> tuple[int, int]:
+    """A type's number and modifier. With a draft the name of a table is told from a mistake.
 
     Raises:
         SqlError: 42704, there is none of this name; 0A000, this database has none of its values.
@@ -43,16 +44,17 @@ def type_named(name: tree.TypeName) -> tuple[int, int]:
     with located(name.at):
         found = read_type(text.removeprefix("pg_catalog."))
     if found is None:
+        refuse_row_type(draft.find(name.name) if draft is not None else None)
         what = f'type "{".".join(name.name)}{"[]" * bool(name.dimensions)}" does not exist'
         raise SqlError("42704", what, position=name.at + 1)
     return found
 
 
-def column_type(clause: ColumnClause) -> tuple[int, int]:
+def column_type(draft: Draft, clause: ColumnClause) -> tuple[int, int]:
     """The type of a table's column."""
     if (serial := serial_type(clause)) is not None:
         return serial, -1
-    found, typmod = type_named(clause.type)
+    found, typmod = type_named(clause.type, draft)
     check_storable(clause.name, found)
     return found, typmod
 
@@ -77,13 +79,13 @@ def serial_type(clause: ColumnClause) -> int | None:
     return SERIALS[name[0]]
 
 
-def new_column(number: int, clause: ColumnClause) -> Column:
+def new_column(draft: Draft, number: int, clause: ColumnClause) -> Column:
     """A column as far as it can be told without its table; `with_values` has the rest."""
     if clause.name in SYSTEM_COLUMNS:
         raise SqlError("42701", f'column name "{clause.name}" conflicts with a system column name')
     if number > COLUMNS_MAX:
         raise SqlError("54011", f"tables can have at most {COLUMNS_MAX} columns")
-    type_, typmod = column_type(clause)
+    type_, typmod = column_type(draft, clause)
     check_collation(clause.collation, type_)
     is_filled = clause.identity is not None or serial_type(clause) is not None
     if is_filled and clause.not_null is False:

@@ -14,7 +14,7 @@ from query.definitions import Sequence as SequenceOf
 from query.errors import SqlError, unsupported
 from query.parse.table_tree import RoleName
 from query.parse.written import qualified, quoted
-from query.privileges import is_owner, may, may_look_into, require, usable_path
+from query.privileges import is_owner, may, may_look_into, refuse_predefined, require, usable_path
 
 KINDS: dict[type, str] = {
     Database: "database",
@@ -233,5 +233,6 @@ class Draft:
             return session if name.name == "session_user" else self.context.role
         found = self.catalog.role(name.name)
         if found is None:
+            refuse_predefined(name.name)
             raise SqlError("42704", f'role "{name.name}" does not exist')
         return found

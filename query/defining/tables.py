@@ -113,7 +113,7 @@ def add_column(draft: Draft, table: Table, clause: ColumnClause) -> Table:
     """The table with one column more, and its sequence; its constraints are for the caller."""
     if find_column(table, clause.name) is not None:
         raise SqlError("42701", f'column "{clause.name}" specified more than once')
-    column = new_column(len(table.columns) + 1, clause)
+    column = new_column(draft, len(table.columns) + 1, clause)
     table = with_column(table, column)
     if serial_type(clause) is not None:
         if clause.default is not None:

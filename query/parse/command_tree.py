@@ -186,6 +186,7 @@ class Maintain:
     what: str
     tables: tuple[Names, ...]
     at: int
+    kind: str = "table"  # of what is named; for REINDEX also index, schema, database, system
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,7 +225,7 @@ class Notify:
 Speaking = Prepare | Execute | Deallocate | Declare | Fetch | Close | Copy | Discard
 """Of other statements."""
 
-AboutTables = SetConstraints | Explain | Lock
+AboutTables = Maintain | SetConstraints | Explain | Lock
 """What is said of tables, and changes nothing in them."""
 
 Command = (

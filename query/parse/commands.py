@@ -257,9 +257,9 @@ class Commands(Transactions):
         while self.one_of("full", "freeze", "verbose", "analyze", "analyse") and what != "reindex":
             pass
         if what == "reindex":
-            self.one_of("index", "table", "schema", "database", "system") or self.refuse()
+            kind = self.one_of("index", "table", "schema", "database", "system") or self.refuse()
             self.take("concurrently")
-            return Maintain(what, (self.names(),), at)
+            return Maintain(what, (self.names(),), at, kind)
         if self.next.kind not in (Kind.WORD, Kind.NAME):
             return Maintain(what, (), at)
         tables = self.listed(self._table_and_columns)

@@ -15,6 +15,7 @@ from query.parse.written_queries import written
 from query.session import cursors, explaining, setting, statements, tables, transactions
 from query.session.copying import copy
 from query.session.definitions import define
+from query.session.maintaining import maintain
 
 if TYPE_CHECKING:
     from query.session.session import SqlSession
@@ -32,8 +33,6 @@ CHANGE_NOTHING = (
     commands.SetTransaction,
 )
 """Of what statements see."""
-
-MAINTAINED = {"analyze": "ANALYZE", "vacuum": "VACUUM", "reindex": "REINDEX", "cluster": "CLUSTER"}
 
 
 def needs_rows(statement: Statement | None) -> bool:
@@ -106,9 +105,7 @@ def _others(state: SessionState, statement: Statement) -> Execution:
         case commands.Unlisten():  # LISTEN is refused, so there is nothing to end: pools say this to each session
             return Said("UNLISTEN")
         case commands.Maintain():
-            if statement.what == "vacuum":
-                transactions.require_alone(state, "VACUUM")
-            return Said(MAINTAINED.get(statement.what, statement.what.upper()))
+            return maintain(state, statement)
     raise unsupported(type(statement).__name__.upper())
 
 

@@ -12,7 +12,7 @@ from query.catalog import Catalog
 from query.definitions import Role
 from query.errors import SqlError
 from query.parameters import Parameters, started
-from query.privileges import is_member
+from query.privileges import is_member, refuse_predefined
 
 NOBODY_ELSE = "none"
 
@@ -37,6 +37,7 @@ def check_role(parameters: Parameters, catalog: Catalog, login: str, name: str, 
         return
     wanted = catalog.role(value)
     if wanted is None:
+        refuse_predefined(value)
         raise SqlError("22023", f'role "{value}" does not exist')
     if name == ROLE:
         session = catalog.role(parameters.value(SESSION) or login)

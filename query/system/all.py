@@ -31,7 +31,7 @@ EMPTY = frozenset(
     """
     pg_available_extension_versions pg_available_extensions pg_default_acl pg_enum pg_event_trigger pg_extension
     pg_foreign_data_wrapper pg_foreign_server pg_foreign_table pg_inherits pg_largeobject
-    pg_largeobject_metadata pg_locks pg_matviews pg_parameter_acl pg_partitioned_table pg_policies pg_policy
+    pg_largeobject_metadata pg_matviews pg_parameter_acl pg_partitioned_table pg_policies pg_policy
     pg_prepared_xacts pg_publication pg_publication_namespace pg_publication_rel pg_publication_tables
     pg_replication_origin pg_replication_origin_status pg_replication_slots pg_rules pg_seclabel
     pg_seclabels pg_shdepend pg_shdescription pg_shseclabel pg_stat_gssapi pg_stat_progress_analyze

@@ -12,7 +12,7 @@ from mesh.dataclass import dataclass
 from query.definitions import Database, Index, Role, Schema, Sequence, Table, View
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
-from query.privileges import is_member, on_column, rights_of
+from query.privileges import is_member, on_column, refuse_predefined, rights_of
 from query.settings import Moment
 from query.system import wanted
 from query.system.access_lists import holds
@@ -62,6 +62,7 @@ def _role(seen: Seen, who: str | int) -> Role | None:
         return None
     role = seen.catalog.role(who)
     if role is None:
+        refuse_predefined(who)
         raise SqlError("42704", f'role "{who}" does not exist')
     return role
 

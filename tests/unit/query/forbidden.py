@@ -23,6 +23,7 @@ alter sequence s restart; drop view v; create table public.mine (a int); create 
 drop schema public; alter schema public rename to mine; alter database freecloud rename to mine; create role other
 alter role web superuser; alter role freecloud password 'x'; grant freecloud to web; grant select on t to web
 reassign owned by freecloud to web; drop owned by freecloud; set role freecloud; set session authorization freecloud
+reindex table t; reindex schema public; reindex database freecloud; reindex system freecloud; cluster t; checkpoint
 select * from pg_authid; select * from pg_shadow; select set_config('role', 'freecloud', false)"""
 """By which a role might read or change what belongs to another. What it may do is here as well, for others need it."""
 

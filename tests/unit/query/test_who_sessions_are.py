@@ -84,3 +84,24 @@ async def test_no_statement_reaches_what_lies_below_the_database(tmp_path: Path)
             if refused.sqlstate not in REFUSALS:
                 reached.append(f"{text}: {refused.sqlstate} {refused.what}")
     assert not reached
+
+
+async def test_a_role_looks_after_its_own_tables_and_is_warned_of_others(tmp_path: Path) -> None:
+    session = await (await some_sessions(tmp_path)).begin("web", "freecloud", {})
+    own = "create table mine (a int primary key); reindex table mine; reindex index mine_pkey; reindex schema web"
+    for text in each_of(f"{own}; cluster mine using mine_pkey; vacuum mine, t; analyze pg_class, mine"):
+        await ask(session, text)
+    assert [notice.text for notice in session.state.notices] == [
+        'skipping "t" --- only table or database owner can vacuum it',
+        'skipping "pg_class" --- only table or database owner can analyze it',
+    ]
+
+
+async def test_what_only_postgresql_has_is_refused_by_name(tmp_path: Path) -> None:
+    session = await (await some_sessions(tmp_path)).begin("freecloud", "freecloud", {})
+    roles = "grant pg_read_all_data to web; set role pg_monitor; select pg_has_role('pg_monitor', 'member')"
+    types = "select null::t; select null::public.v[]; create table u (a t); alter table t alter a type v"
+    for text in each_of(f"{roles}; {types}; table pg_locks"):
+        with pytest.raises(SqlError, match=r"(predefined role|row type|pg_locks).* is not supported"):
+            await ask(session, text)
+        session.fail()

@@ -1,0 +1,59 @@
+"""ANALYZE, VACUUM, REINDEX, CLUSTER and CHECKPOINT. There is nothing to do for them but to see who says them, of what.
+
+Source: PostgreSQL 15, `vacuum.c` (vacuum_is_relation_owner), `indexcmds.c` (ExecReindex), `cluster.c`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from query.backend import Execution, Notice
+from query.defining.draft import Draft
+from query.errors import SqlError
+from query.execution.portals import Said
+from query.parse.command_tree import Maintain, Names
+from query.privileges import is_owner
+from query.resolution.system_tables import system_table_named
+from query.session.definitions import context_of
+from query.session.roles import is_superuser
+from query.session.transactions import require_alone
+
+if TYPE_CHECKING:
+    from query.session.state import SessionState
+
+
+def maintain(state: SessionState, statement: Maintain) -> Execution:
+    what = statement.what
+    if what == "vacuum":
+        require_alone(state, "VACUUM")
+    state.learn_definitions()
+    catalog = state.catalog
+    draft = Draft(catalog, context_of(state, state.place(catalog)))
+    role = draft.context.role
+    if what == "checkpoint" and not is_superuser(role):
+        raise SqlError("42501", "must be superuser to do CHECKPOINT")
+    for name in statement.tables:
+        if what in ("reindex", "cluster"):
+            _require_owner(draft, statement.kind, name)
+            continue
+        named = draft.database if system_table_named(name, draft.path) else draft.find(name)
+        if named and not is_owner(catalog, role, named) and not is_owner(catalog, role, draft.database):
+            skipped = f'skipping "{name[-1]}" --- only table or database owner can {what} it'
+            state.notices.append(Notice("WARNING", "01000", skipped))
+    return Said(what.upper())
+
+
+def _require_owner(draft: Draft, kind: str, name: Names) -> None:
+    if kind == "schema":
+        draft.require_owner(draft.schema(name[-1]))
+    elif kind in ("database", "system"):
+        if name != (draft.database.name,):
+            raise SqlError("0A000", "can only reindex the currently open database")
+        draft.require_owner(draft.database)
+    elif system_table_named(name, draft.path):
+        if not is_superuser(draft.context.role):
+            raise SqlError("42501", f"must be owner of table {name[-1]}")
+    elif kind == "index" and draft.find(name) is None and (keyed := draft.key_named(name)):
+        draft.require_owner(keyed[0])
+    elif found := draft.find(name):
+        draft.require_owner(found)

@@ -71,7 +71,7 @@ class Cascades:
         self.latest: dict[int, dict[int, ChangedRow]] = {}
         """What the actions have made of rows in the end, by table and number."""
         self.before: dict[int, dict[int, Row]] = {}
-        """Likewise what they were before the statement, in tables with constraints that are not valid."""
+        """Likewise what they were before the statement, in tables with foreign keys."""
 
     def follow(self, first: Sequence[Wave]) -> None:
         """Carry out all that follows from rows which are written.
@@ -82,7 +82,7 @@ class Cascades:
         waiting = deque(first)
         while waiting:
             following: dict[int, Wave] = {}
-            if waiting[0].table.not_valid:
+            if waiting[0].table.foreign_keys:
                 known = self.before.setdefault(waiting[0].table.oid, {})
                 known.update({number: old for number, old in waiting[0].before.items() if number not in known})
             # All are found before any is written: one row's new key may be the old one of another.

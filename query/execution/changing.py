@@ -29,6 +29,7 @@ class Outcome:
     rows: list[ChangedRow]
     returned: list[Row]  # by RETURNING
     count: int  # of rows, as the command's tag has it
+    left_alone: Sequence[int] = ()  # rows that ON CONFLICT has met, and not changed
 
 
 class Changing:
@@ -76,9 +77,10 @@ class Changing:
         returned: list[Row] = []
         width = len(written.columns)
         touched: set[Value] = set()
+        left_alone: list[int] = []
         version = self._overlay.version
         if written.conflict is not None:
-            found = self._settled(written, table, inputs, list(found), touched)
+            found = self._settled(written, table, inputs, list(found), touched, left_alone)
         elif written.is_joined:
             found = _once(found)
         for row in found:
@@ -106,7 +108,7 @@ class Changing:
             returned = [row for given in returned for row in self._connection.execute(text, given[:count])]
             for changed in rows if reads_table else ():
                 show(changed)
-        return Outcome(rows, returned, len(rows))
+        return Outcome(rows, returned, len(rows), left_alone)
 
     def _check(self, written: WrittenChange, table: Table, values: Row, checks: Sequence[Value]) -> None:
         if None in values:
@@ -126,12 +128,19 @@ class Changing:
     # --- ON CONFLICT ------------------------------------------------------------------------------------------
 
     def _settled(
-        self, written: WrittenChange, table: Table, inputs: Sequence[Value], found: Sequence[Row], touched: set[Value]
+        self,
+        written: WrittenChange,
+        table: Table,
+        inputs: Sequence[Value],
+        found: Sequence[Row],
+        touched: set[Value],
+        left_alone: list[int],
     ) -> Iterator[Row]:
         """New rows, and those that were in their way as they become; the others are left out.
 
         Args:
             touched: The rows that the statement has changed by now.
+            left_alone: Is given those of `Outcome`.
         """
         conflict = written.conflict
         assert conflict is not None, "there is one to settle"
@@ -142,11 +151,12 @@ class Changing:
             there = self._in_the_way(written, inputs, row) if old is None or old[0] in touched else old
             if there is None:
                 yield row
-            elif conflict.updates:
-                if there[0] in touched:
-                    raise SqlError("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time", hint=TWICE)
-                if there[-1]:
-                    yield there[:-1]
+            elif conflict.updates and there[0] in touched:
+                raise SqlError("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time", hint=TWICE)
+            elif conflict.updates and there[-1]:
+                yield there[:-1]
+            elif isinstance(there[0], int):
+                left_alone.append(there[0])
 
     def _in_the_way(self, written: WrittenChange, inputs: Sequence[Value], row: Row) -> Row | None:
         conflict = written.conflict

@@ -103,7 +103,12 @@ class Holder:
 
 
 Scope = tuple[int, ...]
-"""Numbers of a table, and of the keys of which a new row of it locks a value."""
+"""Numbers of a table, and of the keys of which a new row of it locks a value; and tables `as_parent`."""
+
+
+def as_parent(table: int) -> int:
+    """Stands for all references to a table's rows. While somebody has locked it, nobody makes one under a permit."""
+    return -table
 
 
 class Permit(Holder):

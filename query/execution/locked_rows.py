@@ -18,7 +18,7 @@ from query.catalog import Catalog
 from query.definitions import Table
 from query.errors import SqlError
 from query.execution.holders import Holder
-from query.execution.locks import RowLocks
+from query.execution.locks import KEY_SHARE, RowLocks
 from query.execution.pieces import ChangedRows
 from query.execution.short_reads import ShortReads
 from query.execution.table_locks import WRITING
@@ -55,6 +55,8 @@ class LockedRows:
         self._last: list[tuple[int, int, int]] = []
         self.wanted: dict[tuple[int, int, str], set[int]] = {}
         """What the statement has found, and the keeper is to be asked for: by table, strength and how it waits."""
+        self.parents: set[int] = set()
+        """Tables, `as_parent`, of which the statement has found a row FOR UPDATE that others may come to refer to."""
         self._skipped: set[tuple[int, int]] = set()
 
     def __bool__(self) -> bool:
@@ -74,6 +76,7 @@ class LockedRows:
         """It has found no row yet."""
         self._last.clear()
         self.wanted.clear()
+        self.parents.clear()
 
     def skip_none(self) -> None:
         """Another statement follows: what others had may be free by now."""
@@ -99,7 +102,8 @@ class LockedRows:
         other = None
         if self._locks.keeper is None:
             # As a writer, which its commit makes it. NOWAIT and SKIP LOCKED speak of rows alone.
-            if self._locks.tables and (other := self._locks.take_table(self._holder, table.oid, WRITING)):
+            says_so = self._locks.tables or strength == KEY_SHARE  # see `has_rows_of`
+            if says_so and (other := self._locks.take_table(self._holder, table.oid, WRITING)):
                 raise RowTaken(other)
             other = self._locks.take(self._holder, {table.oid: {row}}, strength)
         elif wait == SKIP_LOCKED and (table.oid, row) in self._skipped:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Collection, Iterable, Mapping
 from collections.abc import Set as AbstractSet
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -30,13 +31,17 @@ Rows = Mapping[int, AbstractSet[int]]
 """Numbers of rows, by their table; or hashes of values, by the key that they are of."""
 
 Keys = Mapping[int, Rows]
-"""Values of keys that a transaction has written, removed, or refers to, by the strength of the lock that this takes."""
+"""What the rules between rows lock, by strength. `UPDATE`: values of keys that a transaction has written or removed.
+Weaker ones: rows that it refers to, or that are in its way."""
 
 KEY_SHARE, NO_KEY_UPDATE, UPDATE = 0, 2, 3
 """Strengths of locks, as `bind.locking.STRENGTHS` counts them."""
 
+REMOVAL = 4
+"""Of a row that is deleted, or may get another key."""
+
 NO_LOCK = -1
-"""Weaker than the weakest."""
+"""Weaker than the weakest: who wants it waits for a `REMOVAL` alone, and has nothing then."""
 
 CONFLICT = 3
 """Two locks of a row exclude each other if their strengths add up to this: PostgreSQL's table of them says the same."""
@@ -71,7 +76,7 @@ class RowLocks:
         self.keeper: KeeperElsewhere | None = None
         """Who has to be asked instead of `take`; None: the locks are kept here."""
         self.permits: list[Permit] = []
-        """That other nodes have from here."""
+        """That other nodes have from here, and those of `let_refer`."""
         self.are_handed_on = False
         """Other nodes ask here, and get rows as they are let go: who only woke up then would never find them free."""
         self.writers: Callable[[int], Iterable[Holder]] = lambda table: ()
@@ -131,6 +136,8 @@ class RowLocks:
         return None
 
     def _give(self, holder: Holder, table: int, numbers: AbstractSet[int], strength: int) -> None:
+        if strength == NO_LOCK:
+            return
         own = holder.layers[-1]
         if (table, strength) in own:
             own[table, strength] |= numbers
@@ -167,13 +174,33 @@ class RowLocks:
             self._keyed.add(holder)
         for strength, rows in keys.items():
             if (other := self.take(holder, rows, strength)) is not None:
-                holder.refused = None
+                if strength == UPDATE:
+                    holder.refused = None
                 return other
         return None
+
+    def let_refer(self, holder: Holder, parents: Scope) -> bool:
+        """Whether a transaction that is about to commit may leave its references to the store, without locking rows.
+        Then it has a permit of its own until it ends. For `parents` see `as_parent`."""
+        if self.keeper is not None or self.tables.are_intended(parents):
+            return False
+        permit = Permit(parents, lambda: None)
+        permit.waits_for = holder
+        self.permits.append(permit)
+        holder.waiting.append(partial(self.end_permit, permit))
+        return True
+
+    def end_permit(self, permit: Permit) -> None:
+        """All that it stood for is committed, or refused."""
+        self.permits.remove(permit)
+        self.release(permit)
 
     def take_table(self, holder: Holder, table: int, mode: str) -> Holder | None:
         """Lock a table, or tell who has it, or rows of it, in a way that excludes this mode."""
         holder.refused = table, mode
+        if table < 0:  # `as_parent`
+            self.tables.intend(holder, (table,))
+            return self._call_back(holder, (table,))
         if mode in AGAINST_WRITING and (permit := self._call_back(holder, (table,))) is not None:
             return permit
         with self._lock:
@@ -202,7 +229,7 @@ class RowLocks:
         """Ask for all permits that concern these tables or keys; returns one to wait for."""
         found = None
         for permit in self.permits:
-            if not permit.scope.isdisjoint(oids):
+            if not permit.scope.isdisjoint(oids) and permit.waits_for is not holder:
                 permit.call_back()
                 found, holder.refused_at = permit, permit.times_let_go
         return found

@@ -23,15 +23,16 @@ from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Outcome
 from query.execution.heavy_rows import are_light
 from query.execution.locked_rows import RowTaken
-from query.execution.locks import Keys, RowsTaken
+from query.execution.locks import KEY_SHARE, UPDATE, Keys, RowsTaken
 from query.execution.moving import MovedRow, Terms
 from query.execution.own_rows import Changed as Own
 from query.execution.pieces import in_one
 from query.execution.proposing import COMMIT_S
 from query.execution.sequences import NoValueLeft
-from query.execution.settling import Changed, strength_of
+from query.execution.settling import Changed
 from query.execution.short_reads import ShortRead
 from query.execution.small_changes import SmallChange
+from query.execution.table_locks import WRITING
 from query.execution.transaction import Transaction
 from query.settings import Moment
 from query.store.entries import CATALOG, SQL, Commit, TableRead
@@ -69,6 +70,8 @@ class PromptTransaction(Transaction):
             return () if keeper is not None and keeper.permits.use(self.holder, change.scope) else None
         if change.concerns_others and not (is_last and change.is_plain and not tools.locks.have_keys):
             return None
+        if change.parents and not tools.locks.let_refer(self.holder, change.parents):
+            return None
         return tools.overlay.few_of(change.read.tables)
 
     def change_few(
@@ -104,6 +107,13 @@ class PromptTransaction(Transaction):
                 if other is not None:
                     self._again(tools.overlay.version)
                     return RowsTaken(table.oid, numbers, change.strength)
+                if (
+                    change.freed_key
+                    and not is_last
+                    and not self._are_free((), {UPDATE: {change.freed_key: {min(numbers)}}})
+                ):
+                    self._again(tools.overlay.version)
+                    return None
             tools.overlay.write(table, table, rows, change.touched)
         for sequence, _, _ in self.taken:
             tools.sequences.look_ahead(sequence, self.stored)
@@ -112,9 +122,11 @@ class PromptTransaction(Transaction):
     def _are_free(self, changes: Sequence[Changed], keys: Keys) -> bool:
         """Whether nobody has the rows, or keys, that these change; this transaction has them then."""
         locks, holder = self.tools.locks, self.holder
+        if any(locks.take_table(holder, parent, WRITING) for parent in self.locked.parents):
+            return False
         for each in changes:
             rows = {each.table.oid: each.numbers}
-            if each.numbers and locks.take(holder, rows, strength_of(each.written, each.table)) is not None:
+            if each.numbers and locks.take(holder, rows, each.strength) is not None:
                 return False
         return not keys or locks.take_keys(holder, keys, is_last=False) is None
 
@@ -130,6 +142,10 @@ class PromptTransaction(Transaction):
         overlay = self.tools.overlay
         if self._objects or self.has_snapshot or not overlay.has_few_rows:
             return None
+        if referred := self.timing.referred:
+            locks = self.tools.locks
+            if locks.keeper is not None or locks.take(self.holder, referred, KEY_SHARE) is not None:
+                return None
         changes = overlay.changes(self.catalog)
         if changes and self.locked:
             changes += self.locked.unchanged(changes, self.catalog)

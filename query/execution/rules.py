@@ -9,7 +9,7 @@ Source: PostgreSQL 15, section 5.4; `ri_triggers.c`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
@@ -23,8 +23,8 @@ from query.emit.changes import WrittenChange, WrittenConflict
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
 from query.execution.connection import Connection
-from query.execution.holders import Scope
-from query.execution.locks import KEY_SHARE, UPDATE
+from query.execution.holders import Scope, as_parent
+from query.execution.locks import KEY_SHARE, NO_LOCK, UPDATE
 from query.execution.overlay import Overlay
 from query.execution.short_reads import ShortReads
 from query.execution.shown_rows import shown_key
@@ -82,9 +82,26 @@ def scope_of(written: WrittenChange, table: Table, catalog: Catalog) -> Scope:
     """Of the permit that covers a statement; (): none does."""
     if written.kind != "insert" or written.conflict is not None:
         return ()
-    indexes = (index.oid for index in catalog.indexes(table.oid) if index.unique)
     referred = (_referred_key(catalog.table(key.target), key) for key in table.foreign_keys)
-    return table.oid, *(key.oid for key in table.keys), *indexes, *referred
+    return table.oid, *unique_keys(table, catalog), *referred, *parents_of(written, table)
+
+
+def parents_of(written: WrittenChange, table: Table) -> Scope:
+    """The tables, `as_parent`, to which a plain statement may make new references."""
+    keys = (key for key in table.foreign_keys if written.kind == "insert" or written.changed.intersection(key.columns))
+    return tuple(as_parent(key.target) for key in keys)
+
+
+def unique_keys(table: Table, catalog: Catalog) -> dict[int, tuple[int, ...]]:
+    """The columns of its keys and unique indexes, by the numbers of these."""
+    indexes = (index for index in catalog.indexes(table.oid) if index.unique)
+    found = {key.oid: key.columns for key in table.keys}
+    return found | {index.oid: tuple(part.column for part in index.parts if part.column) for index in indexes}
+
+
+def keyed_columns(table: Table, catalog: Catalog) -> set[int]:
+    """Those of all `unique_keys`."""
+    return set().union(*unique_keys(table, catalog).values())
 
 
 class Rules:
@@ -109,8 +126,19 @@ class Rules:
         self.keys: dict[int, dict[int, set[int]]] = {}
         """See `locks.Keys`: others who want the same wait for this transaction."""
 
-    def _note(self, strength: int, key: int, values: Row) -> None:
-        self.keys.setdefault(strength, {}).setdefault(key, set()).add(hash(tuple(map(_as_number, values))))
+    def _note(self, key: int, values: Row) -> None:
+        self.keys.setdefault(UPDATE, {}).setdefault(key, set()).add(hash(tuple(map(_as_number, values))))
+
+    def note_row(self, strength: int, table: Table, row: int) -> None:
+        """The statement goes by this row, which it does not change."""
+        if row > 0:
+            self.keys.setdefault(strength, {}).setdefault(table.oid, set()).add(row)
+
+    def note_removal(self, table: Table, row: int) -> None:
+        """Keys of the table may come to be free. While any value of one is locked, inserts look for what is in their
+        way, and do not leave that to the store: the number of a row that goes is a value which nobody else wants."""
+        if key := next(iter(unique_keys(table, self._catalog)), 0):
+            self.keys.setdefault(UPDATE, {}).setdefault(key, set()).add(row)
 
     # --- unique keys ------------------------------------------------------------------------------------------
 
@@ -140,18 +168,20 @@ class Rules:
                 self._overlay.index(table, oid, numbers)
             columns = [table.columns[number - 1] for number in numbers]
             match = f"{_match(columns)} AND ({where})" if where else _match(columns)
-            text = f"SELECT 1 FROM t{table.oid} WHERE {match} AND _id <> ?{len(columns) + 1}"  # numbers
+            text = f"SELECT _id FROM t{table.oid} WHERE {match} AND _id <> ?{len(columns) + 1}"  # numbers
             for row in rows:
                 if row.values is None:
                     continue
                 key = [row.values[live[number]] for number in numbers]
                 if None in key or (where and not self._holds(table, row, where)):
                     continue
-                self._note(UPDATE, oid, tuple(key))
+                self._note(oid, tuple(key))
                 is_taken = self._is_taken(table, match, key)
                 if is_taken and (conflict is not None or table.oid in self._timing.read):
                     raise SqlError("40001", "could not serialize access due to concurrent update")
-                if is_taken or self._connection.execute(text, (*key, row.number)).fetchone():
+                if there := self._connection.execute(text, (*key, row.number)).fetchone():
+                    self.note_row(NO_LOCK, table, there[0])
+                if is_taken or there:
                     raise self._duplicate(table, name, columns, key)
 
     def _duplicate(self, table: Table, name: str, columns: Sequence[Column], key: Sequence[Value]) -> SqlError:
@@ -185,7 +215,8 @@ class Rules:
 
     def keys_before(self, table: Table, rows: Sequence[ChangedRow]) -> dict[int, Row]:
         """The columns of rows that are about to be changed, for `cascades`; to be asked before they are written."""
-        if not self._catalog.is_referred_to(table.oid) and not table.not_valid:
+        may_move = table.foreign_keys and any(row.values is not None for row in rows)
+        if not self._catalog.is_referred_to(table.oid) and not may_move:
             return {}
         columns = ", ".join(f"c{column.number}" for column in table.columns)
         text = f"SELECT {columns} FROM t{table.oid} WHERE _id = ?"  # numbers
@@ -194,7 +225,7 @@ class Rules:
 
     def note_left(self, key: ForeignKey, was: Row) -> None:
         """A row has these values no more, which others might refer to."""
-        self._note(UPDATE, _referred_key(self._catalog.table(key.target), key), was)
+        self._note(_referred_key(self._catalog.table(key.target), key), was)
 
     def referring(self, referred: Referred, key: Row) -> list[tuple[int, int]]:
         """The rows that refer to this key: their numbers and stamps."""
@@ -217,23 +248,31 @@ class Rules:
         if action == NO_ACTION and self._timing.is_deferred(key):
             self._put_off(referred.table, key, [was], is_left=True)
             return
-        is_replaced = action != RESTRICT and self._is_there(table, key.target_columns, was)
-        if not is_replaced and self._is_there(referred.table, key.columns, was):
+        is_replaced = action != RESTRICT and self._row_with(table, key.target_columns, was)
+        if not is_replaced and (row := self._row_with(referred.table, key.columns, was)):
+            self.note_row(NO_LOCK, referred.table, row)
             raise _still_referred(table, referred, was)
 
     def check_targets(self, table: Table, rows: Sequence[ChangedRow], before: Mapping[int, Row]) -> None:
         """Raise 23503 unless what the rows refer to is there; for `before` see `keys_before`."""
         for key in table.foreign_keys:
-            keys = _keys_of(table, key, _moved(table, key, rows, before) if key.oid in table.not_valid else rows)
+            old = before if key.oid in table.not_valid else {row: was for row, was in before.items() if row > 0}
+            keys = dict.fromkeys(_keys_of(table, key, moved(table, key.columns, rows, old) if old else rows))
             if self._timing.is_deferred(key):
                 self._put_off(table, key, keys)
+                self._lock_later(key, keys)
                 continue
             for values in keys:
                 self._check_target(table, key, values)
 
+    def _lock_later(self, key: ForeignKey, keys: Iterable[Row]) -> None:
+        target = self._catalog.table(key.target)
+        for values in keys:
+            if None not in values and (row := self._row_with(target, key.target_columns, values)) > 0:
+                self._timing.referred.setdefault(target.oid, set()).add(row)
+
     def _check_target(self, table: Table, key: ForeignKey, values: Row) -> None:
         if None not in values:
-            self._note(KEY_SHARE, _referred_key(self._catalog.table(key.target), key), values)
             self.check_reference(table, key, values)
         elif key.match == "f" and any(value is not None for value in values):
             what = f'insert or update on table "{table.name}" violates foreign key constraint "{key.name}"'
@@ -243,8 +282,9 @@ class Rules:
     def check_reference(self, table: Table, key: ForeignKey, values: Row) -> None:
         """Raise 23503 unless the row is there that one of this table refers to by these values, or may still come."""
         target = self._catalog.table(key.target)
-        if self._is_there(target, key.target_columns, values):
+        if row := self._row_with(target, key.target_columns, values):
             self._refuse_gone(target, key, values)
+            self.note_row(KEY_SHARE, target, row)
             return
         if self._timing.ahead is not None and key.target == table.oid:
             self._timing.ahead.append((key, values))
@@ -265,10 +305,12 @@ class Rules:
                 if self._connection.sqlite.execute(before, values).fetchone():
                     raise SqlError("40001", "could not serialize access due to concurrent update")
 
-    def _is_there(self, table: Table, numbers: Sequence[int], values: Row) -> bool:
+    def _row_with(self, table: Table, numbers: Sequence[int], values: Row) -> int:
+        """The number of one that has these values in these columns; 0: there is none."""
         columns = [table.columns[number - 1] for number in numbers]
-        text = f"SELECT 1 FROM t{table.oid} WHERE {_match(columns)}"  # numbers
-        return self._connection.execute(text, values).fetchone() is not None
+        text = f"SELECT _id FROM t{table.oid} WHERE {_match(columns)}"  # numbers
+        found = self._connection.execute(text, values).fetchone()
+        return 0 if found is None else int(found[0])
 
     # --- what is deferred of temporary tables -----------------------------------------------------------------
 
@@ -326,12 +368,14 @@ def _keys_of(table: Table, key: Key | ForeignKey, rows: Sequence[ChangedRow]) ->
             yield tuple(row.values[places[number]] for number in key.columns)
 
 
-def _moved(table: Table, key: ForeignKey, rows: Sequence[ChangedRow], before: Mapping[int, Row]) -> list[ChangedRow]:
-    """Those that are new, or refer to something else than they did."""
+def moved(
+    table: Table, columns: Collection[int], rows: Sequence[ChangedRow], before: Mapping[int, Row]
+) -> list[ChangedRow]:
+    """Those that are new, gone, or have other values in these columns than they had."""
     places = places_of(table)
 
     def stays(old: Row | None, new: Row | None) -> bool:
-        return old is not None and new is not None and all(old[each - 1] == new[places[each]] for each in key.columns)
+        return old is not None and new is not None and all(old[each - 1] == new[places[each]] for each in columns)
 
     return [row for row in rows if not stays(before.get(row.number), row.values)]
 

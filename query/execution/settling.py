@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from mesh.dataclass import dataclass
 from query.catalog import Catalog
@@ -14,9 +15,9 @@ from query.execution.cascades import Cascades, Wave, Write
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Changing, Outcome
 from query.execution.connection import Connection
-from query.execution.locks import NO_KEY_UPDATE, UPDATE, Keys
+from query.execution.locks import NO_KEY_UPDATE, NO_LOCK, REMOVAL, Keys
 from query.execution.overlay import Overlay
-from query.execution.rules import Rules
+from query.execution.rules import Rules, keyed_columns, moved
 from query.execution.short_reads import ShortReads
 from query.execution.timing import Timing
 from query.types import Value
@@ -40,6 +41,7 @@ class Changed:
     table: Table
     outcome: Outcome
     numbers: set[int]  # of the rows that others may want as well
+    strength: int  # of their locks
 
     @property
     def rows(self) -> Iterator[tuple[int, int, int]]:
@@ -47,9 +49,10 @@ class Changed:
         return ((self.table.oid, row.number, row.stamp) for row in self.outcome.rows)
 
 
-def changed(written: WrittenChange, table: Table, outcome: Outcome) -> Changed:
+def changed(written: WrittenChange, table: Table, outcome: Outcome, catalog: Catalog) -> Changed:
     """The same with the numbers, which take their time if there are many."""
-    return Changed(written, table, outcome, {row.number for row in outcome.rows if row.number > 0})
+    numbers = {row.number for row in outcome.rows if row.number > 0}
+    return Changed(written, table, outcome, numbers, strength_of(written, table, catalog))
 
 
 class Settling:
@@ -94,7 +97,7 @@ class Settling:
         found, before = self._find(written, inputs)
         if not written.concerns_others:
             self._write(found.table, found.outcome.rows, _touched(written))
-            return [found]
+            return [self._for_locking(found, {})]
         return self._settle([found], [self._show(found) if before is None else before])
 
     def together(
@@ -137,7 +140,10 @@ class Settling:
             self._write(table, [row], None)
 
         outcome = self._changing.find(written, table, inputs, show)
-        return changed(written, table, outcome), before if written.conflict is not None and outcome.rows else None
+        for number in outcome.left_alone:
+            self._rules.note_row(NO_KEY_UPDATE if _changes_old(written) else NO_LOCK, table, number)
+        found = changed(written, table, outcome, self._catalog)
+        return found, before if written.conflict is not None and outcome.rows else None
 
     def _show(self, change: Changed) -> dict[int, Row]:
         """Write the rows; returns `Rules.keys_before`."""
@@ -151,11 +157,24 @@ class Settling:
         for each in changes:
             if each.written.kind != "delete":
                 self._rules.check_unique(each.table, each.outcome.rows, _touched(each.written), each.written.conflict)
+        changes = list(map(self._for_locking, changes, before))
         if any(before):
-            return self._follow(changes, before) + changes
+            return [self._for_locking(each, {}) for each in self._follow(changes, before)] + changes
         for each in changes:
             self._rules.check_targets(each.table, each.outcome.rows, {})
         return changes
+
+    def _for_locking(self, change: Changed, before: dict[int, Row]) -> Changed:
+        """The same, with weaker locks if its keys are set to what they were, as by programs that set all columns."""
+        if change.strength != REMOVAL or not change.numbers:
+            return change
+        if before:
+            old = [row for row in change.outcome.rows if row.number > 0]
+            if not moved(change.table, keyed_columns(change.table, self._catalog), old, before):
+                return replace(change, strength=NO_KEY_UPDATE)
+        if change.written.kind != "insert":  # an upsert locks keys in any case
+            self._rules.note_removal(change.table, min(change.numbers))
+        return change
 
     def _follow(self, changes: Sequence[Changed], before: Sequence[dict[int, Row]]) -> list[Changed]:
         """What rows refer to is looked for when all actions are done, which may change the statement's own rows."""
@@ -171,7 +190,7 @@ class Settling:
         for oid, latest in cascades.latest.items():
             self._rules.check_targets(self._catalog.table(oid), list(latest.values()), cascades.before.get(oid, {}))
         return [
-            changed(written, self._catalog.table(written.table), Outcome(rows, [], len(rows)))
+            changed(written, self._catalog.table(written.table), Outcome(rows, [], len(rows)), self._catalog)
             for written, rows in cascades.done.values()
         ]
 
@@ -193,9 +212,8 @@ def _touched(written: WrittenChange) -> frozenset[int] | None:
     return written.changed if written.kind == "update" else None
 
 
-def strength_of(written: WrittenChange, table: Table) -> int:
+def strength_of(written: WrittenChange, table: Table, catalog: Catalog) -> int:
     """Of the locks that a statement takes: who only refers to a row has nothing against it if the keys stay."""
-    if written.kind == "update" and not written.concerns_others:
-        return NO_KEY_UPDATE
-    keyed = {number for key in table.keys for number in key.columns}
-    return NO_KEY_UPDATE if written.kind == "update" and keyed.isdisjoint(written.changed) else UPDATE
+    if written.kind != "update":
+        return REMOVAL
+    return REMOVAL if written.concerns_others and keyed_columns(table, catalog) & written.changed else NO_KEY_UPDATE

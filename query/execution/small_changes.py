@@ -12,7 +12,7 @@ from query.backend import Row
 from query.emit.changes import WrittenChange
 from query.emit.queries import Written
 from query.execution.changed_rows import ChangedRow
-from query.execution.rules import is_plain, scope_of
+from query.execution.rules import is_plain, parents_of, scope_of, unique_keys
 from query.execution.settling import strength_of
 from query.execution.short_reads import ShortRead, ShortReads
 
@@ -26,7 +26,9 @@ class SmallChange:
         "_is_delete",
         "_required",
         "concerns_others",
+        "freed_key",
         "is_plain",
+        "parents",
         "read",
         "scope",
         "strength",
@@ -42,7 +44,10 @@ class SmallChange:
         self.is_plain = is_plain(written, table, read.stored)
         """All of it can be left to the store."""
         self.scope = () if read.tables else scope_of(written, table, read.stored)
-        self.strength = strength_of(written, table)
+        self.strength = strength_of(written, table, read.stored)
+        self.parents = parents_of(written, table)
+        self.freed_key = next(iter(unique_keys(table, read.stored)), 0) if written.kind == "delete" else 0
+        """See `Rules.note_removal`; 0: none."""
         self.touched = written.changed if written.kind == "update" else None
         """The columns that may be others than before; None: any."""
         self._is_delete = written.kind == "delete"

@@ -37,8 +37,8 @@ EXCLUDED = {
 
 
 def has_rows_of(holder: Holder, table: int) -> bool:
-    """Whether it has locked some: then whoever wants the whole table waits for it."""
-    return any(whose == table for layer in holder.layers for whose, _ in list(layer))
+    """Whether it has locked some, and not only refers to them: then whoever wants the whole table waits for it."""
+    return any(whose == table and strength > 0 for layer in holder.layers for whose, strength in list(layer))
 
 
 def _mark(table: int, mode: str) -> tuple[int, int]:
@@ -76,7 +76,7 @@ class TableLocks:
 
     def are_intended(self, keys: Iterable[int]) -> bool:
         """Whether a transaction that has not ended has said so of one of them."""
-        return any(key in modes for key in keys for modes in self._modes.values())
+        return any(key in modes for key in keys for modes in list(self._modes.values()))
 
     @contextmanager
     def closing(self, holder: Holder, table: int, writers: Iterable[Holder]) -> Iterator[None]:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from query.errors import SqlError
 from query.execution.holders import Holder, Permit
 from query.execution.locked_rows import NOWAIT
-from query.execution.locks import FEW_ROWS, Keys
+from query.execution.locks import FEW_ROWS, KEY_SHARE, NO_LOCK, REMOVAL, Keys, Rows
 from query.execution.races import Races
 from query.execution.rules import scope_of
-from query.execution.settling import Changed, strength_of
+from query.execution.settling import Changed
 from query.execution.table_locks import WRITING
 from query.locking.asking import Obtained
 from query.locking.messages import Want, keys_wanted, rows_wanted
@@ -27,6 +28,7 @@ async def take_changed(
     locks, holder = transaction.tools.locks, transaction.holder
     if locks.keeper is not None or transaction.locked.wanted:
         if is_last and _is_permitted(transaction, found):
+            transaction.timing.referred.clear()  # under a permit nothing may wait
             return None
         if keys or races.asked_for:
             _give_back_unwanted(transaction, found, keys, races)
@@ -36,11 +38,13 @@ async def take_changed(
         is_anew = obtained.is_anew or (has_keys and races.may_have_lost_keys()) or not transaction.keep_locked()
         return holder if is_anew else None
     other = None if transaction.keep_locked() else holder
+    for parent in transaction.locked.parents:
+        other = other or locks.take_table(holder, parent, WRITING)
     for each in found if locks.tables else ():  # by a cascade, or locked since
         other = other or locks.take_table(holder, each.table.oid, WRITING)
     for each in found:
         if other is None and each.numbers:
-            other = locks.take(holder, {each.table.oid: each.numbers}, strength_of(each.written, each.table))
+            other = locks.take(holder, {each.table.oid: each.numbers}, each.strength)
     if other is None and keys:
         other = locks.take_keys(holder, keys, is_last=is_last)
     return other
@@ -85,7 +89,52 @@ async def take_read(transaction: Transaction) -> bool:
     """Keep what FOR UPDATE, or its like, has found; False: the query has to begin anew."""
     if transaction.locked.wanted and (await _ask(transaction, (), {}, is_last=False)).is_anew:
         return False
+    locks = transaction.tools.locks
+    for parent in transaction.locked.parents if locks.keeper is None else ():
+        while (permit := locks.take_table(transaction.holder, parent, WRITING)) is not None:
+            await transaction.wait_for(permit)
     return transaction.keep_locked()
+
+
+async def take_rows(transaction: Transaction, rows: Rows, strength: int) -> bool:
+    """Lock rows that a rule goes by; False: it has waited instead, or as well."""
+    tools, holder = transaction.tools, transaction.holder
+    if tools.locks.keeper is not None:
+        wants = [want for table, numbers in rows.items() for want in rows_wanted(table, strength, numbers)]
+        return not (await tools.locks.keeper.obtain(holder, wants, tools.runner)).is_anew
+    if (other := tools.locks.take(holder, rows, strength)) is not None:
+        await transaction.wait_for(other)
+    return other is None
+
+
+async def take_referred(transaction: Transaction) -> None:
+    """Lock the rows that deferred references go to. Not before the end: two that have each inserted a child can still
+    lock its parent, one after the other."""
+    timing = transaction.timing
+    while timing.referred:
+        if await transaction.take_rows(timing.referred, KEY_SHARE):
+            timing.referred = {}
+
+
+async def wait_for(transaction: Transaction, other: Holder) -> None:
+    """Until it has let go of its rows: the statement begins anew then.
+
+    Raises:
+        SqlError: 40001, the other one has changed what this one must not see.
+    """
+    tools = transaction.tools
+    await tools.runner.wait_lock(partial(tools.locks.wait, transaction.holder, other))
+    if transaction.has_snapshot and other.has_committed and not _were_only_locked(transaction):
+        raise SqlError("40001", "could not serialize access due to concurrent update")
+
+
+def _were_only_locked(transaction: Transaction) -> bool:
+    """Whether it has waited for a few rows which are as its snapshot has them, and to which others may refer."""
+    tools, (rows, strength) = transaction.tools, transaction.holder.refused or (0, NO_LOCK)
+    if isinstance(rows, int) or strength == REMOVAL or sum(map(len, rows.values())) > FEW_ROWS:
+        return False
+    stamps = ((table, tools.short_reads.stamp(table, row)) for table, numbers in rows.items() for row in numbers)
+    return all(stamp is not None and stamp <= tools.connection.changed_by(table) for table, stamp in stamps)
 
 
 async def take_table(transaction: Transaction, table: int, mode: str, *, wait: bool = True) -> None:
@@ -112,11 +161,11 @@ async def _ask(transaction: Transaction, found: Sequence[Changed], keys: Keys, *
 
     def wanted() -> list[Want]:
         tables = {each.table.oid for each in shared} | {table for table, _, _ in locked.wanted}
-        wants = [Want(table, WRITING) for table in sorted(tables)]
+        wants = [Want(table, WRITING) for table in sorted(tables | locked.parents)]
         for (table, strength, wait), numbers in locked.wanted.items():
             wants += rows_wanted(table, strength, numbers, wait)
         for each in shared:
-            wants += rows_wanted(each.table.oid, strength_of(each.written, each.table), each.numbers)
+            wants += rows_wanted(each.table.oid, each.strength, each.numbers)
         return [*wants, *keys_wanted(keys)] if shared else wants
 
     rows = sum(map(len, locked.wanted.values())) + sum(len(each.numbers) for each in shared)

@@ -12,7 +12,9 @@ from dataclasses import replace
 from query.catalog import PG_TEMP, Catalog
 from query.definitions import Database, Index, Object, Role, Schema, Sequence, Table, View
 from query.errors import SqlError
+from query.execution.overlay import Overlay
 from query.execution.own_sequences import OwnSequences
+from query.store.entries import SetSequence
 
 ON_COMMIT_DROP = "drop"
 
@@ -53,7 +55,22 @@ class Temporary:
         """What becomes of a table, or its rows, when a transaction is committed."""
         self._on_commit[table] = on_commit
 
-    def keep(self, changes: Mapping[int, Object | None]) -> None:
+    def commit(
+        self,
+        defined: Mapping[int, Object | None],
+        restarts: Mapping[int, OwnSequences],
+        catalog: Catalog,
+        overlay: Overlay,
+    ) -> None:
+        """Keep what is temporary of a transaction, which ends with this catalog."""
+        self._keep({oid: now for oid, now in defined.items() if self.has(oid, catalog)})
+        if self:
+            for at in (each for oid, own in restarts.items() if self.has(oid, catalog) for each in own.stand()):
+                self.sequences.set(SetSequence(at.sequence, at.value, at.is_called))
+            for oid in self.emptied():
+                overlay.empty(self.tables()[oid], None)
+
+    def _keep(self, changes: Mapping[int, Object | None]) -> None:
         """A transaction is committed that has changed these."""
         self._over = None
         for oid, now in changes.items():

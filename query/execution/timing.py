@@ -27,6 +27,8 @@ class Timing:
         self.put_off: dict[tuple[int, bool], dict[tuple[Value, ...], int]] = {}
         """Keys that the store does not look at in the end: by constraint, and whether they went rather than came.
         Each has the version of the overlay at which it was noted first; later ones lie behind."""
+        self.referred: dict[int, set[int]] = {}
+        """Rows that deferred references go to, by their table: the commit locks them."""
         self.found_free: set[str] = set()
         """Names of the unique keys that a statement with ON CONFLICT has looked at."""
         self.read: set[int] = set()
@@ -49,12 +51,13 @@ class Timing:
 
     def packed(self) -> bytes:
         """What was put off, for another process that goes on with the transaction."""
-        packed: bytes = msgpack.packb(self.put_off)
+        packed: bytes = msgpack.packb((self.put_off, self.referred), default=list)
         return packed
 
     def take_over(self, packed: bytes) -> None:
         """Go by what was `packed` there."""
-        self.put_off = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
+        self.put_off, referred = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
+        self.referred = {table: set(rows) for table, rows in referred.items()}
 
     def as_race(self, refusal: SqlError) -> SqlError:
         """What to tell of a refused commit: if another node has taken such a key since, another try would see it."""

@@ -23,20 +23,21 @@ from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Changing, Outcome
 from query.execution.clashes import refuse_clashes
-from query.execution.holders import Holder
+from query.execution.holders import Holder, Scope, as_parent
 from query.execution.implied_reads import read_by_rules
 from query.execution.locked_rows import LockedRows, RowTaken
+from query.execution.locks import NO_LOCK, UPDATE, Rows
 from query.execution.own_sequences import OwnSequences
 from query.execution.pieces import ChangedRows
 from query.execution.plans import OldPlan, Plan
 from query.execution.proposing import changed_rows, propose, propose_defined
 from query.execution.races import Races
-from query.execution.rules import is_plain
+from query.execution.rules import is_plain, parents_of
 from query.execution.savepoints import Savepoint, place_of
 from query.execution.sequences import NoValueLeft, Taken
 from query.execution.settling import Changed, Settling, changed
 from query.execution.table_locks import WRITING
-from query.execution.taking import give_back_keys, take_changed, take_table
+from query.execution.taking import give_back_keys, take_changed, take_referred, take_rows, take_table, wait_for
 from query.execution.timing import Timing
 from query.execution.tools import Tools
 from query.parameters import Parameters
@@ -178,6 +179,8 @@ class Transaction:
         if self.is_read_only:
             what = f"SELECT FOR {STRENGTHS[strength].upper()}"
             raise SqlError("25006", f"cannot execute {what} in a read-only transaction")
+        if strength == UPDATE and self.catalog.is_referred_to(table):
+            self.locked.parents.add(as_parent(table))
         return self.locked.take(self.catalog.table(table), row, stamp, strength, wait)
 
     def keep_locked(self) -> bool:
@@ -185,14 +188,15 @@ class Transaction:
         return self.locked.keep(self.tools.connection.sqlite, is_snapshot=self.has_snapshot)
 
     async def wait_for(self, other: Holder) -> None:
-        """Until it has let go of its rows: the statement begins anew then.
+        """See `taking.wait_for`."""
+        await wait_for(self, other)
 
-        Raises:
-            SqlError: 40001, the other one has changed what this one must not see.
-        """
-        await self.tools.runner.wait_lock(partial(self.tools.locks.wait, self.holder, other))
-        if self.has_snapshot and other.has_committed:
-            raise SqlError("40001", "could not serialize access due to concurrent update")
+    async def take_rows(self, rows: Rows, strength: int) -> bool:
+        """See `taking.take_rows`."""
+        return await take_rows(self, rows, strength)
+
+    async def _let_refer(self, parents: Scope) -> bool:
+        return self.tools.locks.let_refer(self.holder, parents)
 
     def let_go(self) -> None:
         """It has failed: nobody has to wait for what can only be rolled back."""
@@ -244,11 +248,14 @@ class Transaction:
         if is_last and is_stored and not locks_keys and is_plain(written, table, self.catalog):
             changing = Changing(self.tools.connection, self.tools.overlay)
             find = partial(changing.find, written, table, inputs, lambda row: None)
-            (found,) = await self._changed([written], lambda _: [changed(written, table, find())], is_last=is_last)
-            if found.outcome.rows:
-                self._direct = found
-        else:
-            *_, found = await self._changed([written], lambda each: each.change(written, inputs), is_last=is_last)
+            (found,) = await self._changed(
+                [written], lambda _: [changed(written, table, find(), self.catalog)], is_last=is_last
+            )
+            if not table.foreign_keys or await self._let_refer(parents_of(written, table)):
+                self._direct = found if found.outcome.rows else None
+                return found.outcome
+            self.give_back()
+        *_, found = await self._changed([written], lambda each: each.change(written, inputs), is_last=is_last)
         return found.outcome
 
     async def carry_out(self, plan: Plan, inputs: Several[Value], *, is_last: bool) -> tuple[int, Several[Row]]:
@@ -289,7 +296,9 @@ class Transaction:
                 try:
                     found = await self.tools.runner.run(find, again=partial(self._again, version))
                 except SqlError as raised:
-                    if races.may_have_missed_conflict(changes, raised):
+                    in_the_way = settling.keys.get(NO_LOCK) if raised.sqlstate in ("23503", "23505") else None
+                    is_race = races.may_have_missed_conflict(changes, raised)
+                    if is_race or (in_the_way and not await self.take_rows(in_the_way, NO_LOCK)):
                         self._again(version)
                         continue
                     error = raised
@@ -392,6 +401,7 @@ class Transaction:
             SqlError: 40001 if others were quicker; a rule that the store has found broken.
         """
         try:
+            await take_referred(self)
             if self.timing.put_off:  # what they refer to may have come since the last statement
                 await see_newest(self.tools.access)
             if self._direct is not None and len(self._direct.outcome.rows) <= FEW_ROWS:
@@ -406,21 +416,11 @@ class Transaction:
             elif rows:
                 await propose(self.tools, Commit((), (), self._tables_read()), rows, self.stored)
             self.holder.has_committed = bool(defined or rows)
-            self._keep_temporary()
+            if self._objects or self.tools.temporary:
+                self.tools.temporary.commit(self._objects, self.restarts, self.catalog, self.tools.overlay)
+                self._version = self.tools.overlay.version if self.tools.temporary else self._version
         finally:
             self.end()
-
-    def _keep_temporary(self) -> None:
-        temporary, overlay = self.tools.temporary, self.tools.overlay
-        if not self._objects and not temporary:
-            return
-        temporary.keep({oid: now for oid, now in self._objects.items() if self._is_temporary(oid)})
-        if temporary:
-            for at in (each for oid, own in self.restarts.items() if self._is_temporary(oid) for each in own.stand()):
-                temporary.sequences.set(SetSequence(at.sequence, at.value, at.is_called))
-            for oid in temporary.emptied():
-                overlay.empty(temporary.tables()[oid], None)
-            self._version = overlay.version
 
     def end(self) -> None:
         """Nothing of it is left here, but for what it has committed to the session's own tables."""

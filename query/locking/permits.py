@@ -1,8 +1,8 @@
 """A permit lets a node insert into a table without asking the keeper, by statements that are transactions of their own.
 
 It is given while nobody has what such an insert would wait for: the table, or a value of one of its keys, or of a key
-that it refers to. Whoever wants one of these waits until the permit is back, behind the inserts that are under way.
-Those wait for no lock, so a permit is part of no cycle.
+that it refers to, or a row there FOR UPDATE. Whoever wants one of these waits until the permit is back, behind the
+inserts that are under way. Those wait for no lock, so a permit is part of no cycle.
 
 Source: Franklin, Carey, Livny, "Transactional Client-Server Cache Consistency" (TODS 22, 1997): callback locking.
 """
@@ -98,5 +98,4 @@ class PermitsGiven:
 
     def _end(self, scope: Scope) -> None:
         if (permit := self._given.pop(scope, None)) is not None:
-            self._locks.permits.remove(permit)
-            self._locks.release(permit)
+            self._locks.end_permit(permit)

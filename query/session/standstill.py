@@ -44,13 +44,18 @@ def relied_on(planned: Planned, stored: Catalog) -> Iterator[int]:
 
 
 def reshaped(planned: Planned, stored: Catalog) -> Iterator[int]:
-    """The tables that it drops, or gives another name, other columns, defaults or checks.
+    """The tables that it drops, or gives another name, other columns, defaults or checks; both ends of a reference
+    that it adds.
 
     Who has begun to change one could not commit behind it; and what follows in a migration counts on having all rows.
     """
     for oid, now in planned.changes:
         if isinstance(old := stored.find(oid), Table) and (not isinstance(now, Table) or _shape(now) != _shape(old)):
             yield oid
+        if isinstance(old, Table) and isinstance(now, Table):
+            known = {key.oid for key in old.foreign_keys}
+            for key in (key for key in now.foreign_keys if key.oid not in known):
+                yield from filter(stored.find, (oid, key.target))
 
 
 def mode_for(planned: Planned, stored: Catalog, table: int) -> str:

@@ -232,6 +232,11 @@ class Life:
 
     async def _claim(self, statement: Statement, claim: Claim) -> None:
         """Have the sessions here wait for these rows, or keys, as soon as nobody has one of them."""
+        if claim.oid < 0:  # it lists tables `as_parent`, and asks for `let_refer`
+            if self.has(statement):
+                parents = tuple(msgpack.unpackb(claim.listed))
+                self.line.say(Claimed(claim.number, not self._locks.let_refer(statement.holder, parents)))
+            return
         numbers = RowNumbers(dict(claim.pages)) if claim.pages else set(msgpack.unpackb(claim.listed))
         if self._locks.keeper is not None and self.has(statement):
             statement.waiting = trio.CancelScope()

@@ -13,11 +13,13 @@ import msgpack
 
 from query.emit.changes import WrittenChange
 from query.execution.changing import Outcome
-from query.execution.locks import Keys
+from query.execution.holders import Scope
+from query.execution.locks import KEY_SHARE, Keys, Rows
 from query.execution.prompt import PromptTransaction
 from query.execution.races import Races
 from query.execution.row_numbers import RowNumbers
-from query.execution.settling import Changed, Settling, strength_of
+from query.execution.settling import Changed, Settling
+from query.execution.taking import take_referred
 from query.execution.transaction import FEW_ROWS
 from query.types import Value
 from query.worker.messages import Claim
@@ -39,7 +41,7 @@ class Wanted:
     def add(self, changes: Sequence[Changed], keys: Keys) -> None:
         """Those of a statement."""
         for each in changes:
-            self.rows.setdefault((each.table.oid, strength_of(each.written, each.table)), []).extend(each.numbers)
+            self.rows.setdefault((each.table.oid, each.strength), []).extend(each.numbers)
         for strength, of_keys in keys.items():
             for oid, values in of_keys.items():
                 self.keys.setdefault((oid, strength), []).extend(values)
@@ -70,7 +72,24 @@ class ClaimingTransaction(PromptTransaction):
     async def change(self, written: WrittenChange, inputs: Sequence[Value], *, is_last: bool) -> Outcome:
         """The last statement leaves keys to the store, unless it may have to wait for one."""
         minds_keys = self.others_have_keys and written.concerns_others
-        return await super().change(written, inputs, is_last=is_last and not minds_keys)
+        outcome = await super().change(written, inputs, is_last=is_last and not minds_keys)
+        if is_last:
+            await take_referred(self)
+        return outcome
+
+    async def commit(self) -> None:
+        """Only a statement can claim: deferred references are left to the store."""
+        self.timing.referred = {}
+        await super().commit()
+
+    async def take_rows(self, rows: Rows, strength: int) -> bool:
+        """In the first process."""
+        wanted = Wanted()
+        wanted.add((), {strength: rows})
+        return await self._claim(wanted)
+
+    async def _let_refer(self, parents: Scope) -> bool:
+        return not parents or await self.claim(Claim(0, parents[0], True, KEY_SHARE, (), msgpack.packb(parents)))
 
     async def as_one(self, insert: Callable[[], Awaitable[int]]) -> int:
         """INSERTs that claim together, and begin anew together: each claim takes a turn from the sessions."""

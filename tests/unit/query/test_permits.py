@@ -46,6 +46,7 @@ async def test_inserts_go_at_once_and_ask_nobody_beside_locks_that_do_not_concer
         ("INSERT INTO c (a) VALUES (7)", "23505"),
         ("INSERT INTO c (b) VALUES (7)", "23505"),
         ("DELETE FROM t WHERE id = 2", "23503"),
+        ("SELECT FROM t WHERE id = 2 FOR UPDATE NOWAIT", ""),
         ("LOCK c NOWAIT", ""),
         ("ALTER TABLE c ALTER a TYPE numeric", ""),
     ],
@@ -62,6 +63,16 @@ async def test_a_permit_is_called_back_for_a_lock_and_not_given_while_that_holds
         assert writer.done_now(prepared, (), lambda tag: None) is None
     await do(writer)
     async with waiting(writer, "INSERT INTO c VALUES (7, 7, 2)", then or ()):
+        await do(other, "COMMIT")
+
+
+@pytest.mark.parametrize("node", [0, 1])
+async def test_a_permit_is_called_back_for_a_key_that_is_deleted(tmp_path: Path, node: int) -> None:
+    nodes, writer = await permitted(tmp_path)
+    other = await nodes.at(node)
+    await do(writer, "INSERT INTO c (b) VALUES (7)")
+    await do(other, "BEGIN", "DELETE FROM c WHERE b = 7")
+    async with waiting(writer, "INSERT INTO c (b) VALUES (7)"):
         await do(other, "COMMIT")
 
 

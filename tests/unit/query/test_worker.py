@@ -52,7 +52,7 @@ def empty(node: Served) -> None:
         connection.execute(b"CREATE SCHEMA public")
 
 
-@pytest.mark.parametrize("name", ["waiting", "first_change"])
+@pytest.mark.parametrize("name", ["waiting", "waiting_for_rules", "first_change"])
 async def test_clients_hear_the_same_whoever_executes_their_statements(tmp_path: Path, name: str) -> None:
     """Those who wait for others' rows are the most demanding, and those whose rows it holds."""
     script = SCRIPTS[name]

@@ -7,4 +7,4 @@ FEATURE_LEVEL = 11
 files, and bounds the sessions of each proposer; 4 knows old versions of objects; 5 knows untrusted members; 6 has small
 objects in the index; 7 knows SQL tables; 8 has several transactions in one entry, and voters that promise; 9
 has groups beside the ledger; 10 has constraints that are NOT VALID, and keys that take 1.0 for 1 in jsonb and
-arrays; 11 has rows that are larger than an entry."""
+arrays; 11 has rows that are larger than an entry, and rows that a commit only looks at."""

@@ -14,16 +14,29 @@ from itertools import islice
 import apsw
 import msgpack
 
+from mesh.dataclass import dataclass
 from query.catalog import Catalog
 from query.definitions import Table
 from query.errors import SqlError
 from query.execution.holders import Holder
-from query.execution.locks import KEY_SHARE, RowLocks
+from query.execution.locks import KEY_SHARE, SHARE, RowLocks
 from query.execution.pieces import ChangedRows
+from query.execution.rules import keyed_columns
 from query.execution.short_reads import ShortReads
 from query.execution.table_locks import WRITING
+from query.store.entries import RowsSeen, TableChanges
+from query.types import Value
 
 LOOKED_UP_MAX = 1000
+
+SHARED_MAX = 1000
+"""Rows of a transaction that its entry only looks at, in one step. Further ones are told as changed."""
+
+KEY_BYTES_MAX = 256
+"""A row with longer keys is known by its stamp."""
+
+STAMP = (0,)
+"""See `RowsSeen.columns`."""
 
 NOWAIT, SKIP_LOCKED = "nowait", "skip locked"
 
@@ -34,6 +47,14 @@ class RowTaken(Exception):
     def __init__(self, holder: Holder) -> None:
         super().__init__(holder)
         self.holder = holder
+
+
+@dataclass(frozen=True, slots=True)
+class Shared:
+    """The rows that others may have locked, too."""
+
+    seen: tuple[RowsSeen, ...]
+    as_changes: tuple[TableChanges, ...]  # for a mesh that is not at `SHARING_LEVEL`
 
 
 class LockedRows:
@@ -51,8 +72,10 @@ class LockedRows:
         self._holder = holder
         self._stamps: dict[int, dict[int, int]] = {}
         """By table and row."""
+        self.shared: dict[tuple[int, int], tuple[tuple[int, ...], tuple[Value, ...]]] = {}
+        """Those of them that are only shared: the columns that have to stay, and their values."""
         self._outdated: set[tuple[int, int, int]] = set()
-        self._last: list[tuple[int, int, int]] = []
+        self._last: dict[tuple[int, int, int], int] = {}  # with the strengths
         self.wanted: dict[tuple[int, int, str], set[int]] = {}
         """What the statement has found, and the keeper is to be asked for: by table, strength and how it waits."""
         self.parents: set[int] = set()
@@ -65,12 +88,12 @@ class LockedRows:
 
     def packed(self) -> bytes:
         """What they were like, for another process that goes on with the transaction."""
-        packed: bytes = msgpack.packb(self._stamps)
+        packed: bytes = msgpack.packb((self._stamps, self.shared))
         return packed
 
     def take_over(self, packed: bytes) -> None:
         """Go by what was `packed` there."""
-        self._stamps = msgpack.unpackb(packed, strict_map_key=False)
+        self._stamps, self.shared = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
 
     def begin_statement(self) -> None:
         """It has found no row yet."""
@@ -111,7 +134,7 @@ class LockedRows:
         else:
             self.wanted.setdefault((table.oid, strength, wait), set()).add(row)
         if other is None:
-            self._last.append((table.oid, row, stamp))
+            self._last[table.oid, row, stamp] = max(strength, self._last.get((table.oid, row, stamp), strength))
             return True
         if wait == SKIP_LOCKED:
             return False
@@ -119,7 +142,7 @@ class LockedRows:
             raise _not_obtained(table)
         raise RowTaken(other)
 
-    def keep(self, sqlite: apsw.Connection, *, is_snapshot: bool) -> bool:
+    def keep(self, sqlite: apsw.Connection, stored: Catalog, *, is_snapshot: bool) -> bool:
         """The statement has found all its rows; False: one has changed before it was locked, look again.
 
         Args:
@@ -139,8 +162,16 @@ class LockedRows:
                     self._outdated.add((table, row, stamp))
                     return False
         self.check(self._last)
-        for table, row, stamp in self._last:
-            self._stamps.setdefault(table, {})[row] = stamp
+        for (table, row, stamp), strength in self._last.items():
+            stamps = self._stamps.setdefault(table, {})
+            if strength > SHARE:
+                self.shared.pop((table, row), None)
+            elif row not in stamps and len(self.shared) < SHARED_MAX:
+                keys = _keys_of(sqlite, stored, table, row) if strength == KEY_SHARE else None
+                self.shared[table, row] = keys or (STAMP, (stamp,))
+            elif strength == SHARE and (table, row) in self.shared:
+                self.shared[table, row] = STAMP, (stamp,)
+            stamps[row] = stamp
         self._last.clear()
         return True
 
@@ -164,24 +195,66 @@ class LockedRows:
             SqlError: 40001.
         """
         for table, row, stamp in found if self._stamps else ():
-            if self._stamps.get(table, {}).get(row, stamp) != stamp:
+            if (
+                self._stamps.get(table, {}).get(row, stamp) != stamp
+                and self.shared.get((table, row), (STAMP,))[0] == STAMP
+            ):
                 raise SqlError("40001", "could not serialize access due to concurrent update")
 
-    def unchanged(self, changes: Sequence[ChangedRows], catalog: Catalog) -> Iterable[ChangedRows]:
+    def unchanged(
+        self, changes: Sequence[ChangedRows], catalog: Catalog, *, shares: bool = False
+    ) -> Iterable[ChangedRows]:
         """Those that the transaction has not changed itself, as changes of nothing: the store looks whether they are
         still the same.
 
         Args:
             changes: All that the transaction has changed.
+            shares: Without those `to_look_at`.
         """
         emptied = {each.table for each in changes if each.emptied}
         for table, stamps in self._stamps.items():
             if table in emptied or catalog.find(table) is None:
                 continue
             own = {row[0] for each in changes if each.table == table for row in (*each.updated, *each.deleted)}
-            rows = [(row, stamp) for row, stamp in stamps.items() if row not in own]
+            rows = [
+                (row, stamp)
+                for row, stamp in stamps.items()
+                if row not in own and not (shares and (table, row) in self.shared)
+            ]
             if rows:
                 yield ChangedRows(table, catalog.entry_of(table), (), updated=rows)
+
+    def to_look_at(self, changes: Sequence[ChangedRows], catalog: Catalog) -> Shared:
+        """Those that are `shared`, for an entry with these changes."""
+        own = {
+            (each.table, row[0])
+            for each in changes
+            for row in (*each.updated, *each.deleted)
+            if (each.table, row[0]) in self.shared
+        }
+        emptied = {each.table for each in changes if each.emptied}
+        seen: dict[tuple[int, tuple[int, ...]], list[Sequence[Value]]] = {}
+        stamps: dict[int, list[tuple[int, int]]] = {}
+        for (table, row), (columns, values) in self.shared.items():
+            if table not in emptied and catalog.find(table) is not None:
+                seen.setdefault((table, columns), []).append((row, *values))
+                if (table, row) not in own:
+                    stamps.setdefault(table, []).append((row, self._stamps[table][row]))
+        entry, pack = catalog.entry_of, msgpack.packb
+        return Shared(
+            tuple(RowsSeen(table, entry(table), columns, pack(rows)) for (table, columns), rows in seen.items()),
+            tuple(TableChanges(table, entry(table), (), updated=pack(rows)) for table, rows in stamps.items()),
+        )
+
+
+def _keys_of(
+    sqlite: apsw.Connection, stored: Catalog, table: int, row: int
+) -> tuple[tuple[int, ...], tuple[Value, ...]] | None:
+    """The columns of a row's keys, and their values; None: they are long, or gone."""
+    columns = tuple(sorted(keyed_columns(stored.table(table), stored)))
+    listed = "".join(f", c{number}" for number in columns)
+    found = sqlite.execute(f"SELECT _id{listed} FROM store.t{table} WHERE _id = ?", (row,)).fetchone()
+    return (columns, found[1:]) if found and len(msgpack.packb(found)) <= KEY_BYTES_MAX else None
 
 
 def _not_obtained(table: Table) -> SqlError:

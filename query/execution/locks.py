@@ -34,7 +34,7 @@ Keys = Mapping[int, Rows]
 """What the rules between rows lock, by strength. `UPDATE`: values of keys that a transaction has written or removed.
 Weaker ones: rows that it refers to, or that are in its way."""
 
-KEY_SHARE, NO_KEY_UPDATE, UPDATE = 0, 2, 3
+KEY_SHARE, SHARE, NO_KEY_UPDATE, UPDATE = range(4)
 """Strengths of locks, as `bind.locking.STRENGTHS` counts them."""
 
 REMOVAL = 4

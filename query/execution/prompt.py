@@ -148,6 +148,8 @@ class PromptTransaction(Transaction):
                 return None
         changes = overlay.changes(self.catalog)
         if changes and self.locked:
+            if self.locked.shared:
+                return None
             changes += self.locked.unchanged(changes, self.catalog)
         tables = in_one(changes, SMALL_BYTES)
         if not tables:

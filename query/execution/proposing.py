@@ -9,7 +9,7 @@ from itertools import count
 
 import trio
 
-from mesh.errors import ProtocolError
+from mesh.errors import FreecloudError, ProtocolError
 from mesh.versioned import Codec
 from query.access import Access, harmless
 from query.catalog import Catalog
@@ -19,11 +19,23 @@ from query.errors import SqlError
 from query.execution.changing import Outcome
 from query.execution.clashes import Defined, refuse_clashes
 from query.execution.heavy_rows import in_steps
+from query.execution.locked_rows import Shared
 from query.execution.pieces import PIECE_BYTES, ChangedRows, in_pieces
 from query.execution.tools import Tools
 from query.limits import Limit
 from query.store import entries
-from query.store.entries import JOINED, SQL, Commit, Fragment, ObjectChange, Stage, TableChanges, TableRead
+from query.store.entries import (
+    BEHIND,
+    JOINED,
+    SQL,
+    Commit,
+    Fragment,
+    ObjectChange,
+    SharingCommit,
+    Stage,
+    TableChanges,
+    TableRead,
+)
 
 COMMIT_S = 30.0
 """For an entry to be agreed on."""
@@ -38,7 +50,9 @@ TRIES_MAX = 100
 """Of definitions, while others are committed between the look at the catalog and their own entry."""
 
 
-async def propose(tools: Tools, entry: Commit, rows: Sequence[ChangedRows], stored: Catalog) -> None:
+async def propose(
+    tools: Tools, entry: Commit, rows: Sequence[ChangedRows], stored: Catalog, shared: Shared | None = None
+) -> None:
     """Have the entry agreed on with all of its rows, which were read by this catalog; what does not fit goes before."""
     steps = await in_steps(tools.short_reads, stored, rows)
     staged = _Staged(tools.access)
@@ -52,9 +66,20 @@ async def propose(tools: Tools, entry: Commit, rows: Sequence[ChangedRows], stor
         last = piece
     payload = SQL.encode(Commit(entry.objects, last, entry.reads, staged.name, entry.sequences))
     is_heavy = len(steps) > len(rows) or len(entry.objects) > FEW_OBJECTS
-    if len(payload) > ENTRY_BYTES or is_heavy:  # only what has pieces is sure to be applied in steps
+    room = ENTRY_BYTES if shared is None else PIECE_BYTES
+    if len(payload) > room or is_heavy:  # only what has pieces is sure to be applied in steps
         await staged.add(last)
-        payload = SQL.encode(replace(entry, staged=staged.name))
+        payload, last = SQL.encode(replace(entry, staged=staged.name)), ()
+    if shared is not None:
+        sharing = SQL.encode(SharingCommit((), last, entry.reads, staged.name, (), shared.seen))
+        try:  # alone, for only then is its level asked for
+            await tools.access.propose(sharing, deadline=trio.current_time() + COMMIT_S, takes_long=True)
+        except FreecloudError as error:
+            if error.stable_code != BEHIND:
+                raise
+            payload = SQL.encode(Commit((), last + shared.as_changes, entry.reads, staged.name))
+        else:
+            return
     takes_long = bool(staged.name or entry.objects)
     await tools.access.propose(payload, deadline=trio.current_time() + COMMIT_S, takes_long=takes_long)
 

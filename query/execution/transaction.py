@@ -185,7 +185,7 @@ class Transaction:
 
     def keep_locked(self) -> bool:
         """The statement has found all its rows; see `LockedRows.keep`."""
-        return self.locked.keep(self.tools.connection.sqlite, is_snapshot=self.has_snapshot)
+        return self.locked.keep(self.tools.connection.sqlite, self.stored, is_snapshot=self.has_snapshot)
 
     async def wait_for(self, other: Holder) -> None:
         """See `taking.wait_for`."""
@@ -414,7 +414,10 @@ class Transaction:
                 entry = Commit((), (), self._tables_read(), b"", tuple(at for at in stands if defined.get(at.sequence)))
                 await propose_defined(self.tools, entry, rows, defined, self.stored)
             elif rows:
-                await propose(self.tools, Commit((), (), self._tables_read()), rows, self.stored)
+                shared = (
+                    self.locked.to_look_at(rows, self.catalog) if self.locked.shared and not self._objects else None
+                )
+                await propose(self.tools, Commit((), (), self._tables_read()), rows, self.stored, shared)
             self.holder.has_committed = bool(defined or rows)
             if self._objects or self.tools.temporary:
                 self.tools.temporary.commit(self._objects, self.restarts, self.catalog, self.tools.overlay)
@@ -442,7 +445,7 @@ class Transaction:
             changes = self.tools.overlay.changes(self.catalog)
             found = [each for each in changes if not self._is_temporary(each.table) and self.catalog.find(each.table)]
         if found or self._objects:
-            found += self.locked.unchanged(found, self.catalog)
+            found += self.locked.unchanged(found, self.catalog, shares=not self._objects)
         return found
 
     def _tables_read(self) -> tuple[TableRead, ...]:

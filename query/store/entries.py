@@ -23,6 +23,9 @@ DEFINITIONS_LEVEL = 10
 FRAGMENTS_LEVEL = 11
 """Before it, no row is larger than an entry."""
 
+SHARING_LEVEL = 11
+"""Before it, a row that is only to be looked at is told as changed."""
+
 BEHIND = "feature.behind"
 """The code of the error that says so."""
 
@@ -91,6 +94,24 @@ class Commit:
     sequences: tuple[SequenceAt, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class RowsSeen:
+    """Rows of one table that have to be as they were, and stay so."""
+
+    table: int
+    definition: int  # as of `TableChanges`
+    columns: tuple[int, ...]  # that count; 0: the stamp, and so all
+    rows: bytes  # [[row, value, …], …]
+
+
+@SQL.message("sql.sharing-commit")
+@dataclass(frozen=True, slots=True)
+class SharingCommit(Commit):
+    """Of a transaction that has said FOR SHARE, or FOR KEY SHARE: those rows are looked at before anything changes."""
+
+    seen: tuple[RowsSeen, ...] = ()
+
+
 @SQL.message("sql.stage")
 @dataclass(frozen=True, slots=True)
 class Stage:
@@ -154,6 +175,8 @@ def level_of(payload: bytes) -> int:
     """The feature level that an entry needs which goes alone."""
     if payload.startswith(SQL.encode(Fragment(b"", 0, b"", is_last=True)).partition(b"\xc4")[0]):  # up to its fields
         return FRAGMENTS_LEVEL
+    if payload.startswith(SQL.encode(SharingCommit((), ())).partition(b"\x90")[0]):
+        return SHARING_LEVEL
     head, no_objects, _ = SQL.encode(Commit((), ())).partition(b"\x90")  # msgpack's empty list; the rest may be large
     defines = payload.startswith(head) and not payload.startswith(head + no_objects)
     return DEFINITIONS_LEVEL if defines else FEATURE_LEVEL

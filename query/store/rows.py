@@ -18,7 +18,7 @@ from consensus.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
 from query.definitions import Table
 from query.store.catalog import Catalog
-from query.store.entries import TableChanges
+from query.store.entries import RowsSeen, TableChanges
 from query.store.leaving import Leaving
 from query.store.references import References, runs
 from query.store.refusals import stale
@@ -80,6 +80,13 @@ class RowTables:
             last = self._state.connection.last_insert_rowid()  # SQLite gives each the next number
             references.note_coming(table, changes.columns, [(last - len(rows) + 1, last)])
             yield
+
+    def look_at(self, table: Table, seen: RowsSeen) -> None:
+        """Raise NotApplied unless these are as they were."""
+        same = "".join(f" AND c{number} IS ?" if number else " AND _stamp = ?" for number in seen.columns)
+        for row in msgpack.unpackb(seen.rows):
+            if self._state.row(f"SELECT 1 FROM t{table.oid} WHERE _id = ?{same}", row) is None:
+                raise stale("A row was changed, or deleted, since it was read.")
 
     def is_alone(self, table: Table) -> bool:
         """Whether no foreign key is of it, or goes to it."""

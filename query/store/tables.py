@@ -33,7 +33,9 @@ from query.store.entries import (
     Fragment,
     ObjectChange,
     Reserve,
+    RowsSeen,
     SetSequence,
+    SharingCommit,
     Stage,
     TableChanges,
     TableRead,
@@ -83,7 +85,7 @@ def open_store(folder: Path, key: bytes, *, has_others: Callable[[], bool] = lam
 
 def _has_rows_alone(commit: Commit) -> bool:
     """Whether there is nothing in it but changes of rows that are all there."""
-    if commit.objects or commit.staged or commit.sequences:
+    if commit.objects or commit.staged or commit.sequences or type(commit) is SharingCommit:
         return False
     for changes in commit.tables:  # noqa: SIM110 - `any` would take as long as all the rest
         if changes.emptied:
@@ -258,6 +260,8 @@ class StoreTables:
 
     def _commit(self, commit: Commit, index: int, at_once: int = sys.maxsize) -> Iterator[None]:
         """Step by step; `at_once`: rows in each."""
+        for seen in commit.seen if isinstance(commit, SharingCommit) else ():
+            self._rows.look_at(self._as_computed(seen, index), seen)
         if commit.staged:
             commit = self._staging.with_definitions(commit)
             yield
@@ -296,7 +300,7 @@ class StoreTables:
     def _changes(self, commit: Commit) -> Iterable[TableChanges]:
         return chain(self._staging.tables(commit.staged), commit.tables) if commit.staged else commit.tables
 
-    def _as_computed(self, changes: TableChanges, index: int) -> Table:
+    def _as_computed(self, changes: TableChanges | RowsSeen, index: int) -> Table:
         """The table, which is the one that these were computed with."""
         found = self._catalog.find(changes.table)
         if found is None or not isinstance(found[1], Table) or found[0] != (changes.definition or index):

@@ -35,7 +35,7 @@ from query.pgwire.limits import WireLimits
 from query.pgwire.login import Client
 from query.store.alone import Alone
 from query.store.catalog import FIRST_OBJECTS
-from query.store.entries import DEFINITIONS_LEVEL, SQL, Reserve
+from query.store.entries import DEFINITIONS_LEVEL, SHARING_LEVEL, SQL, Reserve
 from query.store.tables import StoreTables, open_store
 from tests.e2e.cluster import wait_until
 from tests.unit.consensus.test_ledger import mesh_of, soon
@@ -91,8 +91,8 @@ async def served(
         async with mesh_of(tmp_path, 1, voters=1, state=state) as mesh, trio.open_nursery() as nursery:
             ledger = mesh.members[0].ledger
             me = mesh.members[0].node.id
-            newer = ChangeMember(me, None, None, None, None, None, None, None, feature_level=DEFINITIONS_LEVEL)
-            for entry in (newer, RaiseFeatureLevel(DEFINITIONS_LEVEL)):
+            newer = ChangeMember(me, None, None, None, None, None, None, None, feature_level=SHARING_LEVEL)
+            for entry in (newer, RaiseFeatureLevel(SHARING_LEVEL)):
                 await ledger.propose(entry, deadline=soon())
             store = ledger.state.part("sql")
             assert isinstance(store, SqlitePart)

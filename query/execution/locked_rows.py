@@ -224,8 +224,10 @@ class LockedRows:
             if rows:
                 yield ChangedRows(table, catalog.entry_of(table), (), updated=rows)
 
-    def to_look_at(self, changes: Sequence[ChangedRows], catalog: Catalog) -> Shared:
-        """Those that are `shared`, for an entry with these changes."""
+    def to_look_at(self, changes: Sequence[ChangedRows], catalog: Catalog) -> Shared | None:
+        """Those that are `shared`, if any are, for an entry with these changes."""
+        if not self.shared:
+            return None
         own = {
             (each.table, row[0])
             for each in changes

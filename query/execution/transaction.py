@@ -414,9 +414,7 @@ class Transaction:
                 entry = Commit((), (), self._tables_read(), b"", tuple(at for at in stands if defined.get(at.sequence)))
                 await propose_defined(self.tools, entry, rows, defined, self.stored)
             elif rows:
-                shared = (
-                    self.locked.to_look_at(rows, self.catalog) if self.locked.shared and not self._objects else None
-                )
+                shared = None if self._objects else self.locked.to_look_at(rows, self.catalog)
                 await propose(self.tools, Commit((), (), self._tables_read()), rows, self.stored, shared)
             self.holder.has_committed = bool(defined or rows)
             if self._objects or self.tools.temporary:

@@ -106,7 +106,7 @@ def test_nobody_waits_for_a_dead_node_nor_at_one(mesh: Cluster) -> None:
 
 
 def test_a_long_text_that_is_prepared_waits_for_who_retypes_its_table(mesh: Cluster) -> None:
-    text = f"INSERT INTO days VALUES ({' ' * 30_000}$1)".encode()
+    text = b"INSERT INTO days VALUES ($1)".replace(b" ", b" " * 10_000)
 
     def run() -> None:
         leader, follower, *_ = leader_first(mesh)

@@ -18,7 +18,17 @@ import msgpack
 from consensus.ledger_entries import Entry, ForPart
 from consensus.ledger_state import LedgerState
 from query.definitions import CATALOG, Column, Index, IndexPart, Key, Table
-from query.store.entries import PART, REFUSED, SQL, Commit, ObjectChange, TableChanges, Together
+from query.store.entries import (
+    PART,
+    REFUSED,
+    SQL,
+    Commit,
+    ObjectChange,
+    RowsSeen,
+    SharingCommit,
+    TableChanges,
+    Together,
+)
 from query.types import INT4, TEXT
 from tests.sim.checkers.once import check_once
 from tests.sim.checkers.violation import Violation
@@ -54,6 +64,9 @@ TABLES = (
 INDEX = Index(20020, 2200, "by_place", MARKS, (IndexPart(2), IndexPart(1, descending=True)))
 COMES, GOES = 0.5, 0.1
 """How often a transfer makes the index, if there is none, and how often it drops it."""
+
+SHARES = 0.25, 0.4
+"""With a chance between these it wants a third account to be as it was."""
 
 
 class Transfers(Workload):
@@ -154,15 +167,14 @@ def transfer(state: LedgerState, mark: str, place: int | None, chance: float) ->
     amount = int(chance * 100_000) % 50
     pair = accounts[first], accounts[first - 1]
     moved = [[row, stamp, had + sign * amount] for (row, stamp, had), sign in zip(pair, (1, -1), strict=True)]
-    return for_tables(
-        Commit(
-            index_changed(tables, chance),
-            (
-                TableChanges(ACCOUNTS, definition, (2,), updated=msgpack.packb(moved)),
-                TableChanges(MARKS, definition, (1, 2), msgpack.packb([[mark, place]])),
-            ),
-        )
+    changes = (
+        TableChanges(ACCOUNTS, definition, (2,), updated=msgpack.packb(moved)),
+        TableChanges(MARKS, definition, (1, 2), msgpack.packb([[mark, place]])),
     )
+    if SHARES[0] < chance < SHARES[1]:
+        third = RowsSeen(ACCOUNTS, definition, (0,), msgpack.packb([accounts[first - 2][:2]]))
+        return for_tables(SharingCommit((), changes, seen=(third,)))
+    return for_tables(Commit(index_changed(tables, chance), changes))
 
 
 def index_changed(tables: StoreModel, chance: float) -> tuple[ObjectChange, ...]:

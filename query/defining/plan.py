@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from query.catalog import Catalog
 from query.defining.altering import alter
 from query.defining.comments import comment
@@ -12,7 +14,7 @@ from query.defining.indexes import create_index
 from query.defining.planned import Context, Planned
 from query.defining.renaming import referring
 from query.defining.roles import alter_role, alter_role_setting, create_role, grant_role
-from query.defining.schemas import create_database, create_schema
+from query.defining.schemas import DraftedNames, create_database, create_schema
 from query.defining.sequences import alter_sequence, create_sequence, sequences_of
 from query.defining.tables import create_table, create_table_as
 from query.defining.views import create_view
@@ -36,9 +38,13 @@ from query.parse.definition_tree import (
     Grant,
     GrantRole,
     ReassignOwned,
+    SchemaElement,
     Truncate,
 )
 from query.privileges import require
+
+ELEMENT_ORDER = (CreateSequence, CreateTable, CreateView, CreateIndex, Grant)
+"""Of CREATE SCHEMA, however they are written: `parse_utilcmd.c` (transformCreateSchemaStmtElements)."""
 
 
 def plan_definition(catalog: Catalog, statement: Definition, context: Context) -> Planned:
@@ -65,7 +71,7 @@ def _carry_out(draft: Draft, statement: Definition) -> str:
         case CreateSequence():
             return create_sequence(draft, statement)
         case CreateSchema():
-            return create_schema(draft, statement)
+            return _schema_with_elements(draft, statement)
         case CreateDatabase():
             return create_database(draft, statement)
         case Alter():
@@ -96,6 +102,38 @@ def _carry_out_on_roles(draft: Draft, statement: Definition) -> str:
         case ReassignOwned():
             return reassign_owned(draft, statement)
     raise AssertionError(f"{type(statement).__name__} is no definition")
+
+
+def _schema_with_elements(draft: Draft, statement: CreateSchema) -> str:
+    """Its owner makes them, and looks for names there first."""
+    tag, outer = create_schema(draft, statement), draft.context
+    owner = outer.role if statement.owner is None else draft.role(statement.owner)
+    name = statement.name or owner.name
+    elements = [_within(name, each) for each in statement.elements]
+    known = outer.settings.objects
+    draft.context = replace(
+        outer,
+        role=owner,
+        session_role=outer.session_role or outer.role,
+        search_path=(name, *outer.search_path),
+        settings=replace(outer.settings, objects=known and DraftedNames(draft, known)),
+    )
+    for element in sorted(elements, key=lambda each: ELEMENT_ORDER.index(type(each))):
+        _carry_out(draft, element)
+    draft.context = outer
+    return tag
+
+
+def _within(schema: str, element: SchemaElement) -> SchemaElement:
+    if isinstance(element, Grant):
+        return element
+    name = element.table if isinstance(element, CreateIndex) else element.name
+    if len(name) == 1:
+        name = (schema, *name)
+    if name[-2] != schema:
+        what = f"CREATE specifies a schema ({name[-2]}) different from the one being created ({schema})"
+        raise SqlError("42P15", what)
+    return replace(element, table=name) if isinstance(element, CreateIndex) else replace(element, name=name)
 
 
 def _truncate(draft: Draft, statement: Truncate) -> str:

@@ -7,10 +7,13 @@ from __future__ import annotations
 
 from query.catalog import PG_CATALOG
 from query.defining.draft import Draft
+from query.defining.expressions import binder
 from query.definitions import PUBLIC, Database, Grant, Schema
 from query.errors import SqlError, unsupported
 from query.parse.definition_tree import CreateDatabase, CreateSchema
 from query.privileges import is_member, may
+from query.surroundings import ObjectNames
+from query.types import REGCLASS
 
 SAME_AS_HERE = {
     "encoding": {"utf8", "utf-8", "unicode", "6"},
@@ -25,6 +28,22 @@ SAME_AS_HERE = {
 """What can be asked of a new database, and is so in any case."""
 
 WITHOUT_MEANING = frozenset({"tablespace", "strategy", "oid"})
+
+
+class DraftedNames:
+    """`ObjectNames` for the elements of CREATE SCHEMA, which name relations that the session does not know yet."""
+
+    def __init__(self, draft: Draft, known: ObjectNames) -> None:
+        self._draft = draft
+        self._known = known
+
+    def number_of(self, type_: int, name: str) -> int:
+        if type_ == REGCLASS:
+            return binder(self._draft).context.relation_number(name)
+        return self._known.number_of(type_, name)
+
+    def name_of(self, type_: int, number: int) -> str:
+        return self._known.name_of(type_, number)
 
 
 def create_schema(draft: Draft, statement: CreateSchema) -> str:

@@ -19,6 +19,7 @@ from query.parse.definition_tree import (
     CreateView,
     Definition,
     IndexKey,
+    SchemaElement,
 )
 from query.parse.roles import Roles
 from query.parse.table_tree import Names
@@ -204,9 +205,16 @@ class Creating(Roles):
         if_not_exists = self.take("if", "not", "exists")
         name = "" if self.is_word("authorization") else self.name()
         owner = self.role_name() if self.take("authorization") else None
-        if self.is_word("create") or self.is_word("grant"):
-            raise unsupported("CREATE SCHEMA with what it is to hold", position=self.next.at + 1)
-        return CreateSchema(name, owner, at, if_not_exists)
+        elements = []
+        while self.is_word("create") or self.is_word("grant"):
+            position = self.next.at + 1
+            if if_not_exists:
+                raise SqlError("0A000", "CREATE SCHEMA IF NOT EXISTS cannot include schema elements", position=position)
+            element = self.create() if self.is_word("create") else self.grant()
+            if not isinstance(element, SchemaElement):
+                raise SqlError("42601", "syntax error: this cannot be a part of CREATE SCHEMA", position=position)
+            elements.append(element)
+        return CreateSchema(name, owner, at, if_not_exists, tuple(elements))
 
     def _database(self, at: int) -> CreateDatabase:
         name = self.name()

@@ -83,6 +83,7 @@ class CreateSchema:
     owner: RoleName | None
     at: int
     if_not_exists: bool = False
+    elements: tuple[SchemaElement, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,6 +216,8 @@ class ReassignOwned:
     at: int
     cascade: bool = False
 
+
+SchemaElement = CreateSequence | CreateTable | CreateView | CreateIndex | Grant
 
 Definition = (
     CreateTable

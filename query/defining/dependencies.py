@@ -13,7 +13,7 @@ from mesh.dataclass import dataclass
 from query.catalog import constraints_of
 from query.defining.draft import Draft, kind_of
 from query.defining.expressions import relations_in, uses
-from query.defining.queries import speaks_of_column, with_columns_renamed
+from query.defining.queries import groups_by_key, speaks_of_column, with_columns_renamed
 from query.definitions import Index, Relation, Schema, Sequence, Table, View
 from query.errors import SqlError
 
@@ -76,7 +76,7 @@ def _tell(draft: Draft, wanted: list[Thing], others: list[tuple[Thing, Thing]], 
         text = lines[0] if len(lines) == 1 else f"drop cascades to {len(lines)} other objects"
         draft.notice(text, detail="" if len(lines) == 1 else _limited(lines))
         return
-    lines = [f"{name} depends on {_as_needed(draft, needed)}" for name, (_, needed) in zip(names, others, strict=True)]
+    lines = [f"{name} depends on {_as_needed(draft, *pair)}" for name, pair in zip(names, others, strict=True)]
     what = f"cannot drop {describe(draft, wanted[0])} because other objects depend on it"
     if len(wanted) > 1:
         what = "cannot drop desired object(s) because other objects depend on them"
@@ -85,12 +85,12 @@ def _tell(draft: Draft, wanted: list[Thing], others: list[tuple[Thing, Thing]], 
     )
 
 
-def _as_needed(draft: Draft, thing: Thing) -> str:
+def _as_needed(draft: Draft, by: Thing, thing: Thing) -> str:
     """A foreign key depends on the index of a key."""
     found = draft.catalog.find(thing.oid)
     keys = found.keys if isinstance(found, Table) else ()
     name = next((key.name for key in keys if key.oid == thing.constraint), "")
-    return f"index {name}" if name else describe(draft, thing)
+    return f"index {name}" if name and by.constraint else describe(draft, thing)
 
 
 def _limited(lines: list[str]) -> str:
@@ -154,7 +154,7 @@ def _on_relations(draft: Draft) -> Mapping[int, list[Dependent]]:
             case Index() | Sequence():
                 found[each.table].append((Thing(each.oid), True))
             case View():
-                for oid in each.needs:
+                for oid in {*each.needs, *relations_in(each.query)}:
                     found[oid].append((Thing(each.oid), False))
             case Table():
                 for foreign in each.foreign_keys:
@@ -174,6 +174,10 @@ def _owned_by(draft: Draft, table: Table, column: int) -> list[Sequence]:
 
 def _on_constraint(draft: Draft, table: Table, oid: int) -> Iterator[Dependent]:
     key = next((key for key in table.keys if key.oid == oid), None)
+    if key is not None and key.primary:
+        yield from (
+            (Thing(view.oid), False) for view in views_on(draft, table.oid) if groups_by_key(draft, view, table)
+        )
     alike = (other for other in table.keys if key and set(other.columns) == set(key.columns) and not other.deferrable)
     if key is None or next(alike, None) is not key:  # references go to the oldest
         return

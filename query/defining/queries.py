@@ -231,3 +231,12 @@ def speaks_of_column(draft: Draft, view: View, table: Table, number: int) -> boo
     except SqlError:
         return True
     return False
+
+
+def groups_by_key(draft: Draft, view: View, table: Table) -> bool:
+    """Whether a view has columns beside GROUP BY that only the table's primary key allows: it is tried without."""
+    try:
+        binder(draft, draft.catalog.with_changes([(table.oid, replace(table, keys=()))])).view_query(view)
+    except SqlError as error:
+        return error.sqlstate == "42803"
+    return False

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from query.catalog import PG_TEMP
 from query.defining.draft import Draft
-from query.defining.expressions import describe
+from query.defining.expressions import describe, relations_in
 from query.defining.names import is_relation
 from query.defining.queries import Keeper
 from query.definitions import Relation, Schema, View, ViewColumn
@@ -37,7 +37,7 @@ def create_view(draft: Draft, statement: CreateView) -> str:
     needs = tuple(sorted(keeper.needs))
     seen = tuple(len(getattr(draft.catalog.find(oid), "columns", ())) for oid in needs)
     temporary = statement.temporary
-    if not temporary and any(_is_temporary(draft, oid) for oid in needs):
+    if not temporary and any(_is_temporary(draft, oid) for oid in (*needs, *relations_in(text))):
         draft.notice(f'view "{statement.name[-1]}" will be a temporary view')
         temporary = True
     schema = draft.schema_to_create_in(statement.name, statement.at, temporary=temporary)

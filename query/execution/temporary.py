@@ -90,7 +90,7 @@ class Temporary:
             match self._objects.get(oid):
                 case Index(table=table) | Sequence(table=table) if table == relation:
                     self._forget(oid)
-                case View(needs=needs) if relation in needs:
+                case View(needs=needs, query=query) if relation in needs or f"'{relation}'::regclass" in query:
                     self._forget(oid)
                 case Table() as found:
                     self._objects[oid] = _without(found, relation)

@@ -395,11 +395,7 @@ class Transaction:
         return found.parameters
 
     async def commit(self) -> None:
-        """Have all of it agreed on, and see it.
-
-        Raises:
-            SqlError: 40001 if others were quicker; a rule that the store has found broken.
-        """
+        """Have all of it agreed on, and see it. Raises 40001 if others were quicker, or a rule that is broken."""
         try:
             await take_referred(self)
             if self.timing.put_off:  # what they refer to may have come since the last statement
@@ -408,7 +404,10 @@ class Transaction:
                 rows = self._rows()
             else:
                 rows = await self.tools.runner.run(self._rows, is_long=self._direct is not None)
-            defined = {oid: now for oid, now in self._objects.items() if not self._is_temporary(oid)}
+            defined = {}
+            if self._objects:
+                self.tools.temporary.refuse_references(self._objects.values(), self.catalog)
+                defined = {oid: now for oid, now in self._objects.items() if not self._is_temporary(oid)}
             if defined:
                 stands = (each for own in (self.own, *self.restarts.values()) for each in own.stand())
                 entry = Commit((), (), self._tables_read(), b"", tuple(at for at in stands if defined.get(at.sequence)))

@@ -135,7 +135,6 @@ async def _define(state: SessionState, statement: Definition) -> Execution:
     if planned.on_commit:
         made = next(oid for oid, now in planned.changes if isinstance(now, Table))
         state.tools.temporary.ends_with(made, planned.on_commit)
-    state.tools.temporary.refuse_references(dict(planned.changes).values(), transaction.catalog)
     return Said(tag)
 
 

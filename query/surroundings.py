@@ -70,7 +70,7 @@ class Surroundings(Protocol):
         """`nextval`; the session may have to fetch more, and begins the statement anew then."""
 
     def current_value(self, sequence: int) -> int | None:
-        """The last one that `next_value` gave here; None: none yet. Of 0: of whatever sequence was last."""
+        """The last one that `next_value` gave here; None: none yet. Of 0: which sequence was last."""
 
     def set_value(self, sequence: int, value: int, *, is_called: bool) -> int:
         """`setval`; the session has to wait for it, and begins the statement anew then."""

@@ -359,7 +359,9 @@ class ChangeBinder(ThroughViews):
         if written.assignments is None:
             return OnConflict(keys, excluded, None)
         other = self._new_row(table, excluded, EXCLUDED)
-        scope = Scope(own.beside(other), common=around.common, clause=Clause("ON CONFLICT"))
+        scope = Scope(own.around(other), common=around.common, clause=Clause("ON CONFLICT"))
+        if any(relation.name == EXCLUDED for relation in own.relations):
+            scope.ambiguous = EXCLUDED
         values = self._assignments(written.assignments, table, scope)
         where = None
         if written.update_where is not None:

@@ -17,6 +17,8 @@ def name_of(written: tree.Expression) -> str:
 def _told(written: tree.Expression) -> tuple[str, bool]:
     """A name, and whether it says so much that a cast or CASE around the expression is called by it, too."""
     match written:
+        case tree.Name(parts=(*_, relation, "*")):
+            return relation, True
         case tree.Name():
             return written.parts[-1], True
         case tree.Field(name="*"):

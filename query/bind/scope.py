@@ -117,6 +117,8 @@ class Scope:
     windows: dict[str, tree.Window] = field(default_factory=dict)
     rows: ListedRows | None = None
     """Functions of SELECT's list that give rows, as they are found; None: none can stand here."""
+    ambiguous: str | None = None
+    """A name that two of its relations have, which is wrong only for who uses it."""
 
     def column(self, name: str, at: int) -> Visible | None:
         """A column by its own name alone; None: there is none of it."""
@@ -139,7 +141,7 @@ class Scope:
         Raises:
             SqlError: 42703, the relation has none of this name; 42702, it has several.
         """
-        known = self.relation(relation, schema)
+        known = self.relation(relation, schema, at)
         if known is None:
             return None
         found = [column for column in known.columns if column.name == name]
@@ -152,14 +154,16 @@ class Scope:
             raise unsupported(f'the system column "{name}"', position=at + 1)
         raise SqlError("42703", f"column {relation}.{name} does not exist", position=at + 1)
 
-    def relation(self, name: str, schema: str = "") -> Relation | None:
+    def relation(self, name: str, schema: str = "", at: int = -1) -> Relation | None:
         """The relation of this name, here or in a query around this one."""
         for known in self.namespace.relations:
             if known.name == name and (not schema or known.schema == schema):
+                if name == self.ambiguous and not schema:
+                    raise SqlError("42P09", f'table reference "{name}" is ambiguous', position=at + 1)
                 return known
         if self.outer is None:
             return None
-        found = self.outer.relation(name, schema)
+        found = self.outer.relation(name, schema, at)
         if found is not None:
             self.outer.was_used = True
         return found

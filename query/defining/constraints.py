@@ -12,7 +12,7 @@ from query.bind.coercions import located
 from query.catalog import PG_TEMP
 from query.defining.columns import find_column, with_column
 from query.defining.draft import Draft
-from query.defining.expressions import bind, columns_in, stored
+from query.defining.expressions import bind, columns_in, stored, uses
 from query.defining.names import Constraint, constraint_names, first_free, is_constraint, is_relation, joined
 from query.defining.planned import Verify
 from query.definitions import Check, Column, ForeignKey, Index, Key, Table
@@ -123,6 +123,8 @@ def _with_check(draft: Draft, table: Table, clause: CheckClause) -> tuple[Table,
             raise SqlError("42804", f"argument of CHECK must be type boolean, not type {format_type(found.type)}")
     columns = columns_in(table, clause.expression)
     text = stored(draft, clause.expression, table)
+    if uses(text, "ctid"):
+        raise SqlError("42P10", 'system column "ctid" reference in check constraint is invalid')
     name = clause.name
     if not name:
         named = table.columns[columns[0] - 1].name if len(columns) == 1 else ""

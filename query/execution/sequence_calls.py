@@ -43,7 +43,7 @@ class SequenceCalls:
         self._access = access
         self._runner = runner
         self.current: dict[int, int] = {}
-        """What it has taken last, by the sequence; 0: of whichever."""
+        """What it has taken last, by the sequence; at 0: the number of the sequence that it has taken of last."""
         self._usable: tuple[Catalog | None, str, set[int]] = None, "", set()
         self._taken_before: deque[Taken] = deque()
         """What the statement under way had taken before it set something: it gets the same when it begins anew."""
@@ -69,7 +69,7 @@ class SequenceCalls:
                 assert isinstance(found, Sequence), "the caller has looked"
                 taken = own.take(found)
             transaction.taken.append(taken)
-        self.current[sequence] = self.current[0] = taken[1]
+        self.current[sequence], self.current[0] = taken[1], sequence
         return taken[1]
 
     def forget(self) -> None:

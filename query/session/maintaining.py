@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from query.backend import Execution, Notice
 from query.defining.draft import Draft
+from query.definitions import Relation
 from query.errors import SqlError
 from query.execution.portals import Said
 from query.parse.command_tree import Maintain, Names
@@ -36,8 +37,8 @@ def maintain(state: SessionState, statement: Maintain) -> Execution:
         if what in ("reindex", "cluster"):
             _require_owner(draft, statement.kind, name)
             continue
-        named = draft.database if system_table_named(name, draft.path) else draft.find(name)
-        if named and not is_owner(catalog, role, named) and not is_owner(catalog, role, draft.database):
+        named = draft.database if system_table_named(name, draft.path) else _relation(draft, name)
+        if not is_owner(catalog, role, named) and not is_owner(catalog, role, draft.database):
             skipped = f'skipping "{name[-1]}" --- only table or database owner can {what} it'
             state.notices.append(Notice("WARNING", "01000", skipped))
     return Said(what.upper())
@@ -53,7 +54,14 @@ def _require_owner(draft: Draft, kind: str, name: Names) -> None:
     elif system_table_named(name, draft.path):
         if not is_superuser(draft.context.role):
             raise SqlError("42501", f"must be owner of table {name[-1]}")
-    elif kind == "index" and draft.find(name) is None and (keyed := draft.key_named(name)):
-        draft.require_owner(keyed[0])
-    elif found := draft.find(name):
-        draft.require_owner(found)
+    else:
+        draft.require_owner(_relation(draft, name))
+
+
+def _relation(draft: Draft, name: Names) -> Relation:
+    """For the index of a key, its table. Raises 42P01 if there is none, 3F000 if there is not even its schema."""
+    if len(name) > 1:
+        draft.schema(name[-2])
+    if draft.find(name) is None and (keyed := draft.key_named(name)):
+        return keyed[0]
+    return draft.relation(name)

@@ -64,10 +64,10 @@ def current_value(moment: Moment, number: int) -> int:
 
 @LIBRARY.scalar("lastval", momentary=True, constant=False)
 def last_value(moment: Moment) -> int:
-    value = session_of(moment).current_value(0)
-    if value is None:
+    number = session_of(moment).current_value(0)
+    if number is None or seen_at(moment).catalog.find(number) is None:
         raise SqlError("55000", "lastval is not yet defined in this session")
-    return value
+    return current_value(moment, number)
 
 
 @LIBRARY.scalar("setval_oid", "setval3_oid", momentary=True, constant=False)

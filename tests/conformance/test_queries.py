@@ -25,6 +25,12 @@ TPCH_GENERATOR = "tpchgen-cli==4.0.0"
 SMALL_FILES = ("select", "select_having", "select_distinct", "case", "int8", "union", "text")
 """Of the regression files: `python -m tests.conformance.regression` asks all."""
 
+QUICK_FILES = (
+    *("errors", "update", "create_view", "insert_conflict", "sequence", "temp", "constraints", "create_table"),
+    *("copy2", "insert", "returning", "truncate", "case", "expressions", "select_having", "text"),
+)
+"""Those whose every statement is sent: `python -m tests.conformance.regression_statements` sends all files."""
+
 FOLDERS = ("random/expr/slt_good_1.", "random/groupby/slt_good_13", "random/aggregates/slt_good_10.", "select1", "in1")
 
 
@@ -82,7 +88,7 @@ def test_no_query_of_postgresqls_regression_files_is_answered_worse_than_before(
     assert right >= counts.known()[f"regression/{name}"][0], [each for each in asked if each.cause]
 
 
-@pytest.mark.parametrize("name", ["errors", "update"])
+@pytest.mark.parametrize("name", QUICK_FILES)
 def test_no_statement_of_postgresqls_regression_files_is_done_worse_than_before(postgres: Postgres, name: str) -> None:
     outside("postgres-regress")
     asked = regression_statements.compare(postgres, name)

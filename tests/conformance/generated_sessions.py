@@ -224,6 +224,8 @@ def _compare(conninfo: str, nodes: Sequence[str], script: Sequence[str], counts:
                     if _is_refused(ours):
                         counts[f"refused: {ours.message}"] += 1
                         answer(judge, "select 1 / 0")  # its transaction fails as well
+                        if first.info.transaction_status == TransactionStatus.IDLE:  # at COMMIT
+                            answer(judge, "rollback")
                     elif ours == (theirs := answer(judge, text)):
                         counts["equal"] += 1
                     elif _has_several_faults(text, ours, theirs):

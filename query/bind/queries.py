@@ -239,13 +239,18 @@ class Binder(Sources, Grouping):
         scope.clause = Clause("FROM")
         source = self.sources(written.sources, scope)
         scope.windows = dict(written.windows)
-        where = None
+        where = wrong = None
         if written.where is not None:
             scope.clause = Clause("WHERE")
-            where = self.truth(self.bind(written.where, scope), "WHERE", query.at)
+            try:
+                where = self.truth(self.bind(written.where, scope), "WHERE", query.at)
+            except SqlError as error:  # PostgreSQL tells first what is wrong with the list
+                wrong = error
         scope.clause = clause = Clause("SELECT", aggregates=True, windows=True)
         scope.rows = rows = ListedRows(self.context.new_source())
         targets, outputs = self._targets(written.targets, scope, resolves=resolves or written.distinct is not None)
+        if wrong is not None:
+            raise wrong
         order = self._order(query.order, written, targets, outputs, scope)
         group, groups = self.group(written, targets, outputs, scope)
         scope.rows = None

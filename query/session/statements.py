@@ -39,12 +39,12 @@ def named(state: SessionState, name: str) -> Prepared:
 
 async def prepare(session: SqlSession, statement: commands.Prepare) -> Execution:
     state = session.state
-    if statement.name in state.statements:
-        raise SqlError("42P05", f'prepared statement "{statement.name}" already exists')
-    state.shared.limits.check_statements(state.statements)
     types = [type_named(name)[0] for name in statement.types]
     prepared = await session.parsed(await session.prepare_within(statement.text, types), is_kept=True)
     assert isinstance(prepared, PreparedStatement), "this session has made it"
+    if statement.name in state.statements:
+        raise SqlError("42P05", f'prepared statement "{statement.name}" already exists')
+    state.shared.limits.check_statements(state.statements)
     prepared.come_from(state.statement)
     state.statements[statement.name] = prepared
     return Said("PREPARE")

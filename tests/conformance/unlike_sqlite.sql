@@ -97,6 +97,8 @@ select substring(t,'x','abc') from a where id=3
 select id from a where t::int not in (null,g)
 select coalesce(1,id), case when 1>2 then 1/0 else g end, g, count(*) from a group by cube(1,2,3)
 select timezone('"12"', ts), timezone('a b3:30c d', ts) from a
+select nosuch from a where ar = '2'
+prepare twice as select 1; prepare twice as select nosuch
 select timezone('::1', ts) from a
 select timezone(':Asia/Tokyo', ts), right(t, 1 << 31), left(t, 1 << 31) from a
 select count(*) from a where id = nextval('s')

@@ -17,7 +17,7 @@ KEPT: dict[str, Kept] = {
     "snapshot without sessions": Kept(3, 0.25, "replica-state"),
     "read round acknowledged by any answer": Kept(7, 0.25, "witness"),
     "removed peer's acknowledgement counts": Kept(8, 0.25, "liveness"),
-    "fsync error retried": Kept(1, 0.5, "liveness"),
+    "fsync error retried": Kept(8, 0.5, "once"),
     "torn-tail rule applied mid-log": Kept(40, 0.25, "one-leader"),
     "refutation dropped": Kept(1, 1.0, "gossip"),
     "alive accepted at equal incarnation": Kept(1, 1.0, "gossip-order"),

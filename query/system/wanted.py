@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from query.catalog import PG_TEMP
+from query.definitions import Sequence, Table
 from query.errors import SqlError
 from query.parse.dotted_names import parts_of
 from query.system.library import Seen, system_records
 from query.system.names import find_relation, relation_name, schema_number
 from query.system.relations import attributes_of
+
+SYSTEM_COLUMNS = {"ctid": -1, "xmin": -2, "cmin": -3, "xmax": -4, "cmax": -5, "tableoid": -6}
 
 
 def database(seen: Seen, name: str) -> int:
@@ -39,6 +42,10 @@ def column(seen: Seen, of: int, which: str | int) -> int | None:
     for each in attributes_of(seen, of):
         if which in (each["attname"], each["attnum"]) and not each.get("attisdropped"):
             return int(str(each["attnum"]))
+    if isinstance(seen.catalog.find(of), Table | Sequence):
+        for named, number in SYSTEM_COLUMNS.items():
+            if which in (named, number):
+                return number
     if isinstance(which, str) and (name := relation_name(seen, of)) is not None:
         raise SqlError("42703", f'column "{which}" of relation "{name[1]}" does not exist')
     return None

@@ -108,13 +108,13 @@ async def understood(state: SessionState, text: str, types: Sequence[int]) -> Pr
     """A long text, understood by the worker. None: it has to be understood here."""
     if len(text) <= PLAN_TEXT_MAX or not _has_nothing(state) or not _is_for_the_worker(state, text):
         return None
+    catalog = state.catalog  # no newer than the worker's: one that comes while it answers has to look like news
     if (statement := _begin_away(state)) is None:
         return None
     told = await statement.ask(Understand(statement.number, _as_asker(state, None), text.encode(), tuple(types)))
     if not isinstance(told, Understood):
         return None
     state.notices += told.notices
-    catalog = state.catalog
     plan = Plan(None, told.types, told.columns)
     prepared = PreparedStatement(text, tuple(types), plan, catalog, state.place(catalog))
     prepared.is_away, prepared.reads_away, prepared.relations_away = True, told.only_reads, told.relations

@@ -13,7 +13,9 @@ from query.session.session import SqlSession
 from query.sessions import Sessions
 from query.settings import DEFAULT_SETTINGS
 from query.store.alone import Alone
+from query.types import TIMESTAMP
 from query.values.codecs import codec_of
+from query.worker.asking import Statement
 from tests.unit.query import clients
 from tests.unit.query.worker_within import hand_over_all
 
@@ -214,6 +216,25 @@ async def test_a_statement_without_a_name_is_refused_if_its_values_were_read_by_
     await clients.say(other, "alter table t alter d type timestamp")
     with pytest.raises(SqlError, match="could not serialize"):
         await clients.ask(one, insert, 1)
+
+
+async def test_types_that_change_while_the_worker_answers_are_not_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hand_over_all(monkeypatch, to_and_fro=False)
+    one, other = await clients.sessions_at(tmp_path, 2)
+    await clients.say(one, "create table t (d date)")
+    in_time = Statement.ask
+
+    async def late(statement: Statement, question: Any) -> Any:
+        monkeypatch.setattr(Statement, "ask", in_time)
+        told = await in_time(statement, question)
+        await clients.say(other, "alter table t alter d type timestamp")
+        return told
+
+    monkeypatch.setattr(Statement, "ask", late)
+    insert = await one.parsed(await one.prepare("insert into t values ($1)" + " " * PLAN_TEXT_MAX, ()), is_kept=True)
+    assert insert.parameter_types == (TIMESTAMP,)
 
 
 async def test_a_node_that_lags_catches_up_before_it_tells_types_for_good(

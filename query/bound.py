@@ -70,6 +70,7 @@ class Relabel:
     type: int
     operand: Bound
     typmod: int = -1
+    hides: bool = False  # it never becomes a constant, and so decides nothing before there are rows
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +173,7 @@ class ComparedWith:
     type: int = BOOL
     typmod: int = -1
     plain: tuple[Bound, ...] = ()  # if it is IN, and equality is SQLite's own: what is looked for
+    is_joined: bool = False  # see `HasRows`
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,6 +195,7 @@ class HasRows:
     query: BoundQuery
     type: int = BOOL
     typmod: int = -1
+    is_joined: bool = False  # it spoke of a column around it before it was simplified
 
 
 @dataclass(frozen=True, slots=True)

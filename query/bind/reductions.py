@@ -123,7 +123,7 @@ def _reduced(value: Bound, context: Context) -> Bound:
     match value:
         case Apply():
             return _call(value, context)
-        case Relabel(operand=Constant(value=known)) | Reread(operand=Constant(value=None as known)):
+        case Relabel(operand=Constant(value=known), hides=False) | Reread(operand=Constant(value=None as known)):
             return Constant(value.type, known, value.typmod)
         case Reread(operand=Constant() as number) if value.type == TEXT and number.type in (INT2, INT4, INT8, NUMERIC):
             return value if id(number) in context.stable else folded(value, context)
@@ -225,7 +225,7 @@ def _test(value: Bound, context: Context) -> Bound:
             if left is None or right is None:
                 return Constant(BOOL, int(left is right))
             found = _call(Apply(BOOL, value.equal, (value.left, value.right)), context)
-        case Among(operand=Constant()):
+        case Among(operand=Constant()) if not _waits_for_an_array(value):
             tests = (_call(Apply(BOOL, value.equal, (value.operand, item)), context) for item in value.items)
             found = _logic(Logic("or", tuple(tests)), context)
         case ComparedWithItems(Constant(value=None) as unknown, Constant(value=bytes(packed))):
@@ -235,3 +235,9 @@ def _test(value: Bound, context: Context) -> Bound:
             tests = (_call(replace(test, arguments=(wanted, Constant(one.type, item))), context) for item in items)
             found = _logic(Logic("and" if value.all else "or", tuple(tests)), context)
     return found if isinstance(found, Constant) else value
+
+
+def _waits_for_an_array(value: Among) -> bool:
+    """Several items without a column are one array, and that is searched no sooner than all of them are known."""
+    items = [item for item in value.items if not any(isinstance(part, ColumnOf) for part in all_parts(item))]
+    return len(items) > 1 and _values(items) is None

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from query.bound import Bound, ColumnOf, Constant, Input, IsWhat, Logic
+from query.bound import Bound, ColumnOf, Constant, Input, IsWhat, Logic, Relabel, RowOf
 from query.errors import SqlError
+from query.types import UNKNOWN
 from query.volatile import once
 
 Operate = Callable[[str, Bound, Bound, int], Bound]
@@ -24,6 +25,8 @@ def rows_compared(operate: Operate, name: str, left: Sequence[Bound], right: Seq
         raise SqlError("0A000", f"could not determine interpretation of row comparison operator {name}")
 
     is_plain = all(isinstance(each, ColumnOf | Constant | Input) for each in (*left[1:], *right[1:]))
+    if not all(isinstance(each, ColumnOf | Constant | Input) for each in (*left, *right)):
+        left, right = list(map(_hidden, left)), list(map(_hidden, right))
 
     def before(rest: Bound, one: Bound, other: Bound) -> Bound:
         same = operate("=", one, other, at)
@@ -35,3 +38,10 @@ def rows_compared(operate: Operate, name: str, left: Sequence[Bound], right: Seq
     for one, other in zip(reversed(left[:-1]), reversed(right[:-1]), strict=True):
         found = once(partial(before, found), one, other)
     return found
+
+
+def _hidden(item: Bound) -> Bound:
+    """PostgreSQL computes both of a pair, even if one is known to be NULL."""
+    if isinstance(item, ColumnOf | Input | RowOf) or item.type == UNKNOWN:
+        return item
+    return Relabel(item.type, item, item.typmod, hides=True)

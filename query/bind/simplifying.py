@@ -88,6 +88,10 @@ class _Simplifier:
         found = self._parts(value)
         if kind is Aggregated and self._depth > 1 and found is not value and _sources(found) != _sources(value):
             return found if failure_of(found) else value  # its columns tell which query's aggregate it is
+        if found is not value and kind is HasRows and _sources(found) != _sources(value):
+            found = replace(found, is_joined=True)
+        if found is not value and kind is ComparedWith and _sources(value.condition) - {value.source}:
+            found = replace(found, is_joined=not value.all)
         return reduced(found, self._context) if isinstance(found, Bound) else found
 
     def _parts(self, value: Any, **done: Any) -> Any:
@@ -160,7 +164,7 @@ def _never(condition: Bound | None, wanted: int = 1) -> bool:
         known = [item.value for item in condition.items if isinstance(item, Constant)]
         return not wanted and None in known and (len(known) == 1 or isinstance(condition.operand, Constant))
     if isinstance(condition, ComparedWith):
-        return bool(wanted) and not condition.all and _never(condition.condition)
+        return bool(wanted) and condition.is_joined and _never(condition.condition)
     if not isinstance(condition, Logic):
         return isinstance(condition, Constant) and condition.value != wanted
     if condition.operator == "not":

@@ -31,8 +31,9 @@ from query.bound_parts import all_parts
 from query.emit import columns
 from query.emit.elements import make_array
 from query.emit.expressions import NATIVE_EQUALITY, Expressions
+from query.emit.failing import may_fail
 from query.emit.functions import Needed, sql_name
-from query.emit.guards import fetched_first, may_fail
+from query.emit.guards import fetched_first
 from query.emit.late_errors import within_frames
 from query.emit.scaled import COMPUTED, POWER_MAX, SCALED, Whole, combined
 from query.errors import SqlError, unsupported

@@ -18,11 +18,11 @@ from query.bound_parts import common_uses, within
 from query.catalog import Catalog
 from query.definitions import Column, Table
 from query.emit.expressions import stored_name
+from query.emit.failing import may_fail
 from query.emit.functions import Functions
-from query.emit.guards import guarded, may_fail
+from query.emit.guards import guarded
 from query.emit.literals import literal
 from query.emit.queries import Emitter
-from query.emit.semi_joins import with_lazy_keys
 from query.functions.library import Scalar
 from query.store.columns import compared
 from query.store.numerics import key_of, scale_of, scaled
@@ -92,10 +92,10 @@ class ChangeEmitter(Emitter):
         self._note_whole_rows(change, change.rows)
         if late:
             change = replace(change, returning=tuple(Constant(value.type, None) for value in late))
-        whole, wanted = guarded(change.rows, change.where)
+        whole, wanted = guarded(change.rows, change.where, self._catalog)
         rows = "" if whole is None else f" FROM {self._source(whole)}"
         self._others = _sources_of(change.rows) - {change.source}
-        where = "" if wanted is None else f" WHERE {self.condition(with_lazy_keys(wanted))}"
+        where = "" if wanted is None else f" WHERE {self.condition(wanted)}"
         self._stored[change.source] = table
         if change.kind == "delete":
             listed = [f"r{change.source}._id", f"r{change.source}._stamp", *_own_columns(live, change.source)]

@@ -39,8 +39,8 @@ from query.catalog import Catalog
 from query.definitions import Column, Table
 from query.emit import columns, late_errors
 from query.emit.elements import each_element, make_array, reread
+from query.emit.failing import is_harmless, may_fail
 from query.emit.functions import Functions, Needed, sql_name
-from query.emit.guards import may_fail
 from query.emit.literals import literal
 from query.errors import SqlError, unsupported
 from query.functions.all import find
@@ -115,6 +115,17 @@ class Expressions:
             return f"(NOT {self.condition(value.operands[0])})"
         return "(" + f" {value.operator.upper()} ".join(map(self.condition, value.operands)) + ")"
 
+    def _deciding(self, value: Bound, *, wanted: bool = True) -> str:
+        """A `condition` that goes on behind a NULL, as PostgreSQL does everywhere but between the terms of WHERE."""
+        if not isinstance(value, Logic) or is_harmless(value):
+            return self.condition(value)
+        if value.operator == "not":
+            return f"(NOT {self._deciding(value.operands[0], wanted=not wanted)})"
+        if (value.operator == "and") == wanted and not all(map(is_harmless, value.operands[1:])):
+            return self._in_order(value)
+        operands = (self._deciding(operand, wanted=wanted) for operand in value.operands)
+        return "(" + f" {value.operator.upper()} ".join(operands) + ")"
+
     def _in_order(self, value: Logic) -> str:
         """AND and OR as a value: what the first operand decides, the others cannot spoil by an error."""
         first, *rest = value.operands
@@ -132,7 +143,7 @@ class Expressions:
     def _other(self, value: Bound) -> str:
         match value:
             case Choice():
-                branches = (f"WHEN {self.condition(when)} THEN {self.text(then)}" for when, then in value.branches)
+                branches = (f"WHEN {self._deciding(when)} THEN {self.text(then)}" for when, then in value.branches)
                 default = "" if value.default is None else f" ELSE {self.text(value.default)}"
                 return f"(CASE {' '.join(branches)}{default} END)"
             case FirstKnown():
@@ -307,7 +318,7 @@ class Expressions:
         if operator is None:
             return None
         left, right = value.arguments
-        if self._definition(left) is None:
+        if self._definition(left) is None and self._definition(right) is not None:
             left, right, operator = right, left, columns.EXCHANGED[operator]
         column = self._definition(left)
         if column is None:

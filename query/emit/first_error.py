@@ -8,10 +8,14 @@ Source: PostgreSQL 15, `ExecWindowAgg` in `nodeWindowAgg.c`, `make_sort_input_ta
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
 from query.bound import (
+    Aggregated,
+    Apply,
     Bound,
     BoundQuery,
     BoundSelect,
@@ -24,15 +28,23 @@ from query.bound import (
     TableScan,
     Windowed,
 )
-from query.bound_parts import all_parts, relations_of, rewritten
+from query.bound_parts import all_parts, relations_of, rewritten, within
 from query.catalog import Catalog
-from query.emit.guards import fails_itself, fetched_first, may_fail
+from query.emit.failing import fails_itself, has_query, may_fail
+from query.emit.guards import fetched_first
 from query.emit.late_errors import apart, behind
+from query.emit.scans import indexed_columns
+from query.emit.terms import has_column
 from query.types import BOOL, BPCHAR, DATE, INT2, INT4, INT8, TEXT, VARCHAR
-from query.volatile import gives_volatile
+from query.volatile import gives_volatile, is_volatile
 
 BELOW_BYTES = frozenset((BOOL, INT2, INT4, INT8, DATE, TEXT, VARCHAR, BPCHAR))
 """SQLite sorts these before any bytes; and by one key much faster than by two."""
+
+TWO_ERRORS = re.compile(r"chr|numeric_(log|power|to_number)|dpow|make_time|to_(date|timestamp)|.*_(trunc|part|bin)")
+"""How the names of functions begin that have one error for some values, and another for others."""
+
+EXTREMES = ("min(", "max(", "bool_and(", "bool_or(", "every(")
 
 
 def in_order(query: BoundQuery, catalog: Catalog, source: int) -> BoundQuery:
@@ -44,14 +56,17 @@ def in_order(query: BoundQuery, catalog: Catalog, source: int) -> BoundQuery:
     body = query.body
     if not isinstance(body, BoundSelect) or query.limit or query.offset or query.locked:
         return query
+    if (short := _by_one_row(body, source)) is not None and not query.order:
+        return replace(query, body=short)
     parts = [part for target in body.targets for part in all_parts(target)]
     windows = list(dict.fromkeys(part for part in parts if isinstance(part, Windowed)))
-    if not (windows or body.group or query.order) or body.rows or body.distinct_on or body.groups is not None:
+    if not (windows or query.order) or body.rows or body.distinct_on or body.groups is not None:
         return query
     may_be_skipped = any(each not in body.targets and fetched_first(each) for each in windows)
-    if (len(set(filter(fails_itself, parts))) < 2 and not may_be_skipped) or gives_volatile(query):
+    if not (may_be_skipped or _has_several_errors(*body.targets, body.where if windows else None)) or gives_volatile(
+        query
+    ):
         return query
-    body = replace(body, group=_nulls_last(body.group, body, catalog))
     if windows:
         body = _windows_first(body, windows, catalog)
     query = replace(query, body=body)
@@ -60,14 +75,46 @@ def in_order(query: BoundQuery, catalog: Catalog, source: int) -> BoundQuery:
     return query
 
 
+def group_keys(body: BoundSelect, catalog: Catalog) -> tuple[Bound, ...]:
+    """By which the same groups are made, in PostgreSQL's order if that decides the error."""
+    computed = (target for target in body.targets if target not in body.group)
+    if body.group and _has_several_errors(*computed, body.having):
+        return _nulls_last(body.group, body, catalog)
+    return body.group
+
+
+def _has_several_errors(*values: Bound | None) -> bool:
+    failing = {part for value in values if value is not None for part in all_parts(value) if fails_itself(part)}
+    return len(failing) > 1 or any(isinstance(part, Apply) and TWO_ERRORS.match(part.function) for part in failing)
+
+
+def _by_one_row(body: BoundSelect, source: int) -> BoundSelect | None:
+    """For `max(1)` one row of a table is enough, and for `max(NULL)` none. None: it is another query."""
+    if not body.is_grouped or body.group or body.groups is not None or not isinstance(body.source, TableScan):
+        return None
+    results = (body.targets, body.having, body.rows, body.distinct_on)
+    if body.where is None or not may_fail(body.where) or within(results, ColumnOf):
+        return None
+    aggregates = within(results, Aggregated)
+    if not all(each.function.startswith(EXTREMES) and each.filter is None for each in aggregates):
+        return None
+    if any(map(is_volatile, aggregates)):
+        return None
+    is_wanted = any(
+        not isinstance(it, Constant) or it.value is not None for each in aggregates for it in each.arguments
+    )
+    first = BoundQuery(BoundSelect((), body.source, body.where), (), limit=Constant(INT8, int(is_wanted)))
+    return replace(body, source=Derived(source, first), where=None)
+
+
 def _nulls_last(keys: tuple[Bound, ...], body: BoundSelect, catalog: Catalog) -> tuple[Bound, ...]:
     """The same groups. SQLite begins with NULL, and may go on doing so where an index spares it the sort."""
     tables = {each.source: each.table for each in relations_of(body.source) if isinstance(each, TableScan)}
     found: list[Bound] = []
     for key in keys:
-        if not isinstance(key, ColumnOf) or key.not_null:
+        if not has_column(key) or is_volatile(key) or has_query(key) or (isinstance(key, ColumnOf) and key.not_null):
             found.append(key)
-        elif key.source not in tables or _is_indexed(catalog, tables[key.source], key.column):
+        elif isinstance(key, ColumnOf) and len(tables) == 1 and _is_indexed(key, tables, catalog):
             return keys
         elif key.type in BELOW_BYTES:
             found.append(FirstKnown(key.type, (key, Constant(key.type, b""))))
@@ -76,11 +123,8 @@ def _nulls_last(keys: tuple[Bound, ...], body: BoundSelect, catalog: Catalog) ->
     return tuple(found)
 
 
-def _is_indexed(catalog: Catalog, oid: int, column: int) -> bool:
-    table = catalog.table(oid)
-    keys = [*(key.columns for key in table.keys), *(key.columns for key in table.foreign_keys)]
-    indexes = ([part.column for part in index.parts] for index in catalog.indexes(oid))
-    return any(column in columns for columns in (*keys, *indexes))
+def _is_indexed(key: ColumnOf, tables: Mapping[int, int], catalog: Catalog) -> bool:
+    return key.source in tables and key.column in indexed_columns(catalog, tables[key.source])
 
 
 def _windows_first(body: BoundSelect, windows: list[Windowed], catalog: Catalog) -> BoundSelect:

@@ -12,7 +12,6 @@ from query.bound import (
     Aggregated,
     Among,
     Apply,
-    ArrayOfRows,
     Bound,
     BoundQuery,
     BoundSource,
@@ -21,49 +20,32 @@ from query.bound import (
     ComparedWith,
     ComparedWithItems,
     Constant,
-    EachElement,
-    Extreme,
     HasRows,
     IsSame,
     IsWhat,
     Joined,
     Logic,
-    OnlyValue,
     Relabel,
     Reread,
     RowOf,
+    TableScan,
     Windowed,
 )
 from query.bound_parts import all_parts, rewritten, within
+from query.catalog import Catalog
+from query.emit.estimates import cost
+from query.emit.failing import has_query, is_harmless, may_fail
 from query.emit.lifted import sources_of
+from query.emit.scans import as_one, in_order_of_cost
+from query.emit.semi_joins import with_lazy_keys
+from query.emit.terms import operands_of, terms_of
 from query.functions.all import find
 from query.functions.library import Inline, Scalar
 from query.types import BOOL
-from query.values.array_form import unpack
 from query.volatile import is_volatile
 
 OF_ANOTHER_ROW = ("window_lag", "window_lead", "window_first_value", "window_last_value", "window_nth_value")
 """How the names of those functions begin whose first argument is computed for one row of the window."""
-
-HASHED_COST, QUERY_COST = 2, 1000
-
-
-def may_fail(value: Bound) -> bool:
-    """Whether it can end in an error: all that SQLite does not do by itself."""
-    return any(map(fails_itself, all_parts(value)))
-
-
-def fails_itself(part: Bound) -> bool:
-    """The same, whatever its parts do."""
-    if isinstance(part, Apply):
-        does = find(part.function)
-        return not isinstance(does, Inline) or does.otherwise is not None
-    return isinstance(part, Reread | EachElement)
-
-
-def query_may_fail(query: BoundQuery) -> bool:
-    """The same of all that a query computes."""
-    return bool(within(query, Reread)) or any(map(may_fail, within(query, Apply)))
 
 
 def fetched_first(value: Windowed) -> Bound | None:
@@ -87,23 +69,34 @@ def fetched_first(value: Windowed) -> Bound | None:
     return Choice(value.type, ((fetched(Constant(BOOL, 1)), there),), default[0] if default else None, value.typmod)
 
 
-def guarded(source: BoundSource | None, where: Bound | None) -> tuple[BoundSource | None, Bound | None]:
+def guarded(
+    source: BoundSource | None, where: Bound | None, catalog: Catalog
+) -> tuple[BoundSource | None, Bound | None]:
     """The same FROM and WHERE. SQLite tests WHERE before ON, so what inner joins say moves to its front."""
     if where is None or not may_fail(where):
         return source, where
+    if isinstance(source, TableScan) and not _goes_by_texts(source, catalog):
+        return source, in_order_of_cost(where, source, catalog)
     terms: list[Bound] = []
     source = None if source is None else _without_conditions(_as_inner(source, _needed_by(where)), terms)
-    terms += _terms(where)
+    terms += [each for term in operands_of(where) for each in ([term] if is_harmless(term) else terms_of(term))]
     if len(terms) > 1:
         own = set(sources_of(source))
         terms.sort(key=lambda term: _rank(term, own))
+        # Else SQLite may join by it, and compute it for rows that the others find no partner for.
+        terms[1:] = [as_one([it]) if isinstance(it, IsSame) and not is_harmless(it) else it for it in terms[1:]]
     if len(terms) > 1 and not isinstance(source, Joined) and _looks_up_failing(terms[-1]):
         # SQLite puts off the queries that speak of the row.
-        before = [term for term in terms[:-1] if _has_query(term) and not _may_lead(term)]
+        before = [term for term in terms[:-1] if has_query(term) and not _may_lead(term)]
         if before:
             last = Choice(BOOL, ((Logic("and", tuple(before)), terms[-1]),), None)
             terms = [*(term for term in terms[:-1] if term not in before), last]
-    return source, Logic("and", tuple(terms))
+    return source, with_lazy_keys(Logic("and", tuple(terms)))
+
+
+def _goes_by_texts(scan: TableScan, catalog: Catalog) -> bool:
+    """Whether it has an index that SQLite takes only for a condition that is written like the index's own."""
+    return any(index.where or not all(part.column for part in index.parts) for index in catalog.indexes(scan.table))
 
 
 def _as_inner(source: BoundSource, needed: set[int]) -> BoundSource:
@@ -120,7 +113,7 @@ def _as_inner(source: BoundSource, needed: set[int]) -> BoundSource:
 def _needed_by(where: Bound) -> set[int]:
     """Relations without a row of which it does not hold."""
     found: set[int] = set()
-    for term in _terms(where):
+    for term in operands_of(where):
         match term:
             case IsWhat(what="null", negated=True):
                 found |= _null_without(term.operand)
@@ -150,46 +143,20 @@ def _without_conditions(source: BoundSource, terms: list[Bound]) -> BoundSource:
     source = replace(source, left=_without_conditions(source.left, terms))
     if source.kind != "inner" or source.condition is None or isinstance(source.right, Joined):
         return source
-    terms += _terms(source.condition)
+    terms += operands_of(source.condition)
     return replace(source, condition=None)
-
-
-def _terms(condition: Bound) -> list[Bound]:
-    if isinstance(condition, Logic) and condition.operator == "and":
-        return [term for operand in condition.operands for term in _terms(operand)]
-    return [condition]
 
 
 def _rank(term: Bound, own: set[int]) -> tuple[int, float]:
     """What cannot fail; what is the same for all rows; the others by their cost; what PostgreSQL makes a join of."""
-    if not may_fail(term) and not _has_query(term):
+    if not may_fail(term) and not has_query(term):
         return 0, 0
     if not is_volatile(term) and own.isdisjoint(column.source for column in within(term, ColumnOf)):
         return 1, 0
     match term:
         case HasRows() | ComparedWith(all=False) | Logic("not", (HasRows(),)) if len(own) == 1:
             return 3, 0
-    return 2, sum(map(_cost, all_parts(term)))
-
-
-def _cost(part: Bound) -> float:
-    """For each row, in calls of a function; without that of its parts."""
-    match part:
-        case Apply() | IsSame() | Extreme():
-            return any(isinstance(each, ColumnOf) for each in all_parts(part))  # else it is computed beforehand
-        case Reread():
-            return 2
-        case Among():
-            return min(len(part.items) / 2, HASHED_COST)
-        case ComparedWithItems(array=Constant(value=bytes(items))):  # one comparison is among its parts
-            return min(len(unpack(items)[1]) / 2, HASHED_COST) - 1
-        case HasRows() | ComparedWith(all=True):
-            return QUERY_COST
-    return 0
-
-
-def _has_query(term: Bound) -> bool:
-    return any(isinstance(part, HasRows | OnlyValue | ArrayOfRows | ComparedWith) for part in all_parts(term))
+    return 2, cost(term)
 
 
 def _may_lead(term: Bound) -> bool:

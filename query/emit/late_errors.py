@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from query.bound import Aggregated, Apply, Bound, BoundQuery, Choice, FirstKnown, IsWhat, Windowed
 from query.bound_parts import within
-from query.emit.guards import may_fail
+from query.emit.failing import may_fail
 from query.errors import SqlError
 from query.functions.library import Scalar
 from query.settings import Moment

@@ -115,11 +115,8 @@ def lifted(query: BoundQuery, body: BoundSelect, source: int) -> BoundQuery:
     """
     windows = body.rows is not None or compares(query, body, Windowed)
     step = _Lifted(body, source, windows=windows)
-    having = None if windows else rewritten(body.having, step)
-    around = BoundSelect(
-        rewritten(body.targets, step), None, having, distinct=body.distinct,
-        distinct_on=rewritten(body.distinct_on, step),
-    )  # fmt: skip
+    shown, having = rewritten((body.targets, None if windows else body.having), step)
+    around = BoundSelect(shown, None, having, distinct=body.distinct, distinct_on=rewritten(body.distinct_on, step))
     order = rewritten(query.order, step)
     rows = rewritten(body.rows, step)
     targets = tuple(step.inner) or (Constant(around.targets[0].type if around.targets else 23, None),)

@@ -32,9 +32,11 @@ from query.bound import (
     Zipped,
 )
 from query.bound_parts import all_parts, common_uses, relations_of, within
-from query.emit.first_error import in_order
+from query.emit.estimates import different_rows
+from query.emit.failing import query_may_fail
+from query.emit.first_error import group_keys, in_order
 from query.emit.functions import Functions, calls_volatile, sql_name
-from query.emit.guards import guarded, query_may_fail
+from query.emit.guards import guarded
 from query.emit.lifted import (
     compares,
     lifted,
@@ -48,7 +50,6 @@ from query.emit.lifted import (
 )
 from query.emit.literals import literal
 from query.emit.rows_beside import RowsBeside
-from query.emit.semi_joins import with_lazy_keys
 from query.errors import SqlError, unsupported
 from query.functions.library import Scalar
 from query.plain_queries import pulled_up
@@ -202,13 +203,13 @@ class Emitter(RowsBeside):
 
     def _select(self, body: BoundSelect, more: Callable[[], Sequence[str]] = tuple) -> str:
         """SELECT without what is behind its groups; `more` gives further columns, once it is known how tables lie."""
-        whole, wanted = guarded(body.source, body.where)
+        whole, wanted = guarded(body.source, body.where, self._catalog)
         if body.rows is not None:
             whole = body.rows if whole is None else Joined("cross", whole, body.rows, None)
         source = "" if whole is None else f" FROM {self._source(whole)}"
         targets = [f"{self.text(target)} AS c{place}" for place, target in enumerate(body.targets, 1)]
-        where = "" if wanted is None else f" WHERE {self.condition(with_lazy_keys(wanted))}"
-        keys = [self.key(value) for value in body.group if not _is_constant(value)]
+        where = "" if wanted is None else f" WHERE {self.condition(wanted)}"
+        keys = [self.key(value) for value in group_keys(body, self._catalog) if not _is_constant(value)]
         group = f" GROUP BY {', '.join(keys) or 'NULL'}" if body.group else ""  # a number would be a column's
         having = "" if body.having is None else f" HAVING {self.condition(body.having)}"
         if body.is_grouped and not body.group and not any(map(_has_aggregate, body.targets)):
@@ -288,8 +289,11 @@ class Emitter(RowsBeside):
 
     def _set(self, body: BoundSet) -> str:
         is_plain = body.all and body.operator == "union"
-        # SQLite's own EXCEPT and INTERSECT do not look at the right side if the left one is empty.
-        reads_all = body.operator != "union" and bool(body.left.outputs) and query_may_fail(body.right)
+        # SQLite's own EXCEPT and INTERSECT look no further at one side when the other has no more.
+        may_end_early = body.operator != "union" and bool(body.left.outputs)
+        reads_all = may_end_early and (query_may_fail(body.left) or query_may_fail(body.right))
+        if reads_all and body.operator == "intersect" and different_rows(body.left) > different_rows(body.right):
+            body = replace(body, left=body.right, right=body.left)  # PostgreSQL begins with the smaller one
         by_keys = reads_all or (_has_keys(body.left) and not is_plain)
         left, right = (
             f"SELECT * FROM ({self._within(side)})" if by_keys and gives_volatile(side) else self._side(side)

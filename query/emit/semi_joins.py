@@ -24,7 +24,7 @@ from query.bound import (
     TableScan,
 )
 from query.bound_parts import within
-from query.emit.guards import may_fail
+from query.emit.failing import may_fail
 from query.plain_queries import plain_targets
 from query.volatile import is_volatile
 
@@ -51,7 +51,8 @@ def _lazy(value: ComparedWith) -> Bound:
     constant = tuple(pair for pair in pairs if not within(pair.arguments[0], ColumnOf))
     guards: list[Bound] = []
     if _is_a_scan(value.query):
-        rows = BoundSelect((), Derived(value.source, value.query), Logic("and", constant) if constant else None)
+        known = (IsWhat(pair.arguments[1], "null", negated=True) for pair in pairs)
+        rows = BoundSelect((), Derived(value.source, value.query), Logic("and", (*constant, *known)))
         guards.append(HasRows(BoundQuery(rows, ())))
     for place, pair in enumerate(pairs):
         if pair in constant:

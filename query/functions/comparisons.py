@@ -59,7 +59,8 @@ LIBRARY.inline("({0} <> {1})", "textne")
 # Of a NaN and a number SQLite's `max` takes the NaN, a text, as PostgreSQL does. Of equal ones (0 and -0) both take the
 # second, which for SQLite's `max` has to come first.
 KINDS = ("int2", "int4", "int8", "float4", "float8", "oid", "tid", "text_", "bpchar_", "network_")
-LIBRARY.inline("max({1}, {0})", *(f"{kind}larger" for kind in KINDS))
+LIBRARY.inline("max({1}, {0})", "float4larger", "float8larger")
+LIBRARY.inline("max({0}, {1})", *(f"{kind}larger" for kind in KINDS if "float" not in kind))
 LIBRARY.inline("min({0}, {1})", *(f"{kind}smaller" for kind in KINDS))
 LIBRARY.inline("min({0}, {1})", "booland_statefunc")
 LIBRARY.inline("max({0}, {1})", "boolor_statefunc")

@@ -17,7 +17,7 @@ from query import types
 from tests.conformance import shares
 from tests.conformance.generated_expressions import LITERALS, NAMES, Expressions, Forms
 from tests.conformance.mirrored import Answer, Asked, Mirror
-from tests.conformance.open_errors import BY_A_PART, BY_A_PLAN, Proofs
+from tests.conformance.open_errors import BY_A_PLAN, BY_ROWS, Proofs
 from tests.conformance.shares import Share
 
 TABLES = ("g1", "g2")
@@ -359,7 +359,7 @@ def _by_equality(mirror: Mirror, answer: Answer) -> Answer:
 
 def is_wrong(cause: str) -> bool:
     """All is that is neither equal, nor refused by name, nor shown by PostgreSQL to be open."""
-    is_excused = cause.startswith(("0A000", BY_A_PLAN, BY_A_PART)) and not cause.startswith("0A000 this statement")
+    is_excused = cause.startswith(("0A000", BY_ROWS, BY_A_PLAN)) and not cause.startswith("0A000 this statement")
     return bool(cause) and not is_excused
 
 
@@ -386,7 +386,7 @@ def main() -> int:
     refused = sum(count for cause, count in causes.items() if cause.startswith("0A000") and not is_wrong(cause))
     wrong = sum(count for cause, count in causes.items() if is_wrong(cause))
     print(f"{found['generated'].right} equal, {refused} refused by name, {wrong} WRONG")
-    for proof in (BY_A_PLAN, BY_A_PART):
+    for proof in (BY_ROWS, BY_A_PLAN):
         kinds = {cause.removeprefix(proof): count for cause, count in causes.items() if cause.startswith(proof)}
         print(f"{sum(kinds.values())} {proof}{', '.join(f'{kind} {count}' for kind, count in sorted(kinds.items()))}")
     return int(wrong > 0 or refused > REFUSED_SHARE_MAX * told.count)

@@ -13,7 +13,7 @@ import pytest
 from tests.conformance import counts, data_sets, generated, regression, regression_statements, sqllogictest
 from tests.conformance.clients import suites
 from tests.conformance.mirrored import Answer, Mirror
-from tests.conformance.open_errors import BY_A_PART, BY_A_PLAN, Proofs
+from tests.conformance.open_errors import BY_ROWS, Proofs
 from tests.postgres import Postgres
 
 SHARED = Path(__file__).parents[3] / "shared/data"
@@ -73,8 +73,8 @@ def test_another_error_is_wrong_unless_postgresql_shows_that_it_is_open(mirror: 
     def verdict(text: str, sqlstate: str) -> str:
         return generated.verdict(mirror, proofs, text, Answer(sqlstate), mirror.judge(text))
 
-    assert verdict("select (1 / a.id), ln((5 - a.id)) from g1 a", "2201E").startswith(BY_A_PLAN)
-    assert verdict("select (1 / a.id), ln(a.id) from g1 a", "2201E").startswith(BY_A_PART)
+    assert verdict("select (1 / a.id), ln((5 - a.id)) from g1 a", "2201E").startswith(BY_ROWS)
+    assert generated.is_wrong(verdict("select (1 / a.id), ln(a.id) from g1 a", "2201E"))
     assert generated.is_wrong(verdict("select (1 / a.id) from g1 a", "2201E"))
     assert generated.is_wrong(verdict("select (1 / a.id) from g1 a where a.id > 0", "22012"))
     assert generated.is_wrong(verdict("select case when a.id > 0 then (1 / a.id) end from g1 a", "22012"))

@@ -142,9 +142,9 @@ class PromptTransaction(Transaction):
         overlay = self.tools.overlay
         if self._objects or self.has_snapshot or not overlay.has_few_rows:
             return None
-        if referred := self.timing.referred:
+        if self.timing.referred:
             locks = self.tools.locks
-            if locks.keeper is not None or locks.take(self.holder, referred, KEY_SHARE) is not None:
+            if locks.keeper is not None or locks.take(self.holder, self.timing.parents(), KEY_SHARE) is not None:
                 return None
         changes = overlay.changes(self.catalog)
         if changes and self.locked:

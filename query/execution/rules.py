@@ -269,7 +269,7 @@ class Rules:
         target = self._catalog.table(key.target)
         for values in keys:
             if None not in values and (row := self._row_with(target, key.target_columns, values)) > 0:
-                self._timing.referred.setdefault(target.oid, set()).add(row)
+                self._timing.referred.setdefault(target.oid, {}).setdefault(row, self._overlay.version)
 
     def _check_target(self, table: Table, key: ForeignKey, values: Row) -> None:
         if None not in values:

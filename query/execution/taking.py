@@ -112,7 +112,7 @@ async def take_referred(transaction: Transaction) -> None:
     lock its parent, one after the other."""
     timing = transaction.timing
     while timing.referred:
-        if await transaction.take_rows(timing.referred, KEY_SHARE):
+        if await transaction.take_rows(timing.parents(), KEY_SHARE):
             timing.referred = {}
 
 
@@ -169,6 +169,8 @@ async def _ask(transaction: Transaction, found: Sequence[Changed], keys: Keys, *
         return [*wants, *keys_wanted(keys)] if shared else wants
 
     rows = sum(map(len, locked.wanted.values())) + sum(len(each.numbers) for each in shared)
+    if KEY_SHARE in keys:
+        rows += sum(map(len, keys[KEY_SHARE].values()))
     wants = wanted() if rows <= FEW_ROWS else await tools.runner.run(wanted, is_long=True)
     if tools.locks.keeper is None:  # this node has come to lead meanwhile
         return Obtained(is_anew=True)

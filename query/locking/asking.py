@@ -13,7 +13,7 @@ from mesh.dataclass import dataclass
 from mesh.waiting import Waiting
 from query.errors import SqlError
 from query.execution.holders import Holder
-from query.execution.locks import RowLocks, deadlock
+from query.execution.locks import UPDATE, RowLocks, deadlock
 from query.execution.runner import Runner
 from query.locking.messages import ASKED_BYTES_MAX, LAYERS_MAX, Ask, Granted, LetGo, ToKeeper, Want
 from query.locking.permits import PermitsHeld
@@ -59,7 +59,7 @@ class KeeperElsewhere:
             SqlError: 40P01; 40001, no keeper stays; as `Runner.wait_lock`.
         """
         if holder.keys_got >= KEYS_HELD_MAX:
-            wants = (want for want in wants if not want.is_key)
+            wants = (want for want in wants if not want.is_key or want.strength != UPDATE)
         left = new = [want for want in wants if not self._has(holder, want)]
         waits, times_let_go = False, holder.times_let_go
         while left:
@@ -108,7 +108,7 @@ class KeeperElsewhere:
         if want.mode:
             self._locks.tables.give(holder, want.oid, want.mode)
         else:
-            holder.keys_got += len(want.numbers) if want.is_key else 0
+            holder.keys_got += len(want.numbers) if want.is_key and want.strength == UPDATE else 0
             self._locks.give(holder, want.rows(), want.strength, are_keys=want.is_key and not is_last)
 
     def release(self, holder: Holder, kept: int | None) -> None:

@@ -8,7 +8,7 @@ from itertools import islice
 
 from mesh.dataclass import dataclass
 from mesh.versioned import Codec, Limits
-from query.execution.locks import FEW_ROWS, Keys
+from query.execution.locks import FEW_ROWS, UPDATE, Keys
 from query.execution.row_numbers import PAGE, RowNumbers
 
 LOCKS = Codec(Limits(total_bytes_max=256 * 1024))
@@ -46,23 +46,30 @@ class Want:
         return 64 + 9 * len(self.numbers) + (PAGE // 8 + 16) * len(self.pages)
 
 
-def rows_wanted(table: int, strength: int, numbers: AbstractSet[int], wait: str = "") -> Iterator[Want]:
+def rows_wanted(
+    table: int, strength: int, numbers: AbstractSet[int], wait: str = "", *, is_key: bool = False
+) -> Iterator[Want]:
     """These rows, in pieces that fit into a message."""
     if not isinstance(numbers, RowNumbers) and len(numbers) > FEW_ROWS:
         numbers = RowNumbers.of(numbers)
     if isinstance(numbers, RowNumbers):
         pages = sorted(numbers.pages.items())
         for first in range(0, len(pages), PAGES_MAX):
-            yield Want(table, strength=strength, pages=tuple(pages[first : first + PAGES_MAX]), wait=wait)
+            yield Want(
+                table, strength=strength, pages=tuple(pages[first : first + PAGES_MAX]), is_key=is_key, wait=wait
+            )
     elif numbers:
-        yield Want(table, strength=strength, numbers=tuple(numbers), wait=wait)
+        yield Want(table, strength=strength, numbers=tuple(numbers), is_key=is_key, wait=wait)
 
 
 def keys_wanted(keys: Keys) -> Iterator[Want]:
-    """These values of keys."""
+    """These values of keys, the first ones; and all of the rows, for no check of a commit makes up for their locks."""
     for strength, hashes in keys.items():
         for key, values in hashes.items():
-            yield Want(key, strength=strength, numbers=tuple(islice(values, KEYS_MAX)), is_key=True)
+            if strength == UPDATE:
+                yield Want(key, strength=strength, numbers=tuple(islice(values, KEYS_MAX)), is_key=True)
+            else:
+                yield from rows_wanted(key, strength, values, is_key=True)
 
 
 @LOCKS.message("locks.ask")

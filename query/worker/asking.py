@@ -24,7 +24,7 @@ from query.channel.messages import Age, Begin, Call, Propose, ReadBarrier
 from query.channel.node_access import NodeAccess
 from query.errors import SqlError
 from query.execution.holders import Holder
-from query.execution.locks import RowLocks, Rows
+from query.execution.locks import KEY_SHARE, RowLocks, Rows
 from query.execution.row_numbers import RowNumbers
 from query.execution.runner import Runner
 from query.execution.table_locks import WRITING
@@ -274,6 +274,8 @@ class Life:
             if statement.keys_layer is None:
                 holder.forget(block.savepoints[-1].locks if block is not None and block.savepoints else 0)
                 statement.keys_layer = holder.save()
+        elif claim.strength == KEY_SHARE:
+            wants, statement.keys_layer = list(rows_wanted(claim.oid, KEY_SHARE, rows[claim.oid])), None
         else:
             wants = [Want(claim.oid, WRITING), *rows_wanted(claim.oid, claim.strength, rows[claim.oid])]
             if statement.keys_layer is not None and rows[claim.oid]:
@@ -293,6 +295,8 @@ class Life:
         locks, holder = self._locks, statement.holder
         if claim.is_key:
             return locks.take_keys(holder, {claim.strength: rows}, is_last=statement.is_alone)
+        if claim.strength == KEY_SHARE:
+            return locks.take(holder, rows, KEY_SHARE)
         if locks.tables and (other := locks.take_table(holder, claim.oid, WRITING)) is not None:
             return other
         if statement.block is not None:

@@ -6,7 +6,7 @@ it, it begins anew, and keeps what it has claimed.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from functools import partial
 
 import msgpack
@@ -14,12 +14,11 @@ import msgpack
 from query.emit.changes import WrittenChange
 from query.execution.changing import Outcome
 from query.execution.holders import Scope
-from query.execution.locks import KEY_SHARE, Keys, Rows
+from query.execution.locks import KEY_SHARE, UPDATE, Keys, Rows
 from query.execution.prompt import PromptTransaction
 from query.execution.races import Races
 from query.execution.row_numbers import RowNumbers
 from query.execution.settling import Changed, Settling
-from query.execution.taking import take_referred
 from query.execution.transaction import FEW_ROWS
 from query.types import Value
 from query.worker.messages import Claim
@@ -53,13 +52,20 @@ class Wanted:
     def claims(self) -> Iterator[Claim]:
         """Without their statement's number. A table is claimed even without rows: somebody may have locked it."""
         for (oid, strength), numbers in self.rows.items():
-            if len(numbers) > FEW_ROWS:
-                yield Claim(0, oid, False, strength, tuple(RowNumbers.of(numbers).pages.items()), b"")
-            else:
-                yield Claim(0, oid, False, strength, (), msgpack.packb(numbers))
+            yield Claim(0, oid, False, strength, *_packed(numbers))
         for (oid, strength), values in self.keys.items():
+            if strength != UPDATE:  # rows, see `Keys`
+                yield Claim(0, oid, True, strength, *_packed(set(values)))
+                continue
             for first in range(0, len(values), KEYS_MAX):
                 yield Claim(0, oid, True, strength, (), msgpack.packb(values[first : first + KEYS_MAX]))
+
+
+def _packed(rows: Collection[int]) -> tuple[tuple[tuple[int, bytes], ...], bytes]:
+    """As a `Claim` has them."""
+    if len(rows) > FEW_ROWS:
+        return tuple(RowNumbers.of(rows).pages.items()), b""
+    return (), msgpack.packb(list(rows))
 
 
 class ClaimingTransaction(PromptTransaction):
@@ -72,20 +78,15 @@ class ClaimingTransaction(PromptTransaction):
     async def change(self, written: WrittenChange, inputs: Sequence[Value], *, is_last: bool) -> Outcome:
         """The last statement leaves keys to the store, unless it may have to wait for one."""
         minds_keys = self.others_have_keys and written.concerns_others
-        outcome = await super().change(written, inputs, is_last=is_last and not minds_keys)
-        if is_last:
-            await take_referred(self)
-        return outcome
-
-    async def commit(self) -> None:
-        """Only a statement can claim: deferred references are left to the store."""
-        self.timing.referred = {}
-        await super().commit()
+        return await super().change(written, inputs, is_last=is_last and not minds_keys)
 
     async def take_rows(self, rows: Rows, strength: int) -> bool:
         """In the first process."""
         wanted = Wanted()
-        wanted.add((), {strength: rows})
+        if strength == KEY_SHARE:  # not as keys, which are given back after a wait: a commit would lose its turn
+            wanted.rows = {(table, strength): list(numbers) for table, numbers in rows.items()}
+        else:
+            wanted.add((), {strength: rows})
         return await self._claim(wanted)
 
     async def _let_refer(self, parents: Scope) -> bool:

@@ -246,7 +246,7 @@ class Claim:
     number: int
     oid: int  # of the table, or the key
     is_key: bool
-    strength: int  # see `execution.locks`
+    strength: int  # see `execution.locks`; with `KEY_SHARE` it only refers to rows, and is no writer of their table
     pages: tuple[tuple[int, bytes], ...]  # many rows, as `execution.row_numbers.RowNumbers` has them
     listed: bytes  # else: a list, by msgpack
 

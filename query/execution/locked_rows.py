@@ -40,6 +40,9 @@ STAMP = (0,)
 
 NOWAIT, SKIP_LOCKED = "nowait", "skip locked"
 
+Staying = tuple[tuple[int, ...], tuple[Value, ...]]
+"""Columns of a row, and their values."""
+
 
 class RowTaken(Exception):
     """A statement has to wait for another transaction, and to begin anew then."""
@@ -66,13 +69,16 @@ class LockedRows:
         now: What everybody else sees by now.
     """
 
+    _before: list[tuple[int, int, int | None, Staying | None]] | None = None
+    """From the first savepoint on: tables and rows, with what `_stamps` and `shared` had of them before a change."""
+
     def __init__(self, locks: RowLocks, holder: Holder, now: ShortReads) -> None:
         self._locks = locks
         self._now = now
         self._holder = holder
         self._stamps: dict[int, dict[int, int]] = {}
         """By table and row."""
-        self.shared: dict[tuple[int, int], tuple[tuple[int, ...], tuple[Value, ...]]] = {}
+        self.shared: dict[tuple[int, int], Staying] = {}
         """Those of them that are only shared: the columns that have to stay, and their values."""
         self._outdated: set[tuple[int, int, int]] = set()
         self._last: dict[tuple[int, int, int], int] = {}  # with the strengths
@@ -94,6 +100,27 @@ class LockedRows:
     def take_over(self, packed: bytes) -> None:
         """Go by what was `packed` there."""
         self._stamps, self.shared = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
+
+    def save(self) -> int:
+        """SAVEPOINT."""
+        if self._before is None:
+            self._before = []
+        return len(self._before)
+
+    def roll_back_to(self, saved: int) -> None:
+        """What was locked since may be changed by others again."""
+        while self._before and len(self._before) > saved:
+            table, row, stamp, staying = self._before.pop()
+            if stamp is not None:
+                self._stamps[table][row] = stamp
+            elif len(self._stamps[table]) > 1:
+                del self._stamps[table][row]
+            else:
+                del self._stamps[table]
+            if staying is None:
+                self.shared.pop((table, row), None)
+            else:
+                self.shared[table, row] = staying
 
     def begin_statement(self) -> None:
         """It has found no row yet."""
@@ -164,6 +191,7 @@ class LockedRows:
         self.check(self._last)
         for (table, row, stamp), strength in self._last.items():
             stamps = self._stamps.setdefault(table, {})
+            was = stamps.get(row), self.shared.get((table, row))
             if strength > SHARE:
                 self.shared.pop((table, row), None)
             elif row not in stamps and len(self.shared) < SHARED_MAX:
@@ -172,6 +200,8 @@ class LockedRows:
             elif strength == SHARE and (table, row) in self.shared:
                 self.shared[table, row] = STAMP, (stamp,)
             stamps[row] = stamp
+            if self._before is not None and was != (stamp, self.shared.get((table, row))):
+                self._before.append((table, row, *was))
         self._last.clear()
         return True
 
@@ -249,9 +279,7 @@ class LockedRows:
         )
 
 
-def _keys_of(
-    sqlite: apsw.Connection, stored: Catalog, table: int, row: int
-) -> tuple[tuple[int, ...], tuple[Value, ...]] | None:
+def _keys_of(sqlite: apsw.Connection, stored: Catalog, table: int, row: int) -> Staying | None:
     """The columns of a row's keys, and their values; None: they are long, or gone."""
     columns = tuple(sorted(keyed_columns(stored.table(table), stored)))
     listed = "".join(f", c{number}" for number in columns)

@@ -26,6 +26,7 @@ class Savepoint:
     parameters: Parameters
     reads: dict[int, int]  # see `Transaction.lock`
     timing: SavedTiming
+    locked: int  # see `LockedRows.save`
 
 
 def place_of(name: str, savepoints: Sequence[Savepoint]) -> int:

@@ -367,8 +367,8 @@ class Transaction:
     def save(self, name: str, parameters: Parameters) -> None:
         """SAVEPOINT."""
         version, objects, restarts = self.tools.overlay.version, dict(self._objects), dict(self.restarts)
-        locks, reads = self.holder.save(), dict(self._reads)
-        made = Savepoint(name, version, locks, self.catalog, objects, restarts, parameters, reads, self.timing.save())
+        locks, reads, timing, locked = self.holder.save(), dict(self._reads), self.timing.save(), self.locked.save()
+        made = Savepoint(name, version, locks, self.catalog, objects, restarts, parameters, reads, timing, locked)
         self.savepoints.append(made)
 
     def release(self, name: str) -> Parameters:
@@ -386,6 +386,7 @@ class Transaction:
         self.tools.overlay.undo(found.version)
         self.timing.roll_back_to(found.timing, found.version)
         self.tools.locks.release(self.holder, kept=found.locks)
+        self.locked.roll_back_to(found.locked)
         if self.isolation != SERIALIZABLE:  # there what was read stays read
             self._reads = dict(found.reads)
         changed, self._objects, self.restarts = self._objects, dict(found.objects), dict(found.restarts)

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.query.clients import refusal, say
 from tests.unit.query.test_handing_over import answer
 from tests.unit.query.test_locks_of_rules import ANYWHERE, DEFERRED, DELETE, clients
-from tests.unit.query.test_mesh_locks import ADD, READ, do, waiting
+from tests.unit.query.test_mesh_locks import ADD, READ, do, three, waiting
 from tests.unit.query.worker_within import hand_over_all
 
 MORE = "INSERT INTO t SELECT generate_series(4, 1200)"
@@ -94,3 +94,28 @@ async def test_all_parents_are_locked_at_another_node_though_not_all_keys_are(
     await do(other, MORE, "BEGIN", "INSERT INTO t VALUES (-1), (-2)", "INSERT INTO c VALUES (1), (2), (3)")
     await do(other, "INSERT INTO c SELECT id FROM t WHERE id > 4")
     assert list(await say(one, "SELECT id FROM t FOR UPDATE SKIP LOCKED")) == [(4,)]
+
+
+@pytest.mark.parametrize("is_away", [False, True])
+@pytest.mark.parametrize(
+    ("how", "meanwhile", "told"),
+    [
+        ("UPDATE", ADD + "2", ""),
+        ("UPDATE", ADD + "1", "40001"),
+        ("SHARE", ADD + "1", "40001"),
+        ("KEY SHARE", ADD + "1", ""),
+        ("KEY SHARE", DELETE, "40001"),
+    ],
+)
+async def test_of_lapsed_locks_those_count_that_were_not_rolled_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str, meanwhile: str, told: str, is_away: bool
+) -> None:
+    if is_away:
+        hand_over_all(monkeypatch, to_and_fro=False)
+    nodes = await three(tmp_path)
+    one, other = await nodes.at(1), await nodes.at(0)
+    await do(one, "BEGIN", "SAVEPOINT a", f"SELECT FROM t WHERE id = 1 FOR {how}", ADD + "3", "SAVEPOINT b")
+    await do(one, "SELECT FROM t FOR UPDATE", ADD + "3", "ROLLBACK TO b", ADD + "3")
+    nodes.cut_off(1)
+    await do(other, meanwhile)
+    assert await refusal(one, "COMMIT") == told

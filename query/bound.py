@@ -322,6 +322,7 @@ class Sorting:
 class TableScan:
     source: int
     table: int
+    backwards: bool = False
 
 
 @dataclass(frozen=True, slots=True)

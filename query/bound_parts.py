@@ -120,7 +120,15 @@ def rewritten(value: Any, change: Callable[[Any], Any]) -> Any:
 def within(value: object, kind: type[T]) -> list[T]:
     """All parts of this class, also those of queries in it."""
     found: list[T] = []
-    rewritten(value, lambda part: found.append(part) if isinstance(part, kind) else None)
+    waiting = [value]
+    while waiting:
+        part = waiting.pop()
+        if isinstance(part, tuple):
+            waiting += reversed(part)
+        elif names := getattr(part, "__dataclass_fields__", None):
+            if isinstance(part, kind):
+                found.append(part)
+            waiting += [getattr(part, name) for name in reversed(names)]
     return found
 
 

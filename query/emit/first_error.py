@@ -19,12 +19,14 @@ from query.bound import (
     Bound,
     BoundQuery,
     BoundSelect,
+    BoundSource,
     Choice,
     ColumnOf,
     Constant,
     Derived,
     FirstKnown,
     IsWhat,
+    Joined,
     TableScan,
     Windowed,
 )
@@ -81,6 +83,16 @@ def group_keys(body: BoundSelect, catalog: Catalog) -> tuple[Bound, ...]:
     if body.group and _has_several_errors(*computed, body.having):
         return _nulls_last(body.group, body, catalog)
     return body.group
+
+
+def last_partner_first(source: BoundSource | None, body: BoundSelect, catalog: Catalog) -> BoundSource | None:
+    """The same FROM. A FULL JOIN that no index helps with finds a row's partners in the order of a hash join."""
+    match source:
+        case Joined("full", _, TableScan() as right) if _has_several_errors(*body.targets, body.where):
+            keys = (key for key in within(source.condition, ColumnOf) if key.source == right.source)
+            if indexed_columns(catalog, right.table).isdisjoint(key.column for key in keys):
+                return replace(source, right=replace(right, backwards=True))
+    return source
 
 
 def _has_several_errors(*values: Bound | None) -> bool:

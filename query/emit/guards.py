@@ -38,7 +38,7 @@ from query.emit.failing import has_query, is_harmless, may_fail
 from query.emit.lifted import sources_of
 from query.emit.scans import as_one, in_order_of_cost
 from query.emit.semi_joins import with_lazy_keys
-from query.emit.terms import operands_of, terms_of
+from query.emit.terms import comparison_of, operands_of, terms_of
 from query.functions.all import find
 from query.functions.library import Inline, Scalar
 from query.types import BOOL
@@ -148,15 +148,20 @@ def _without_conditions(source: BoundSource, terms: list[Bound]) -> BoundSource:
 
 
 def _rank(term: Bound, own: set[int]) -> tuple[int, float]:
-    """What cannot fail; what is the same for all rows; the others by their cost; what PostgreSQL makes a join of."""
+    """What cannot fail; is the same for all rows; speaks of one relation; joins; is asked of the pairs."""
     if not may_fail(term) and not has_query(term):
         return 0, 0
-    if not is_volatile(term) and own.isdisjoint(column.source for column in within(term, ColumnOf)):
+    sources = own.intersection(column.source for column in within(term, ColumnOf))
+    if not sources and not is_volatile(term):
         return 1, 0
     match term:
         case HasRows() | ComparedWith(all=False) | Logic("not", (HasRows(),)) if len(own) == 1:
             return 3, 0
-    return 2, cost(term)
+    if len(sources) < 2:
+        return 2, cost(term)
+    sign, *sides = comparison_of(term) or ("",)
+    joins = sign == "=" and all(len({column.source for column in within(side, ColumnOf)}) == 1 for side in sides)
+    return 3 if joins else 4, cost(term)
 
 
 def _may_lead(term: Bound) -> bool:

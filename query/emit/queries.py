@@ -34,7 +34,7 @@ from query.bound import (
 from query.bound_parts import all_parts, common_uses, relations_of, within
 from query.emit.estimates import different_rows
 from query.emit.failing import query_may_fail
-from query.emit.first_error import group_keys, in_order
+from query.emit.first_error import group_keys, in_order, last_partner_first
 from query.emit.functions import Functions, calls_volatile, sql_name
 from query.emit.guards import guarded
 from query.emit.lifted import (
@@ -204,6 +204,7 @@ class Emitter(RowsBeside):
     def _select(self, body: BoundSelect, more: Callable[[], Sequence[str]] = tuple) -> str:
         """SELECT without what is behind its groups; `more` gives further columns, once it is known how tables lie."""
         whole, wanted = guarded(body.source, body.where, self._catalog)
+        whole = last_partner_first(whole, body, self._catalog)
         if body.rows is not None:
             whole = body.rows if whole is None else Joined("cross", whole, body.rows, None)
         source = "" if whole is None else f" FROM {self._source(whole)}"
@@ -348,6 +349,8 @@ class Emitter(RowsBeside):
                 return self._zipped(source)
             case TableScan():
                 self._stored[source.source] = self._catalog.table(source.table)
+                if source.backwards:
+                    return f"(SELECT * FROM t{source.table} ORDER BY _id DESC LIMIT -1) AS r{source.source}"
                 return f"t{source.table} AS r{source.source}"
             case Derived():
                 return f"({self._within(source.query, is_joined=is_joined)}) AS r{source.source}"
@@ -365,6 +368,8 @@ class Emitter(RowsBeside):
                 return self._joined(source)
 
     def _joined(self, source: Joined) -> str:
+        if source.kind == "right" and all(isinstance(side, TableScan) for side in (source.left, source.right)):
+            source = Joined("left", source.right, source.left, source.condition)  # else SQLite makes no index for it
         if source.kind in ("left", "full"):
             self._nullable.update(sources_of(source.right))
         if source.kind in ("right", "full"):

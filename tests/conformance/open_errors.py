@@ -8,12 +8,13 @@ Source: PostgreSQL 15, section 4.2.14, "Expression Evaluation Rules".
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import product
 from random import Random
 
 from tests.conformance.mirrored import Answer, Mirror
 
-BY_ROWS = "as PostgreSQL only when its rows were inserted in another order: "
-BY_A_PLAN = "as PostgreSQL only with another plan: "
+BY_ROWS = "not equal at first, but with its rows inserted in another order: "
+BY_A_PLAN = "not equal at first, but with another plan of PostgreSQL: "
 
 PLANS = (
     (),
@@ -25,8 +26,6 @@ PLANS = (
     ("seqscan", "indexscan", "hashjoin", "mergejoin"),
 )
 """What the planner is to do without."""
-
-SHUFFLES = 60
 
 
 class Proofs:
@@ -52,12 +51,12 @@ class Proofs:
             asked = f"set local jit = off; set local search_path = copied; {settings}{text}"
             return not difference(self._mirror.judge(asked))
 
-        for orders in self._orders():
+        for turn, orders in enumerate(self._orders()):
             self._copy(orders)
             if is_equal(()):
                 return BY_ROWS + who
-        for turn, orders in enumerate(self._orders()):
-            self._copy(orders)
+            if turn < self._rows:
+                continue
             for analyzed in ("", *self._tables[:: (-1) ** turn]):
                 if analyzed:
                     self._run(f"analyze copied.{analyzed}")
@@ -66,12 +65,13 @@ class Proofs:
         return ""
 
     def _orders(self) -> Iterator[list[list[int]]]:
-        """Of the rows of each table. At first each row is the first one once."""
+        """Of each table's rows. Each is the first one once; then with each as the last, where a hash join begins."""
         rows, random = self._rows, Random(0)
         for first in range(rows):
             yield [[(first + step * (-1) ** first) % rows for step in range(rows)] for _ in self._tables]
-        for _ in range(SHUFFLES):
-            yield [random.sample(range(rows), rows) for _ in self._tables]
+        for first, last in random.sample(list(product(range(rows), repeat=2)), rows * rows):
+            ends = {first: -1.0, last: 1.0}
+            yield [sorted(range(rows), key=lambda row: ends.get(row, random.random())) for _ in self._tables]
 
     def _copy(self, orders: Sequence[list[int]]) -> None:
         self._run("drop schema if exists copied cascade; create schema copied")

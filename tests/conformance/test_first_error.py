@@ -87,6 +87,41 @@ select a.id from t a full join t b on a.id = b.k where a.v::int + b.id > 0
 select a.id from t a left join t b on a.id = b.k where concat(b.v, a.id + 1) <> ''
 select id from t where least(coalesce(k, 0), id) > 0 and v::int > 0
 select (null::time, (v || 'x')::interval) overlaps (time '10:00', interval '1h') from t
+select ('3'::jsonb #- array['a']) ->> host(null) from t
+select substr(null::text, c) from (select id + 1 / 0 as c from t) q
+select (null::int, 1) < (v::int, 2) from t
+select (1, 1 / 0) < (2, id) from t
+select (id, null::int) < (id, v::int) from t
+select (nothing, 1) < (id, v::int) from t
+select ln(zero::numeric) < sqrt(zero - 1.0) from t
+select text_larger((1 / zero)::text, chr(zero)) from t
+select case when nothing > 0 and v::int > 0 then 1 end from t
+select id from t where (nothing > 0 and v::int > 0) or id = 9
+select id from t where nothing > 0 and v::int > 0
+select id from t where 1 / zero > 0 and id in (4, 5, 6, 7, 8, 9)
+select id from t where 1 / zero > 0 and id in (4, 5, 6)
+select id from t where id & 8 = 8 and 1 / zero > 0
+select id from t where id not in (1 / zero, id)
+select id from t where not (v::int > 0 or id > 0)
+select id from t where (v::int > 0 and k = 1) or (v::int < 0 and k = 1)
+select id from t where v::int + 1 + 1 > 0 and id + 0 < all (array[3, 4])
+select id from t where v::int in (id, k) and id + 0 = any (array[1, 2])
+select id from (select id, 1 as one from t where v::int > 0) q where not exists (select from t where id = one)
+select id from t where (v::int, 3) in (select k, id from t)
+select id from t where (null::int, format('%')) in (select id, v from t)
+select a.id from t a join t b on a.id + 0.0 = b.k where b.v::int is not distinct from a.id
+select max(1) from t where v::int > 0
+select max(1), count(1) from t where v::int > 0
+select max(null::int), 2 from t where 1 / zero > 0
+select coalesce(1, sum(id)) from t where 1 / zero > 0
+select max(1 / zero) from t having max((v || 'x')::int) < all (array[1, 2])
+select count(distinct v::int), max(1 / zero) from t group by k + 0
+select count(distinct v::int), max(1 / zero) from t group by rollup (k)
+select count(chr(1 - id)) over (partition by k order by id) from t
+select 1 / zero from t intersect select v::int from t where id = 3
+select 1 / zero from t where id = 3 intersect select v::int from t
+select id, v::int from t intersect select -1, 1 from t
+select 1 / (b.id - 1), chr(b.id - 2) from t a full join t b on a.k = b.k
 """.strip().splitlines()
 
 

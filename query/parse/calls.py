@@ -112,7 +112,7 @@ class Calls(TypeNames):
         unit = self.one_of(*FRAME_UNITS)
         if not unit:
             return None
-        if self.take("between"):
+        if between := self.take("between"):
             start = self._frame_end()
             self.expect("and")
             end = self._frame_end()
@@ -124,7 +124,7 @@ class Calls(TypeNames):
                 exclude = "current row"
             elif not self.take("no", "others"):
                 exclude = self.one_of("group", "ties") or self.refuse()
-        return Frame(unit, start, end, exclude)
+        return Frame(unit, start, end, exclude, between)
 
     def _frame_end(self) -> FrameEnd:
         if self.take("current", "row"):

@@ -238,6 +238,7 @@ class Frame:
     start: FrameEnd
     end: FrameEnd
     exclude: str = ""  # current row, group, ties
+    between: bool = True  # else its end was not written
 
 
 @dataclass(frozen=True, slots=True)

@@ -198,9 +198,8 @@ class ExpressionWriter:
             parts.append(self.order(found.order))
         if found.frame is not None:
             frame = found.frame
-            parts.append(
-                f"{frame.unit.upper()} BETWEEN {self._frame_end(frame.start)} AND {self._frame_end(frame.end)}"
-            )
+            start, end = self._frame_end(frame.start), self._frame_end(frame.end)
+            parts.append(f"{frame.unit.upper()} " + (f"BETWEEN {start} AND {end}" if frame.between else start))
             if frame.exclude:
                 parts.append(f"EXCLUDE {frame.exclude.upper()}")
         return f"({' '.join(parts)})"

@@ -9,9 +9,8 @@ from collections.abc import Callable
 from functools import cache, partial
 
 from query.catalog import PG_CATALOG, PG_TEMP
-from query.defining.queries import with_later_columns_aside
 from query.definitions import Role, Sequence, Table, View
-from query.errors import SqlError
+from query.errors import SqlError, unsupported
 from query.functions.library import Library
 from query.resolution.system_rows import system_relation, system_rows
 from query.resolution.types import format_type
@@ -108,14 +107,13 @@ for _name in ("config", "dict", "parser", "template"):
 # --- definitions ----------------------------------------------------------------------------------------------
 
 
-@LIBRARY.scalar("pg_get_expr", momentary=True)
-def expression(moment: Moment, text: str, relation: int) -> str:
-    return written.expression(seen_at(moment), text)
-
-
-@LIBRARY.scalar("pg_get_expr_ext", momentary=True)
-def pretty_expression(moment: Moment, text: str, relation: int, is_pretty: int) -> str:
-    return written.expression(seen_at(moment), text, is_pretty=bool(is_pretty))
+@LIBRARY.scalar("pg_get_expr", "pg_get_expr_ext", momentary=True)
+def expression(moment: Moment, text: str, relation: int, is_pretty: int = 0) -> str:
+    seen = seen_at(moment)
+    table = seen.catalog.find(relation)
+    if isinstance(table, Table) and any(check.expression == text for check in table.checks):
+        return written.condition(seen, table, text, is_pretty=bool(is_pretty))
+    return written.expression(seen, text, is_pretty=bool(is_pretty))
 
 
 @LIBRARY.scalar("pg_get_indexdef", momentary=True)
@@ -141,18 +139,23 @@ def constraint_for_people(moment: Moment, number: int, is_pretty: int) -> str | 
     return written.constraint(seen_at(moment), number, is_pretty=bool(is_pretty))
 
 
-@LIBRARY.scalar("pg_get_viewdef", "pg_get_viewdef_ext", "pg_get_viewdef_wrap", momentary=True)
-def view(moment: Moment, number: int, *_: int) -> str | None:
+@LIBRARY.scalar("pg_get_viewdef", "pg_get_viewdef_ext", momentary=True)
+def view(moment: Moment, number: int, is_pretty: int = 0) -> str | None:
     seen = seen_at(moment)
     found = seen.catalog.find(number)
-    if not isinstance(found, View):
-        return None
-    return written.expression(seen, written.query(with_later_columns_aside(seen.catalog, found)))
+    return written.query(seen, found, is_pretty=bool(is_pretty)) if isinstance(found, View) else None
+
+
+@LIBRARY.scalar("pg_get_viewdef_wrap", momentary=True)
+def wrapped_view(moment: Moment, number: int, width: int) -> str | None:
+    if width:
+        raise unsupported("pg_get_viewdef with a width of lines")
+    return view(moment, number, is_pretty=1)
 
 
 @LIBRARY.scalar("pg_get_viewdef_name", "pg_get_viewdef_name_ext", momentary=True)
-def view_named(moment: Moment, name: str, *_: int) -> str | None:
-    return view(moment, wanted.relation(seen_at(moment), name))
+def view_named(moment: Moment, name: str, is_pretty: int = 0) -> str | None:
+    return view(moment, wanted.relation(seen_at(moment), name), is_pretty)
 
 
 @LIBRARY.scalar("pg_get_serial_sequence", momentary=True)
@@ -185,6 +188,13 @@ def function_result(number: int) -> str | None:
 def function_arguments(number: int) -> str | None:
     found = next(system_records("pg_proc", number), None)
     return None if found is None else written.arguments(found)
+
+
+@LIBRARY.scalar("pg_get_function_sqlbody")
+def function_body(number: int) -> str | None:
+    """Of those that PostgreSQL has written in SQL; `pg_proc` has it in one line."""
+    found = next(system_records("pg_proc", number), None)
+    return str(found["prosqlbody"]).replace(r"\n", "\n") if found and found["prosqlbody"] else None
 
 
 # --- descriptions ---------------------------------------------------------------------------------------------
@@ -225,7 +235,6 @@ LIBRARY.inline(
     "pg_get_partition_constraintdef",
     "pg_get_statisticsobjdef",
     "pg_get_statisticsobjdef_columns",
-    "pg_get_function_sqlbody",
     "pg_partition_root",
     "pg_statistics_obj_is_visible",
 )

@@ -101,7 +101,7 @@ def views(seen: Seen) -> Iterator[Record]:
             query = parse(relation.query)
             can_change = YES if isinstance(query, Query) and is_simple(query) else NO
             yield place(seen, schema, relation.name) | {
-                "view_definition": written.query(relation),
+                "view_definition": written.query(seen, relation),
                 "check_option": "NONE",
                 "is_updatable": can_change,
                 "is_insertable_into": can_change,

@@ -60,7 +60,7 @@ def views(seen: Seen) -> Iterator[Record]:
     for schema, view in _all(seen):
         if isinstance(view, View):
             found: Record = {"schemaname": schema, "viewname": view.name, "viewowner": _name(seen, view.owner)}
-            yield found | {"definition": written.query(view)}
+            yield found | {"definition": written.query(seen, view)}
     owner = _name(seen, seen.database.owner)
     for system in system_relations():
         if system.kind == "v":

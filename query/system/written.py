@@ -8,19 +8,26 @@ Source: PostgreSQL 15, `ruleutils.c`.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import replace
 
+from query.bind.context import Context
 from query.bind.result_names import name_of
-from query.catalog import constraints_of
+from query.bind.scope import Scope
+from query.catalog import PG_TEMP, constraints_of
 from query.defining.expressions import with_names
-from query.defining.queries import query_of
+from query.defining.queries import query_of, with_later_columns_aside
 from query.definitions import Check, Column, ForeignKey, Index, IndexPart, Key, Table, View
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.statement import parse_expression
 from query.parse.written import quoted
 from query.parse.written_queries import written
+from query.resolution.system_tables import system_table_named
 from query.resolution.types import format_type
+from query.spelling.meanings import Meanings
+from query.spelling.queries import Speller
+from query.spelling.terms import in_lines
 from query.system.library import Record, Seen
 from query.system.names import qualified, relation_name, shown_relation
 from query.values.array_form import unpack
@@ -41,6 +48,28 @@ def expression(seen: Seen, text: str, *, is_pretty: bool = False) -> str:
     if not is_pretty:
         return shown
     return _CAST.sub(lambda found: found[1] or f"{found[2]}::", without_brackets(shown))
+
+
+def condition(seen: Seen, table: Table, text: str, *, is_pretty: bool = False) -> str:
+    """That of a check, as PostgreSQL spells it."""
+    found, speller = parse_expression(text), _speller(seen, is_pretty=is_pretty)
+    try:
+        speller.meanings.bind(found, Scope(speller.meanings.table_scan(table, None, "", 0)[1]))
+        return in_lines(speller.condition(found))
+    except (SqlError, RecursionError):  # a backup needs it all the same
+        return expression(seen, text, is_pretty=is_pretty)
+
+
+def _speller(seen: Seen, *, is_pretty: bool) -> Speller:
+    path = (PG_TEMP, *seen.moment.search_path)
+    context = Context(seen.catalog, seen.database.oid, seen.role, path, seen.moment.settings, may_fail=True)
+
+    def shown(name: Sequence[str]) -> str:
+        found = system_table_named(name, path) or context.find_relation(name)
+        assert found is not None, "the binder has found it"
+        return shown_relation(seen, found.oid)
+
+    return Speller(Meanings(context), shown, is_pretty=is_pretty)
 
 
 def without_brackets(text: str) -> str:
@@ -123,8 +152,7 @@ def constraint(seen: Seen, number: int, *, is_pretty: bool = False) -> str | Non
     validity = " NOT VALID" * (number in table.not_valid)
     match found:
         case Check():
-            text = expression(seen, found.expression, is_pretty=is_pretty)
-            return f"CHECK ({text if is_pretty else _in_brackets(text)}){validity}"
+            return f"CHECK ({condition(seen, table, found.expression, is_pretty=is_pretty)}){validity}"
         case Key():
             kind = "PRIMARY KEY" if found.primary else "UNIQUE"
             return f"{kind} ({_columns(table, found.columns)}){_when(found)}"
@@ -158,8 +186,21 @@ def default(seen: Seen, column: Column) -> str | None:
 # --- views and functions --------------------------------------------------------------------------------------
 
 
-def query(view: View) -> str:
+def query(seen: Seen, view: View, *, is_pretty: bool = False) -> str:
     """What a view stands for, as a statement whose columns have the view's names."""
+    found, speller = query_of(view), _speller(seen, is_pretty=is_pretty)
+    speller.meanings.context.seen = dict(zip(view.needs, view.seen, strict=True))
+    try:
+        speller.meanings.query(found, None)
+        text = in_lines(speller.query(found, is_named=True, names=[column.name for column in view.columns]))
+        speller.meanings.context.seen = {}
+        speller.meanings.query(query_of(replace(view, query=text)), None)  # or it could not be restored here
+        return f"{text};"
+    except (SqlError, RecursionError):  # a backup needs it all the same
+        return expression(seen, _as_kept(with_later_columns_aside(seen.catalog, view)))
+
+
+def _as_kept(view: View) -> str:
     found = query_of(view)
     named = _with_names(found, tuple(column.name for column in view.columns))
     return f" {(view.query if named is found else written(named)).strip()};"

@@ -23,7 +23,7 @@ import trio
 
 from query.functions.all import find
 from tests.conformance.function_calls import ANY, ANY_ARRAY, ANY_ELEMENT, REFUSED, TYPE_NAMES, Function, calls, quoted
-from tests.conformance.listed_forms import FORMS, OBJECTS, POOLS, WRITTEN_OTHERWISE
+from tests.conformance.listed_forms import FORMS, OBJECTS, POOLS
 from tests.conformance.mirrored import PLAIN_SETTINGS, Answer, Asked, answer_of
 from tests.conformance.served_sessions import DATABASE, USER, serving_sessions
 from tests.postgres import asked_database
@@ -164,9 +164,7 @@ def main() -> int:
     print("refused by name:", ", ".join(f"{name} {count}" for name, count in refused.most_common()) or "none")
     counts = f"{refused.total()} refused by name, {sum(map(len, wrong.values()))} answered otherwise"
     print(f"{len(found)} functions and operators in {told.each} statements each: {counts}")
-    return int(
-        bool(wrong.keys() - WRITTEN_OTHERWISE.keys()) or refused.total() > REFUSED_SHARE_MAX * told.each * len(found)
-    )
+    return int(bool(wrong) or refused.total() > REFUSED_SHARE_MAX * told.each * len(found))
 
 
 if __name__ == "__main__":

@@ -106,10 +106,3 @@ version|pg_backend_pid|pg_jit_available  pg_typeof($()), $() is null
 """
 """Names, and what stands behind SELECT: $ is the function, @ its first word, <…> may be left out. Of what differs from
 server to server, or each time, no more is compared than its type, its errors, and whether it is NULL."""
-
-WRITTEN_OTHERWISE = {
-    "pg_get_constraintdef": "the cast of a number that was written without one is left out",
-    "pg_get_viewdef": "tables have their schema in front, also where the search path would find them",
-    "pg_get_function_sqlbody": "NULL: no function is written in SQL here",
-}
-"""Known to give other texts than PostgreSQL, as docs/sql.md says. They are counted, and do not fail a run."""

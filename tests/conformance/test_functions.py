@@ -8,7 +8,6 @@ import psycopg
 
 from tests.conformance import aggregate_calls, function_calls, listed
 from tests.conformance.function_calls import REFUSED, Difference
-from tests.conformance.listed_forms import WRITTEN_OTHERWISE
 from tests.postgres import Postgres
 
 SEED = 11
@@ -45,5 +44,5 @@ def test_every_aggregate_answers_as_postgresql_does(postgres: Postgres) -> None:
 
 def test_all_that_the_manual_lists_is_called_by_clients_as_in_postgresql(postgres: Postgres) -> None:
     found = listed.compare(postgres.conninfo(), CALLS_OF_EACH, random.Random(SEED))
-    assert not {name: asked[0] for name, asked in listed.wrong_ones(found).items() if name not in WRITTEN_OTHERWISE}
+    assert not {name: asked[0] for name, asked in listed.wrong_ones(found).items()}
     assert not [name for name, asked in found.items() if all(one.cause for one in asked)], "always refused"

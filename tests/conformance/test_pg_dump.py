@@ -62,14 +62,14 @@ def run(program: str, *arguments: str, given: bytes = b"") -> bytes:
 
 
 def dump_of(database: str) -> list[str]:
-    """Its entries; but views may be spelled otherwise, and a node takes several values of a sequence at a time."""
+    """Its entries; but a node takes several values of a sequence at a time."""
     text = re.sub(r"\\(un)?restrict .*\n", "", run("pg_dump", database).decode())
     entries = text.split("\n\n--\n-- ")
-    return [each.partition("\n")[0] if re.search("Type: (VIEW|SEQUENCE SET);", each) else each for each in entries]
+    return [each.partition("\n")[0] if "Type: SEQUENCE SET;" in each else each for each in entries]
 
 
 def contents(database: str) -> dict[str, object]:
-    """What `dump_of` leaves out: the rows of views, and where sequences stand."""
+    """The rows of views, and where sequences stand."""
     found: dict[str, object] = {}
     with psycopg.connect(database) as connection:
         for name, kind in connection.execute(READABLE).fetchall():
@@ -91,12 +91,13 @@ def theirs(postgres: Postgres) -> Iterator[Server]:
 def there_and_back(theirs: Server, conninfo: str) -> None:
     ours, original = Server(conninfo), theirs.new(DEFINITIONS)
     back = theirs.copy_of(ours.copy_of(original, "custom"), "plain")
-    assert dump_of(back) == dump_of(theirs.copy_of(original, "plain"))  # PostgreSQL, too, spells a copy otherwise
+    copied = dump_of(theirs.copy_of(original, "plain"))  # PostgreSQL, too, spells a copy otherwise
+    assert dump_of(back) == copied
     assert contents(back) == contents(original)
 
     own = ours.new(DEFINITIONS)
     moved = theirs.copy_of(ours.copy_of(own, "plain"), "custom")
-    assert dump_of(moved) == dump_of(original)
+    assert dump_of(moved) == copied
     assert contents(moved) == contents(own)
 
 

@@ -41,7 +41,7 @@ KEPT = {
 
 EXPRESSIONS = {
     "proargdefaults": "pg_get_expr(proargdefaults, 0)",
-    "prosqlbody": r"regexp_replace(pg_get_function_sqlbody(oid), '\s+', ' ', 'g')",
+    "prosqlbody": r"replace(pg_get_function_sqlbody(oid), chr(10), '\n')",
     "prosrc": r"regexp_replace(prosrc, '\s+', ' ', 'g')",
 }
 """A row is a line: SQL says the same on one."""

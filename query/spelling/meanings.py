@@ -1,0 +1,43 @@
+"""A binder that remembers what each part of a tree has meant."""
+
+from __future__ import annotations
+
+from query.bind.context import Context
+from query.bind.queries import Binder
+from query.bind.scope import Namespace, Scope
+from query.bound import Bound, BoundQuery, BoundSource, BoundValues, Output
+from query.definitions import View
+from query.errors import unsupported
+from query.parse import tree
+
+
+class Meanings(Binder):
+    """Parts are known by identity, so whoever asks holds on to the tree."""
+
+    def __init__(self, context: Context) -> None:
+        super().__init__(context)
+        self.values: dict[int, Bound] = {}
+        self.outputs: dict[int, tuple[Output, ...]] = {}
+        self.relations: dict[int, tuple[BoundSource, Namespace]] = {}
+
+    def value(self, found: tree.Expression) -> Bound:
+        if id(found) not in self.values:
+            raise unsupported("the spelling of a window that is not used")
+        return self.values[id(found)]
+
+    def bind(self, found: tree.Expression, scope: Scope) -> Bound:
+        value = self.values[id(found)] = super().bind(found, scope)
+        return value
+
+    def query(self, query: tree.Query, scope: Scope | None) -> BoundQuery:
+        found = super().query(query, scope)
+        self.outputs[id(query)] = found.outputs
+        return found
+
+    def _source(self, written: tree.Source, scope: Scope) -> tuple[BoundSource, Namespace]:
+        found = self.relations[id(written)] = super()._source(written, scope)
+        return found
+
+    def view_query(self, view: View) -> BoundQuery:
+        """Of another view only the columns matter."""
+        return BoundQuery(BoundValues(()), tuple(Output(each.name, each.type, each.typmod) for each in view.columns))

@@ -34,4 +34,4 @@ async def test_rows_are_looked_up(tmp_path: Path) -> None:
     for text in TABLES:
         await say(session, text)
     plans = {text: str(await say(session, f"explain {text}")) for text in QUERIES}
-    assert not {text: plan for text, plan in plans.items() if "Index" not in plan}
+    assert not {text: plan for text, plan in plans.items() if "SEARCH" not in plan}

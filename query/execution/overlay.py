@@ -14,7 +14,7 @@ else in a short transaction, so they stay for the next ones, empty, unless state
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 
 import apsw
@@ -327,12 +327,17 @@ class Overlay:
         ]
         for oid, shown in self._shown.items():
             if oid not in self._unused and oid not in self._unseen:
-                rows, emptied = self._rows_of(shown.table), shown.emptied > 0
+                rows, emptied = self.rows_of(shown.table), shown.emptied > 0
                 entry, touched = catalog.entry_of(oid), self._touched.get(oid)
                 found.append(for_the_store(shown.table, entry, rows, self._live, touched, emptied=emptied))
         return [each for each in found if each is not None]
 
-    def _rows_of(self, table: Table) -> list[ChangedRow]:
+    def rows_of(self, table: Table) -> Iterable[ChangedRow]:
+        """The changed rows of one of the `tables`, as they are now."""
+        if table.oid in self._unseen:
+            if table.oid not in self._shown or table.oid in self._unused:
+                return self._unseen[table.oid].rows()
+            self._lay(table.oid)
         values = "".join(f", c{column.number}" for column in table.columns if not column.dropped)
         statement = f"SELECT _id, _stamp, _gone{values} FROM main.x{table.oid} WHERE _over IS NULL ORDER BY _n"
         found = []

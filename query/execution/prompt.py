@@ -26,6 +26,7 @@ from query.execution.locked_rows import RowTaken
 from query.execution.locks import KEY_SHARE, UPDATE, Keys, RowsTaken
 from query.execution.moving import MovedRow, Terms
 from query.execution.own_rows import Changed as Own
+from query.execution.parents import Parents
 from query.execution.pieces import in_one
 from query.execution.proposing import COMMIT_S
 from query.execution.sequences import NoValueLeft
@@ -142,10 +143,8 @@ class PromptTransaction(Transaction):
         overlay = self.tools.overlay
         if self._objects or self.has_snapshot or not overlay.has_few_rows:
             return None
-        if self.timing.referred:
-            locks = self.tools.locks
-            if locks.keeper is not None or locks.take(self.holder, self.timing.parents(), KEY_SHARE) is not None:
-                return None
+        if self.timing.referring and not self._takes_parents():
+            return None
         changes = overlay.changes(self.catalog)
         if changes and self.locked:
             if self.locked.shared:
@@ -161,6 +160,14 @@ class PromptTransaction(Transaction):
         deadline = trio.current_time() + COMMIT_S
         is_proposed = self.tools.access.propose_soon(entry, deadline=deadline, tell=tell, is_blind=not is_newest)
         return True if is_proposed else None
+
+    def _takes_parents(self) -> bool:
+        """Whether `take_referred` is done in a moment. Who changes one of them meanwhile still has its lock."""
+        locks = self.tools.locks
+        if locks.keeper is None:
+            with suppress(SqlError, apsw.Error):  # whatever it is, `commit` meets it again
+                return locks.take(self.holder, self.tools.runner.run_now(Parents(self).find), KEY_SHARE) is None
+        return False
 
     def waits_for(self, taken: RowsTaken, go_on: Callable[[], None]) -> bool:
         """See `wait_for`: whether somebody else has these rows; then `go_on` is called when he has ended. False: nobody

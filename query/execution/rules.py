@@ -167,7 +167,7 @@ class Rules:
             if len(rows) >= WORTH_AN_INDEX:
                 self._overlay.index(table, oid, numbers)
             columns = [table.columns[number - 1] for number in numbers]
-            match = f"{_match(columns)} AND ({where})" if where else _match(columns)
+            match = f"{matching(columns)} AND ({where})" if where else matching(columns)
             text = f"SELECT _id FROM t{table.oid} WHERE {match} AND _id <> ?{len(columns) + 1}"  # numbers
             for row in rows:
                 if row.values is None:
@@ -229,7 +229,7 @@ class Rules:
 
     def referring(self, referred: Referred, key: Row) -> list[tuple[int, int]]:
         """The rows that refer to this key: their numbers and stamps."""
-        match = _match(named(referred.table, referred.key.columns), "IS")
+        match = matching(named(referred.table, referred.key.columns), "IS")
         text = f"SELECT _id, _stamp FROM t{referred.table.oid} WHERE {match}"  # numbers
         return list(self._connection.execute(text, key))
 
@@ -237,7 +237,7 @@ class Rules:
         """Raise 40001 if a row refers to this key that did not in the snapshot: an action would pass it over."""
         if self._newest is None:
             return
-        oid, match = referred.table.oid, _match(named(referred.table, referred.key.columns))
+        oid, match = referred.table.oid, matching(named(referred.table, referred.key.columns))
         since = f"{match} AND _stamp > ?{len(key) + 1}"
         if self._newest.row_with(oid, since, (*key, self._connection.changed_by(oid))) is not None:
             raise SqlError("40001", "could not serialize access due to concurrent update")
@@ -260,16 +260,11 @@ class Rules:
             keys = dict.fromkeys(_keys_of(table, key, moved(table, key.columns, rows, old) if old else rows))
             if self._timing.is_deferred(key):
                 self._put_off(table, key, keys)
-                self._lock_later(key, keys)
+                if any(None not in values for values in keys) and self._catalog.schema_of(table).name != PG_TEMP:
+                    self._timing.referring.setdefault(key.oid, self._overlay.version)
                 continue
             for values in keys:
                 self._check_target(table, key, values)
-
-    def _lock_later(self, key: ForeignKey, keys: Iterable[Row]) -> None:
-        target = self._catalog.table(key.target)
-        for values in keys:
-            if None not in values and (row := self._row_with(target, key.target_columns, values)) > 0:
-                self._timing.referred.setdefault(target.oid, {}).setdefault(row, self._overlay.version)
 
     def _check_target(self, table: Table, key: ForeignKey, values: Row) -> None:
         if None not in values:
@@ -289,16 +284,13 @@ class Rules:
         if self._timing.ahead is not None and key.target == table.oid:
             self._timing.ahead.append((key, values))
             return
-        what = f'insert or update on table "{table.name}" violates foreign key constraint "{key.name}"'
-        columns = [table.columns[number - 1] for number in key.columns]
-        detail = f'Key {shown_key(columns, values)} is not present in table "{target.name}".'
-        raise SqlError("23503", what, detail=detail, fields={"n": key.name, "t": table.name})
+        raise not_present(table, key, target, values)
 
     def _refuse_gone(self, target: Table, key: ForeignKey, values: Row) -> None:
         """Raise 40001 if the snapshot has a row with this key, and by now there is none."""
         if self._newest is None:
             return
-        match = _match(named(target, key.target_columns))
+        match = matching(named(target, key.target_columns))
         if self._newest.row_with(target.oid, match, values) is None:
             before = f"SELECT 1 FROM store.t{target.oid} WHERE {match}"  # numbers
             with suppress(apsw.SQLError):  # the table, or the column, is the transaction's own
@@ -308,7 +300,7 @@ class Rules:
     def _row_with(self, table: Table, numbers: Sequence[int], values: Row) -> int:
         """The number of one that has these values in these columns; 0: there is none."""
         columns = [table.columns[number - 1] for number in numbers]
-        text = f"SELECT _id FROM t{table.oid} WHERE {_match(columns)}"  # numbers
+        text = f"SELECT _id FROM t{table.oid} WHERE {matching(columns)}"  # numbers
         found = self._connection.execute(text, values).fetchone()
         return 0 if found is None else int(found[0])
 
@@ -345,7 +337,7 @@ class Rules:
 
     def _check_once(self, table: Table, key: Key, values: Row) -> None:
         columns = named(table, key.columns)
-        text = f"SELECT 1 FROM t{table.oid} WHERE {_match(columns)} LIMIT 1 OFFSET 1"  # numbers
+        text = f"SELECT 1 FROM t{table.oid} WHERE {matching(columns)} LIMIT 1 OFFSET 1"  # numbers
         if self._connection.execute(text, values).fetchone():
             raise self._duplicate(table, key.name, columns, values)
 
@@ -380,11 +372,18 @@ def moved(
     return [row for row in rows if not stays(before.get(row.number), row.values)]
 
 
-def _match(columns: Sequence[Column], equals: str = "=") -> str:
+def matching(columns: Sequence[Column], equals: str = "=") -> str:
     """These columns, each equal to the parameter of its place."""
     there = (compared(column, f"c{column.number}") for column in columns)
     wanted = (compared(column, f"?{place}") for place, column in enumerate(columns, 1))
     return " AND ".join(f"{one} {equals} {other}" for one, other in zip(there, wanted, strict=True))
+
+
+def not_present(table: Table, key: ForeignKey, target: Table, values: Row) -> SqlError:
+    """A row refers to nothing by these values."""
+    what = f'insert or update on table "{table.name}" violates foreign key constraint "{key.name}"'
+    detail = f'Key {shown_key(named(table, key.columns), values)} is not present in table "{target.name}".'
+    return SqlError("23503", what, detail=detail, fields={"n": key.name, "t": table.name})
 
 
 def _still_referred(table: Table, referred: Referred, key: Row) -> SqlError:

@@ -6,10 +6,12 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from query.access import see_newest
 from query.errors import SqlError
 from query.execution.holders import Holder, Permit
 from query.execution.locked_rows import NOWAIT
 from query.execution.locks import FEW_ROWS, KEY_SHARE, NO_LOCK, REMOVAL, Keys, Rows
+from query.execution.parents import Parents
 from query.execution.races import Races
 from query.execution.rules import scope_of
 from query.execution.settling import Changed
@@ -28,7 +30,7 @@ async def take_changed(
     locks, holder = transaction.tools.locks, transaction.holder
     if locks.keeper is not None or transaction.locked.wanted:
         if is_last and _is_permitted(transaction, found):
-            transaction.timing.referred.clear()  # under a permit nothing may wait
+            transaction.timing.referring.clear()  # under a permit nothing may wait
             return None
         if keys or races.asked_for:
             _give_back_unwanted(transaction, found, keys, races)
@@ -109,11 +111,39 @@ async def take_rows(transaction: Transaction, rows: Rows, strength: int) -> bool
 
 async def take_referred(transaction: Transaction) -> None:
     """Lock the rows that deferred references go to. Not before the end: two that have each inserted a child can still
-    lock its parent, one after the other."""
-    timing = transaction.timing
-    while timing.referred:
-        if await transaction.take_rows(timing.parents(), KEY_SHARE):
-            timing.referred = {}
+    lock its parent, one after the other. Raises as `Parents.find`."""
+    if not transaction.timing.referring:
+        return
+    parents = Parents(transaction)
+    locked: Rows = {}
+    while True:
+        entries = parents.last_entries()
+        rows = await _find_parents(transaction, parents)
+        if not rows or rows == locked:
+            return
+        while not await transaction.take_rows(rows, KEY_SHARE):
+            pass
+        if parents.last_entries() == entries:  # else other rows may have got the keys before these were locked
+            return
+        locked = rows
+
+
+async def _find_parents(transaction: Transaction, parents: Parents) -> Rows:
+    """Other nodes are asked only if one is missing: it may have come since the last statement."""
+    tools = transaction.tools
+    find = partial(tools.runner.run_between, parents.find, is_long=not tools.overlay.has_few_rows)
+    try:
+        return await find()
+    except SqlError as error:
+        if error.sqlstate != "23503" or transaction.has_snapshot:
+            raise
+    await see_newest(tools.access)
+    try:
+        return await find()
+    except SqlError as error:
+        if error.sqlstate == "23503":
+            parents.refuse_redefined()
+        raise
 
 
 async def wait_for(transaction: Transaction, other: Holder) -> None:

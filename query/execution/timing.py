@@ -8,7 +8,6 @@ import msgpack
 
 from query.definitions import ForeignKey, Key
 from query.errors import SqlError
-from query.execution.locks import Rows
 from query.types import Value
 
 Reference = tuple[ForeignKey, tuple[Value, ...]]
@@ -28,8 +27,8 @@ class Timing:
         self.put_off: dict[tuple[int, bool], dict[tuple[Value, ...], int]] = {}
         """Keys that the store does not look at in the end: by constraint, and whether they went rather than came.
         Each has the version of the overlay at which it was noted first; later ones lie behind."""
-        self.referred: dict[int, dict[int, int]] = {}
-        """Rows that deferred references go to, by their table, with such a version: the commit locks them."""
+        self.referring: dict[int, int] = {}
+        """Foreign keys with new references that were deferred, with such a version: see `execution.parents`."""
         self.found_free: set[str] = set()
         """Names of the unique keys that a statement with ON CONFLICT has looked at."""
         self.read: set[int] = set()
@@ -49,22 +48,17 @@ class Timing:
         for keys in self.put_off.values():
             while keys and next(reversed(keys.values())) > version:
                 keys.popitem()
-        for rows in self.referred.values():
-            while rows and next(reversed(rows.values())) > version:
-                rows.popitem()
-
-    def parents(self) -> Rows:
-        """The rows that are `referred` to."""
-        return {table: rows.keys() for table, rows in self.referred.items() if rows}
+        while self.referring and next(reversed(self.referring.values())) > version:
+            self.referring.popitem()
 
     def packed(self) -> bytes:
         """What was put off, for another process that goes on with the transaction."""
-        packed: bytes = msgpack.packb((self.put_off, self.referred))
+        packed: bytes = msgpack.packb((self.put_off, self.referring))
         return packed
 
     def take_over(self, packed: bytes) -> None:
         """Go by what was `packed` there."""
-        self.put_off, self.referred = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
+        self.put_off, self.referring = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
 
     def as_race(self, refusal: SqlError) -> SqlError:
         """What to tell of a refused commit: if another node has taken such a key since, another try would see it."""

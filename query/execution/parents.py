@@ -1,0 +1,100 @@
+"""The rows that a transaction's deferred references go to, looked up by value when it commits.
+
+Which row had a key when the reference was written says nothing: others may insert it, or delete it and insert it anew.
+Until the commit only the foreign keys are noted (`Timing.referring`); the values are those of the changed rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import apsw
+
+from query.definitions import ForeignKey, Table
+from query.errors import SqlError
+from query.execution.rules import Row, matching, not_present, places_of
+from query.store.columns import named
+
+if TYPE_CHECKING:
+    from query.execution.transaction import Transaction
+
+
+class Parents:
+    """Those of one transaction, which changes nothing any more."""
+
+    def __init__(self, transaction: Transaction) -> None:
+        self._transaction, self._tools = transaction, transaction.tools
+        self._keys = [
+            (table, key)
+            for table in self._tools.overlay.tables
+            for key in table.foreign_keys
+            if key.oid in transaction.timing.referring and transaction.catalog.find(table.oid) is not None
+        ]
+
+    def last_entries(self) -> object:
+        """Something else whenever a change of their tables was applied here."""
+        text = "SELECT entry FROM changed WHERE oid = ?"
+        return [self._tools.short_reads.numbers(text, (key.target,)) for _, key in self._keys]
+
+    def refuse_redefined(self) -> None:
+        """Raise 40001 if somebody has altered one of the tables: what `find` has missed may be there all the same."""
+        stored, newest = self._transaction.stored, self._tools.short_reads.newest_catalog()
+        tables = (oid for table, key in self._keys for oid in (table.oid, key.target))
+        if any(newest.entry_of(oid) != stored.entry_of(oid) for oid in tables):
+            raise _changed_meanwhile()
+
+    def find(self) -> dict[int, set[int]]:
+        """The numbers of those that others have too, by their table.
+
+        Raises:
+            SqlError: 23503, one is not there; 40001, it is only in the snapshot, or its table is gone.
+        """
+        found: dict[int, set[int]] = {}
+        try:
+            for table, key in self._keys:
+                if rows := set(self._of(table, key)):
+                    found.setdefault(key.target, set()).update(rows)
+        except apsw.SQLError as error:
+            raise _changed_meanwhile() from error
+        return found
+
+    def _of(self, table: Table, key: ForeignKey) -> Iterator[int]:
+        target, newest = self._transaction.catalog.table(key.target), self._tools.short_reads
+        match = matching(named(target, key.target_columns))
+        text = f"SELECT _id FROM t{target.oid} WHERE {match} LIMIT 1"  # numbers
+        for values in dict.fromkeys(self._new_values(table, key)):
+            row = self._tools.connection.execute(text, values).get
+            if row is None:
+                # Not left to the store: by then it might have come, and be locked by somebody who sees no child.
+                raise not_present(table, key, target, values)
+            if row > 0:
+                now = newest.row_with(target.oid, match, values) if self._transaction.has_snapshot else row
+                if now != row and self._is_stored(target, row, match, values):
+                    raise _changed_meanwhile()
+                yield row
+
+    def _new_values(self, table: Table, key: ForeignKey) -> Iterator[Row]:
+        """By which changed rows refer to something, and did not before."""
+        places, match = places_of(table), matching(named(table, key.columns))
+        noted = self._transaction.timing.put_off.get((key.oid, False), ()) if key.oid in table.not_valid else None
+        for row in self._tools.overlay.rows_of(table):
+            if row.values is None:
+                continue
+            values = tuple([row.values[places[number]] for number in key.columns])
+            if None in values or (noted is not None and values not in noted):  # the row may be older than the key
+                continue
+            if row.number < 0 or not self._is_stored(table, row.number, match, values):
+                yield values
+
+    def _is_stored(self, table: Table, row: int, match: str, values: Row) -> bool:
+        """Whether the row has these values below the transaction's changes."""
+        text = f"SELECT 1 FROM store.t{table.oid} WHERE {match} AND _id = ?{len(values) + 1}"  # numbers
+        with suppress(apsw.SQLError):  # the column is the transaction's own
+            return bool(self._tools.connection.sqlite.execute(text, (*values, row)).get)
+        return False
+
+
+def _changed_meanwhile() -> SqlError:
+    return SqlError("40001", "could not serialize access due to concurrent update")

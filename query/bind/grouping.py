@@ -14,12 +14,14 @@ from functools import partial
 from itertools import chain, combinations
 from typing import Any
 
-from query.bind.expressions import Expressions
+from query.bind.expressions import ITEMS, Expressions
 from query.bind.scope import Clause, Scope
 from query.bound import (
     Aggregated,
+    Apply,
     ArrayOfRows,
     Bound,
+    BoundCommon,
     BoundQuery,
     ColumnOf,
     ComparedWith,
@@ -30,10 +32,11 @@ from query.bound import (
     Output,
     Relabel,
 )
-from query.bound_parts import all_parts, parts_of, rewritten
+from query.bound_parts import all_parts, parts_of, rewritten, within
 from query.definitions import Table
 from query.errors import SqlError
 from query.parse import tree
+from query.volatile import VOLATILE
 
 Places = tuple[int, ...]
 """A grouping: places in the list of all that is grouped by."""
@@ -48,6 +51,16 @@ CUBE_MAX = 12
 class Grouping(Expressions):
     """Binds GROUP BY."""
 
+    def _tested(self, found: tree.Expression, scope: Scope) -> Bound:
+        """A query that is written again is the same expression, though its relations have got other numbers."""
+        before = self.context.sources
+        value = super()._tested(found, scope)
+        if scope.queries is None or self.context.sources == before:
+            return value
+        if any(call.function in VOLATILE for call in within(value, Apply)):
+            return value
+        return scope.queries.setdefault(_shape(value, before), value)
+
     def group(
         self, written: tree.Select, targets: list[Bound], outputs: Sequence[Output], scope: Scope
     ) -> tuple[list[Bound], tuple[tuple[int, ...], ...] | None]:
@@ -61,7 +74,7 @@ class Grouping(Expressions):
             number = self._result_named(each, outputs, scope)
             expression = self._groupable(targets[number - 1], each.at) if number else self.known(self.bind(each, scope))
             if isinstance(expression, Constant) and has_sets:
-                expression = _apart(expression, targets)
+                expression = _apart(expression if number else _listed(expression, each, written, targets), targets)
             elif has_sets and number:
                 expression = _apart_from_earlier(number, targets, numbered)
             if expression not in found:
@@ -195,6 +208,29 @@ def _sets(item: tree.Expression | tree.GroupingSets, place: Callable[[tree.Expre
         raise SqlError("54011", f"CUBE is limited to {CUBE_MAX} elements", position=item.at + 1)
     counts = range(len(columns), -1, -1)
     return [_joined(*some) for count in counts for some in combinations(columns, count)]
+
+
+def _shape(part: Any, before: int) -> object:
+    """Equal for parts that differ only in their place in the text, and in where their relations' numbers begin."""
+    if isinstance(part, tuple):
+        return tuple(_shape(each, before) for each in part)
+    if not is_dataclass(part):
+        return repr(part)  # 0 is not -0
+    known = {each.name: getattr(part, each.name) for each in fields(part) if each.compare and each.name != "at"}
+    for name in ("number",) if isinstance(part, BoundCommon) else ("source", "common"):
+        if isinstance(number := known.get(name), int) and before < number != ITEMS:
+            known[name] = ("own", number - before)
+    return type(part), _shape(tuple(known.values()), before)
+
+
+def _listed(constant: Constant, key: tree.Expression, written: tree.Select, targets: list[Bound]) -> Constant:
+    """The first column of the result that is written as this key is; else the key's own value."""
+    shapes = [_shape(target.expression, 0) for target in written.targets]
+    if (shape := _shape(key, 0)) not in shapes:
+        return constant
+    first = shapes.index(shape)
+    candidates = targets[first : first + len(targets) - len(shapes) + 1]  # a star stands for several
+    return next((each for each in candidates if isinstance(each, Constant) and each == constant), constant)
 
 
 def _apart(constant: Constant, targets: list[Bound]) -> Bound:

@@ -247,6 +247,7 @@ class Binder(Sources, Grouping):
             except SqlError as error:  # PostgreSQL tells first what is wrong with the list
                 wrong = error
         scope.clause = clause = Clause("SELECT", aggregates=True, windows=True)
+        scope.queries = {} if written.group_by or written.distinct is not None else None
         scope.rows = rows = ListedRows(self.context.new_source())
         targets, outputs = self._targets(written.targets, scope, resolves=resolves or written.distinct is not None)
         if wrong is not None:

@@ -117,6 +117,8 @@ class Scope:
     windows: dict[str, tree.Window] = field(default_factory=dict)
     rows: ListedRows | None = None
     """Functions of SELECT's list that give rows, as they are found; None: none can stand here."""
+    queries: dict[object, Bound] | None = None
+    """Expressions with a query, by their shapes; None: it does not matter here which of them are equal."""
     ambiguous: str | None = None
     """A name that two of its relations have, which is wrong only for who uses it."""
 

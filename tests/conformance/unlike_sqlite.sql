@@ -6,6 +6,18 @@ create table u (id serial primary key, k uuid default gen_random_uuid(), e text,
 create table kv(id int primary key,k text,v text); insert into kv values (1,'age','1'),(2,'name','bob'),(3,'age','3')
 
 -- Answered as PostgreSQL does
+select distinct (select max(q) from b where aid=a.g) from a order by (select max(q) from b where aid=a.g)
+select distinct on ((select max(q) from b where aid=a.g)) id from a order by (select max(q) from b where aid=a.g), id
+select (select max(q) from b where aid=a.g) + 1, count(*) from a group by (select max(q) from b where aid=a.g) having (select max(q) from b where aid=a.g) > 1
+select (select max(q) from b where aid=a.g), grouping((select max(q) from b where aid=a.g)), count(*) from a group by rollup ((select max(q) from b where aid=a.g))
+select g not in (select aid from b where q <> all (array[1,2])), count(*) from a group by g not in (select aid from b where q <> all (array[1,2]))
+select distinct array(with w as (select aid from b) select 1 from w where aid=g) from a order by array(with w as (select aid from b) select 1 from w where aid=g)
+select distinct (select max(q) from b where aid=a.g) from a order by (select max(q) from b where aid=a.id)
+select distinct (select nextval('s')), (select nextval('s')) from a order by 1
+select 'a'::text, count(*) from a group by cube('a'::text)
+select 'a', 'a'::text, 'a'::text, count(*) from a group by grouping sets (('a'::text), ('a'::text, g), ())
+select 2, 1+1, count(*) from a group by rollup(1+1)
+select count(case when exists (select where nextval('s') > -a.id) and g + 1 > 0 then 1 end), currval('s') from a
 select b, nextval('s') from a left join b on b.aid=a.id order by a.id,b.id
 select to_jsonb(b), random()<2 from a left join b on b.aid=a.id order by a.id,b.id
 select json_agg(b order by b.id), random()<2 from a left join b on b.aid=a.id group by 2

@@ -58,6 +58,9 @@ class Context:
     stable: dict[int, Constant] = field(default_factory=dict)
     """By identity: constants that PostgreSQL computes no sooner than a row wants them (`folding.STABLE`)."""
 
+    has_steps: bool = False
+    """Whether its WITH changes rows: such a statement is not `simplified`."""
+
     may_fail: bool = False
     failure: SqlError | None = None
     """What such a constant makes of a query in any case: clients can prepare it, and are told when they use it."""

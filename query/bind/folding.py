@@ -51,7 +51,8 @@ def folded(value: Bound, context: Context) -> Bound:
                 first, *others = value.arguments
                 arguments = (folded(padded(first), context), *others)
                 value = Apply(value.type, value.function, arguments, value.typmod)
-            if context.may_fail and not all(isinstance(each, Constant) for each in value.arguments):
+            is_put_off = context.may_fail and not context.has_steps
+            if is_put_off and not all(isinstance(each, Constant) for each in value.arguments):
                 return value  # `simplified` comes to it, and knows by then which of them fail
             return applied(value, context)
     return value

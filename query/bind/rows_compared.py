@@ -26,7 +26,7 @@ def rows_compared(operate: Operate, name: str, left: Sequence[Bound], right: Seq
 
     is_plain = all(isinstance(each, ColumnOf | Constant | Input) for each in (*left[1:], *right[1:]))
     if not all(isinstance(each, ColumnOf | Constant | Input) for each in (*left, *right)):
-        left, right = list(map(_hidden, left)), list(map(_hidden, right))
+        left, right = list(map(_hidden, left, right)), list(map(_hidden, right, left))
 
     def before(rest: Bound, one: Bound, other: Bound) -> Bound:
         same = operate("=", one, other, at)
@@ -40,8 +40,10 @@ def rows_compared(operate: Operate, name: str, left: Sequence[Bound], right: Seq
     return found
 
 
-def _hidden(item: Bound) -> Bound:
+def _hidden(item: Bound, partner: Bound) -> Bound:
     """PostgreSQL computes both of a pair, even if one is known to be NULL."""
     if isinstance(item, ColumnOf | Input | RowOf) or item.type == UNKNOWN:
         return item
+    if isinstance(item, Constant) and item.value is not None and isinstance(partner, ColumnOf):
+        return item  # an index of numerics serves only for what is seen to be a constant
     return Relabel(item.type, item, item.typmod, hides=True)

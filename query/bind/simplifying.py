@@ -12,11 +12,12 @@ from operator import is_
 from typing import Any
 
 from query.bind.context import Context
-from query.bind.folding import failure_of
+from query.bind.folding import applied, failure_of
 from query.bind.reductions import reduced
 from query.bound import (
     Aggregated,
     Among,
+    Apply,
     Bound,
     BoundCommon,
     BoundQuery,
@@ -34,7 +35,7 @@ from query.bound import (
     Logic,
     Windowed,
 )
-from query.bound_parts import common_uses, rewritten, within
+from query.bound_parts import common_uses, relations_of, rewritten, within
 from query.errors import SqlError
 from query.plain_queries import plain_targets
 from query.types import BOOL
@@ -64,7 +65,7 @@ class _Simplifier:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._depth = 0  # of queries within each other
+        self._around: list[BoundQuery] = []  # queries within each other
         self._known: dict[tuple[int, int], Bound] = {}  # by source and column
         self._common: dict[int, BoundQuery] = {}  # those of WITH that are as good as one in FROM
 
@@ -77,22 +78,29 @@ class _Simplifier:
         if kind is ColumnOf:
             return self._known.get((value.source, value.column), value)
         if kind is BoundQuery:
-            self._depth += 1
+            self._around.append(value)
             found = self._query(value)
-            self._depth -= 1
+            self._around.pop()
             return found
         if not _holders(kind):
             return value
         if kind is BoundSelect:
             return self._select(value)
         found = self._parts(value)
-        if kind is Aggregated and self._depth > 1 and found is not value and _sources(found) != _sources(value):
+        if kind is Aggregated and len(self._around) > 1 and found is not value and self._may_move(value, found):
             return found if failure_of(found) else value  # its columns tell which query's aggregate it is
         if found is not value and kind is HasRows and _sources(found) != _sources(value):
             found = replace(found, is_joined=True)
         if found is not value and kind is ComparedWith and _sources(value.condition) - {value.source}:
             found = replace(found, is_joined=not value.all)
         return reduced(found, self._context) if isinstance(found, Bound) else found
+
+    def _may_move(self, aggregate: Bound, simpler: Bound) -> bool:
+        """Whether it might become that of another query."""
+        body = self._around[-1].body
+        relations = relations_of(body.source) if isinstance(body, BoundSelect) else []
+        own = {each.source for each in relations if not isinstance(each, Joined)}
+        return _sources(simpler) != _sources(aggregate) and not _sources(aggregate) <= own
 
     def _parts(self, value: Any, **done: Any) -> Any:
         new, kind = {}, value.__class__
@@ -123,8 +131,11 @@ class _Simplifier:
         def change(part: Any) -> Any:
             if isinstance(part, Aggregated) and part in body.targets and part not in framed:
                 return self.part(part)
+            if isinstance(part, Apply) and part not in body.group and part not in framed and not nested:
+                return applied(replace(part, arguments=rewritten(part.arguments, change)), self._context)
             return keys.get(part) if part in body.group else None
 
+        nested = within((body.targets, body.having, body.distinct_on, query.order), BoundQuery)  # see `_may_move`
         framed = [window.call for window in within(query, Windowed)]
         body, order = rewritten((replace(body, source=None, where=None), query.order), change)
         return replace(query, body=replace(body, source=rows.source, where=rows.where), order=order)
@@ -161,6 +172,8 @@ class _Simplifier:
 def _never(condition: Bound | None, wanted: int = 1) -> bool:
     """Whether its constants keep it from being true; or false, if that is wanted."""
     if isinstance(condition, Among):  # several constants are an array, which the planner searches for a constant alone
+        if not wanted and condition.operand == _null(condition.operand) and within(condition.items, ColumnOf):
+            return True  # an item with a column is compared by itself
         known = [item.value for item in condition.items if isinstance(item, Constant)]
         return not wanted and None in known and (len(known) == 1 or isinstance(condition.operand, Constant))
     if isinstance(condition, ComparedWith):

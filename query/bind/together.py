@@ -42,6 +42,7 @@ class StatementBinder(ChangeBinder):
             at = next(each.at for each in query.common if not isinstance(each.statement, tree.Query))
             what = "WITH clause containing a data-modifying statement must be at the top level"
             raise SqlError("0A000", what, position=at + 1)
+        self.context.has_steps = True
         kept: list[BoundCommon] = []
         for each in query.common:
             if isinstance(each.statement, tree.Query):

@@ -51,6 +51,9 @@ def cost(value: Bound) -> float:
     match value:
         case Choice(branches=((Apply(arguments=(first, _)) as test, Constant(value=None)),)) if first == value.default:
             return cost(test)  # NULLIF
+        case Logic("or", (Apply() as decides, Logic("and", (Apply() as same, *_, rest)))):
+            if decides.arguments == same.arguments:  # `rows_compared`: one call for each pair
+                return cost(decides) + cost(rest)
     return _own_cost(value) + sum(map(cost, parts_of(value)))
 
 

@@ -39,7 +39,7 @@ from query.catalog import Catalog
 from query.definitions import Column, Table
 from query.emit import columns, late_errors
 from query.emit.elements import each_element, make_array, reread
-from query.emit.failing import is_harmless, may_fail
+from query.emit.failing import is_harmless, may_be_repeated, may_fail
 from query.emit.functions import Functions, Needed, sql_name
 from query.emit.literals import literal
 from query.errors import SqlError, unsupported
@@ -117,7 +117,7 @@ class Expressions:
 
     def _deciding(self, value: Bound, *, wanted: bool = True) -> str:
         """A `condition` that goes on behind a NULL, as PostgreSQL does everywhere but between the terms of WHERE."""
-        if not isinstance(value, Logic) or is_harmless(value):
+        if not isinstance(value, Logic) or is_harmless(value) or not may_be_repeated(value):
             return self.condition(value)
         if value.operator == "not":
             return f"(NOT {self._deciding(value.operands[0], wanted=not wanted)})"

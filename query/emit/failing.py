@@ -14,12 +14,14 @@ from query.bound import (
     EachElement,
     HasRows,
     Input,
+    Logic,
     OnlyValue,
     Reread,
 )
 from query.bound_parts import all_parts, within
 from query.functions.all import find
 from query.functions.library import Inline
+from query.volatile import VOLATILE
 
 FOR_ALL_VALUES = re.compile(
     r"(numeric|jsonb|array)_(eq|ne|lt|le|gt|ge)|lower|upper|now|int[248]_numeric|array(contains|contained|overlap)"
@@ -29,6 +31,9 @@ FOR_ALL_VALUES = re.compile(
 
 OF_A_PATTERN = re.compile(r"(text|name)(ic)?(n?like|regex(eq|ne))")
 """The same, unless their pattern is wrong."""
+
+OPERANDS_MAX = 16
+"""Of AND and OR in a condition that goes on behind a NULL: each makes its text deeper, and may double it."""
 
 
 def may_fail(value: Bound) -> bool:
@@ -64,3 +69,9 @@ def _has_an_answer(part: Bound) -> bool:
 def has_query(value: Bound) -> bool:
     """Whether one stands in it."""
     return any(isinstance(part, HasRows | OnlyValue | ArrayOfRows | ComparedWith) for part in all_parts(value))
+
+
+def may_be_repeated(condition: Bound) -> bool:
+    """Whether its operands may be written, and computed, twice."""
+    is_small = sum(len(part.operands) for part in within(condition, Logic)) <= OPERANDS_MAX
+    return is_small and not any(call.function in VOLATILE for call in within(condition, Apply))

@@ -77,11 +77,18 @@ def in_order(query: BoundQuery, catalog: Catalog, source: int) -> BoundQuery:
     return query
 
 
-def group_keys(body: BoundSelect, catalog: Catalog) -> tuple[Bound, ...]:
-    """By which the same groups are made, in PostgreSQL's order if that decides the error."""
+def group_keys(body: BoundSelect, catalog: Catalog, statement: BoundQuery | None) -> tuple[Bound, ...]:
+    """By which the same groups are made, in PostgreSQL's order if that decides the error.
+
+    SQLite tests a condition on groups, also of a query around, before it makes them if its columns are among these.
+    """
+    if statement is None or (statement.limit and statement.body is body):
+        return body.group
     computed = (target for target in body.targets if target not in body.group)
     if body.group and _has_several_errors(*computed, body.having):
-        return _nulls_last(body.group, body, catalog)
+        keys = _nulls_last(body.group, body, catalog)
+        are_all_wanted = statement.body is body and body.having is None
+        return keys if are_all_wanted else (*keys, *(key for key in body.group if key not in keys))
     return body.group
 
 

@@ -80,12 +80,15 @@ def write_query(emitter: Emitter, query: BoundQuery) -> Written:
 class Emitter(RowsBeside):
     """Writes queries; one for each statement."""
 
+    _outermost: BoundQuery | None = None
+
     def inner(self) -> Emitter:
         return Emitter(self._catalog, around=self)
 
     def statement(self, query: BoundQuery) -> str:
         """A query that stands in no other."""
-        return self.query(in_order(query, self._catalog, self._new_source()))
+        self._outermost = in_order(query, self._catalog, self._new_source())
+        return self.query(self._outermost)
 
     def query(self, query: BoundQuery) -> str:
         """A query with all its clauses; it can stand in brackets."""
@@ -210,7 +213,7 @@ class Emitter(RowsBeside):
         source = "" if whole is None else f" FROM {self._source(whole)}"
         targets = [f"{self.text(target)} AS c{place}" for place, target in enumerate(body.targets, 1)]
         where = "" if wanted is None else f" WHERE {self.condition(wanted)}"
-        keys = [self.key(value) for value in group_keys(body, self._catalog) if not _is_constant(value)]
+        keys = [self.key(key) for key in group_keys(body, self._catalog, self._outermost) if not _is_constant(key)]
         group = f" GROUP BY {', '.join(keys) or 'NULL'}" if body.group else ""  # a number would be a column's
         having = "" if body.having is None else f" HAVING {self.condition(body.having)}"
         if body.is_grouped and not body.group and not any(map(_has_aggregate, body.targets)):
@@ -292,7 +295,8 @@ class Emitter(RowsBeside):
         is_plain = body.all and body.operator == "union"
         # SQLite's own EXCEPT and INTERSECT look no further at one side when the other has no more.
         may_end_early = body.operator != "union" and bool(body.left.outputs)
-        reads_all = may_end_early and (query_may_fail(body.left) or query_may_fail(body.right))
+        is_whole = self._outermost is not None and self._outermost.body is body  # else a WHERE around has to get in
+        reads_all = may_end_early and ((is_whole and query_may_fail(body.left)) or query_may_fail(body.right))
         if reads_all and body.operator == "intersect" and different_rows(body.left) > different_rows(body.right):
             body = replace(body, left=body.right, right=body.left)  # PostgreSQL begins with the smaller one
         by_keys = reads_all or (_has_keys(body.left) and not is_plain)

@@ -26,7 +26,7 @@ from query.bound import (
 from query.bound_parts import all_parts, parts_of, within
 from query.catalog import Catalog
 from query.emit.estimates import cost
-from query.emit.failing import has_query, is_harmless, may_fail
+from query.emit.failing import has_query, is_harmless, may_be_repeated, may_fail
 from query.emit.semi_joins import with_lazy_keys
 from query.emit.terms import comparison_of, terms_of
 from query.types import BOOL
@@ -77,6 +77,7 @@ def _rank(term: Bound, source: int) -> tuple[int, float, bool]:
 def as_one(terms: list[Bound]) -> Bound:
     """SQLite takes no CASE apart; of separate terms it puts those off that have a query."""
     *others, last = terms
+    others = [as_one([term]) if isinstance(term, Logic) and not may_be_repeated(term) else term for term in others]
     branches = ((IsWhat(term, "true", negated=True), Constant(BOOL, 0)) for term in others)
     return Choice(BOOL, (*branches, (last, Constant(BOOL, 1))), None)
 
@@ -89,8 +90,8 @@ def _may_lead(term: Bound, source: int, indexed: set[int]) -> bool:
             return some(_may_lead(operand, source, indexed) for operand in term.operands)
         case ComparedWith(all=False) | ComparedWithItems(all=False):
             return not _varies(term, source) and _looks_up(term.condition, source, indexed)
-        case HasRows():  # it may make a join of it
-            return any(each.source == source and each.column in indexed for each in within(term, ColumnOf))
+        case HasRows():  # it may make a join of it, and an index for that
+            return _speaks_of(term, source)
         case ComparedWith() | ComparedWithItems() | Logic():
             return False
     is_of_others = any(isinstance(part, ColumnOf) and part.source != source for part in all_parts(term))

@@ -54,6 +54,13 @@ select a.id, b.id from t a full join t b on a.id = b.id + 1 where 6 / a.id >= a.
 select a.id, b.id from t a left join t b on a.id = b.id + 1 where 6 / a.id > b.id or a.k = 1
 select a.id, b.id from t a left join t b on a.id = b.id + 1 where not (6 / a.id > b.id and a.id > 1)
 select id from t where initcap(reverse(v)) ~ 'y' and 1 / zero = any (array[1, 2, 3, 4])
+select * from (select k, sum(6 / (3 - id)), sum(v::int) from t group by k) q where k = 1
+select * from (select id, v::int from t intersect select id, k from t) q where id = 1
+select id from t where v::int > 0 and (id, k) < (2, 5)
+select v::int + null, sum(v::int + null) + 1 from t group by rollup (v)
+select (select sum(v::int + null) from t)
+select sum(v::int) from t group by k having null::int8 not in (count(*), sum(id), count(*))
+with d as (delete from t where v::int = null returning 1) select v::int + null from t
 select 1 from t where v::int > 0 having true
 select 1 from t where id > 1 having count(*) = 2
 select substring(null::text, 'a', '12') from t
@@ -123,6 +130,11 @@ select 1 / zero from t where id = 3 intersect select v::int from t
 select id, v::int from t intersect select -1, 1 from t
 select 1 / (b.id - 1), chr(b.id - 2) from t a full join t b on a.k = b.k
 """.strip().splitlines()
+
+STATEMENTS += (
+    f"select id from t where k = 5 or {' and '.join(f'id + 1 <> {n}' for n in range(3, 800))}",
+    f"select id from t a where ({' or '.join(f'id + 1 = {n}' for n in range(800))}) and id in (select k from t)",
+)
 
 
 def answers(conninfo: str) -> dict[str, Answer]:

@@ -22,6 +22,10 @@ BY_AN_INDEX = (
 
 QUERIES = (
     *(f"select 1 from t where v::int > 0 and {condition} and 1 / plain > 0" for condition in BY_AN_INDEX),
+    *(f"select v from t where (n, id) > ({n}, plain + 1)" for n in ("1", "1.5")),
+    "select 1 from t a where plain + 1 > 0 and exists (select from t where plain = a.plain)",
+    "select * from (select k, sum(id) / 2, sum(plain) * 3 from (select * from t) a group by k) q where k = 1",
+    "select * from (select id, plain + 1 from t intersect select id, k from t) q where id = 1",
     "delete from t where v::int > 0 and k = 1",
     "select 1 from some_of where v::int > 0 and k = 1 and plain not between 1 and 3",
     "select (select count(*) from t where v::int > 0 and k = a.plain) from t a",

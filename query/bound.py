@@ -322,7 +322,7 @@ class Sorting:
 class TableScan:
     source: int
     table: int
-    backwards: bool = False
+    sorted_by: tuple[int, ...] = ()  # columns; of equal rows the last comes first
 
 
 @dataclass(frozen=True, slots=True)

@@ -89,11 +89,14 @@ class _Simplifier:
         found = self._parts(value)
         if kind is Aggregated and len(self._around) > 1 and found is not value and self._may_move(value, found):
             return found if failure_of(found) else value  # its columns tell which query's aggregate it is
-        if found is not value and kind is HasRows and _sources(found) != _sources(value):
+        if found is not value and kind is HasRows and self._has_known(value):
             found = replace(found, is_joined=True)
         if found is not value and kind is ComparedWith and _sources(value.condition) - {value.source}:
             found = replace(found, is_joined=not value.all)
         return reduced(found, self._context) if isinstance(found, Bound) else found
+
+    def _has_known(self, value: Bound) -> bool:
+        return any((column.source, column.column) in self._known for column in within(value, ColumnOf))
 
     def _may_move(self, aggregate: Bound, simpler: Bound) -> bool:
         """Whether it might become that of another query."""

@@ -35,6 +35,7 @@ from query.emit.failing import may_fail
 from query.emit.functions import Needed, sql_name
 from query.emit.guards import fetched_first
 from query.emit.late_errors import within_frames
+from query.emit.literals import literal
 from query.emit.scaled import COMPUTED, POWER_MAX, SCALED, Whole, combined
 from query.errors import SqlError, unsupported
 from query.functions.aggregates import HIGH, LOW
@@ -296,6 +297,8 @@ class Aggregates(Expressions):
     def _compared_with_items(self, value: ComparedWithItems) -> str:
         _refuse_volatile(value.array)
         if not value.all and (wanted := self._looked_for(value)) is not None:
+            if isinstance(value.array, Constant) and 0 < len(items := _items_or_null(value.array.value)) <= FEW_ITEMS:
+                return f"({wanted} IN ({', '.join(literal(item) for (item,) in items)}))"
             called = sql_name("items or null")  # SQLite finds these by an index
             self.functions.setdefault(called, Needed(called, Rows(_items_or_null, ("c1",), strict=False), arity=1))
             return f"({wanted} IN (SELECT c1 FROM {called}({self.text(value.array)})))"

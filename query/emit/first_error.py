@@ -93,12 +93,13 @@ def group_keys(body: BoundSelect, catalog: Catalog, statement: BoundQuery | None
 
 
 def last_partner_first(source: BoundSource | None, body: BoundSelect, catalog: Catalog) -> BoundSource | None:
-    """The same FROM. A FULL JOIN that no index helps with finds a row's partners in the order of a hash join."""
+    """The same FROM. A FULL JOIN that no index helps with finds a row's partners in the order of a hash join, and
+    rows without one in that of a merge join."""
     match source:
         case Joined("full", _, TableScan() as right) if _has_several_errors(*body.targets, body.where):
-            keys = (key for key in within(source.condition, ColumnOf) if key.source == right.source)
-            if indexed_columns(catalog, right.table).isdisjoint(key.column for key in keys):
-                return replace(source, right=replace(right, backwards=True))
+            keys = tuple(key.column for key in within(source.condition, ColumnOf) if key.source == right.source)
+            if indexed_columns(catalog, right.table).isdisjoint(keys):
+                return replace(source, right=replace(right, sorted_by=keys))
     return source
 
 

@@ -36,7 +36,7 @@ from query.catalog import Catalog
 from query.emit.estimates import cost
 from query.emit.failing import has_query, is_harmless, may_fail
 from query.emit.lifted import sources_of
-from query.emit.scans import as_one, in_order_of_cost
+from query.emit.scans import as_one, in_order_of_cost, indexed_columns
 from query.emit.semi_joins import with_lazy_keys
 from query.emit.terms import comparison_of, operands_of, terms_of
 from query.functions.all import find
@@ -91,7 +91,22 @@ def guarded(
         if before:
             last = Choice(BOOL, ((Logic("and", tuple(before)), terms[-1]),), None)
             terms = [*(term for term in terms[:-1] if term not in before), last]
-    return source, with_lazy_keys(Logic("and", tuple(terms)))
+    return _filtered_first(source, terms, catalog), with_lazy_keys(Logic("and", tuple(terms)))
+
+
+def _filtered_first(source: BoundSource | None, terms: list[Bound], catalog: Catalog) -> BoundSource | None:
+    """Of two tables one has conditions of its own, and no index for the join: they are tested for all its rows."""
+    match source:
+        case Joined("inner", TableScan() as left, TableScan() as right, None):
+            spoken = [{column.source for column in within(term, ColumnOf)} for term in terms]
+            first, second = (left, right) if {left.source} in spoken else (right, left)
+            own = [term for term, sources in zip(terms, spoken, strict=True) if sources == {first.source}]
+            others = tuple(term for term, sources in zip(terms, spoken, strict=True) if sources != {first.source})
+            keys = (column.column for column in within(others, ColumnOf) if column.source == first.source)
+            is_alone = all(first.source in sources for sources in spoken) and not _goes_by_texts(first, catalog)
+            if is_alone and not all(map(is_harmless, own)) and indexed_columns(catalog, first.table).isdisjoint(keys):
+                return Joined("cross", first, second, None)
+    return source
 
 
 def _goes_by_texts(scan: TableScan, catalog: Catalog) -> bool:
@@ -149,9 +164,10 @@ def _without_conditions(source: BoundSource, terms: list[Bound]) -> BoundSource:
 
 def _rank(term: Bound, own: set[int]) -> tuple[int, float]:
     """What cannot fail; is the same for all rows; speaks of one relation; joins; is asked of the pairs."""
-    if not may_fail(term) and not has_query(term):
-        return 0, 0
     sources = own.intersection(column.source for column in within(term, ColumnOf))
+    sign, *sides = comparison_of(term) or ("",)
+    if not may_fail(term) and not has_query(term):
+        return (3, 0) if len(sources) > 1 and sign == "<>" else (0, 0)  # no index finds rows by that
     if not sources and not is_volatile(term):
         return 1, 0
     match term:
@@ -159,7 +175,6 @@ def _rank(term: Bound, own: set[int]) -> tuple[int, float]:
             return 3, 0
     if len(sources) < 2:
         return 2, cost(term)
-    sign, *sides = comparison_of(term) or ("",)
     joins = sign == "=" and all(len({column.source for column in within(side, ColumnOf)}) == 1 for side in sides)
     return 3 if joins else 4, cost(term)
 

@@ -33,6 +33,7 @@ from query.bound import (
 )
 from query.bound_parts import all_parts, common_uses, relations_of, within
 from query.emit.estimates import different_rows
+from query.emit.expressions import stored_name
 from query.emit.failing import query_may_fail
 from query.emit.first_error import group_keys, in_order, last_partner_first
 from query.emit.functions import Functions, calls_volatile, sql_name
@@ -353,8 +354,8 @@ class Emitter(RowsBeside):
                 return self._zipped(source)
             case TableScan():
                 self._stored[source.source] = self._catalog.table(source.table)
-                if source.backwards:
-                    return f"(SELECT * FROM t{source.table} ORDER BY _id DESC LIMIT -1) AS r{source.source}"
+                if keys := "".join(f"{stored_name(column)} NULLS LAST, " for column in source.sorted_by):
+                    return f"(SELECT * FROM t{source.table} ORDER BY {keys}_id DESC LIMIT -1) AS r{source.source}"
                 return f"t{source.table} AS r{source.source}"
             case Derived():
                 return f"({self._within(source.query, is_joined=is_joined)}) AS r{source.source}"

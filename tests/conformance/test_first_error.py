@@ -129,6 +129,11 @@ select 1 / zero from t intersect select v::int from t where id = 3
 select 1 / zero from t where id = 3 intersect select v::int from t
 select id, v::int from t intersect select -1, 1 from t
 select 1 / (b.id - 1), chr(b.id - 2) from t a full join t b on a.k = b.k
+select id from t where v::int > 0 and exists (select from t where id = null::int)
+select nothing < case when id = any (array[1, 3]) then v::int end from t
+select id = any (array[1, null]), k = any (array[2]), v = any (null::text[]), k = any ('{}') from t
+select a.id from t a join t b on a.v = b.v and a.id <> b.id where b.v::int > 0
+select a.id from t a join t b on a.k = b.k where b.v::int > 0 order by a.id
 """.strip().splitlines()
 
 STATEMENTS += (

@@ -6,6 +6,7 @@ Source: PostgreSQL 15, `cost_qual_eval` in `costsize.c`, `clauselist_selectivity
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from math import prod
 
 from query.bound import (
@@ -14,6 +15,7 @@ from query.bound import (
     Bound,
     BoundQuery,
     BoundSelect,
+    BoundSet,
     Choice,
     ColumnOf,
     ComparedWith,
@@ -21,15 +23,19 @@ from query.bound import (
     Constant,
     Extreme,
     HasRows,
+    Input,
     IsSame,
     IsWhat,
     Logic,
     Reread,
+    TableScan,
 )
 from query.bound_parts import parts_of, within
-from query.emit.terms import comparison_of, has_column, terms_of
+from query.emit.failing import has_query, is_harmless
+from query.emit.terms import comparison_of, has_column, operands_of, terms_of
 from query.types import BOOL
 from query.values.array_form import unpack
+from query.volatile import is_volatile
 
 HASHED_FROM, HASHED_COST, QUERY_COST = 9, 2, 1000
 
@@ -85,8 +91,30 @@ def different_rows(query: BoundQuery) -> int:
         return ROWS
     columns = set(within(body.targets, ColumnOf))
     values = prod(2 if column.type == BOOL else ROWS for column in columns)
-    share = 1 if body.where is None else _share_of_all(terms_of(body.where))
-    return max(1, min(values, round(ROWS * share)))
+    return min(values, ROWS if body.where is None else found_rows(body.where))
+
+
+def found_rows(where: Bound) -> int:
+    """For how many of a table it seems to hold."""
+    return max(1, round(ROWS * _share_of_all(terms_of(where))))
+
+
+def computed_to_estimate(query: BoundQuery) -> Iterator[Bound]:
+    """Values such as `to_date('x', 'YYYY')` that WHERE compares with those of rows: the planner wants to know them."""
+    match query.body:
+        case BoundSet(left=left, right=right):
+            yield from (*computed_to_estimate(left), *computed_to_estimate(right))
+        case BoundSelect(source=TableScan(), where=where) if where is not None and not is_harmless(where):
+            for term in terms_of(where):
+                for _, *sides in filter(None, map(comparison_of, operands_of(term, "or"))):
+                    if any(map(has_column, sides)):
+                        yield from filter(_is_stable, sides)
+
+
+def _is_stable(value: Bound) -> bool:
+    return not (
+        has_column(value) or has_query(value) or is_harmless(value) or is_volatile(value) or within(value, Input)
+    )
 
 
 def _share_of_all(terms: list[Bound]) -> float:

@@ -25,6 +25,7 @@ from query.bound import (
     Constant,
     Derived,
     FirstKnown,
+    Input,
     IsWhat,
     Joined,
     TableScan,
@@ -32,6 +33,7 @@ from query.bound import (
 )
 from query.bound_parts import all_parts, relations_of, rewritten, within
 from query.catalog import Catalog
+from query.emit.estimates import computed_to_estimate, found_rows
 from query.emit.failing import fails_itself, has_query, may_fail
 from query.emit.guards import fetched_first
 from query.emit.late_errors import apart, behind
@@ -46,6 +48,9 @@ BELOW_BYTES = frozenset((BOOL, INT2, INT4, INT8, DATE, TEXT, VARCHAR, BPCHAR))
 TWO_ERRORS = re.compile(r"chr|numeric_(log|power|to_number)|dpow|make_time|to_(date|timestamp)|.*_(trunc|part|bin)")
 """How the names of functions begin that have one error for some values, and another for others."""
 
+EARLY_MAX = 16
+"""Of the values that are computed once more, before all rows."""
+
 EXTREMES = ("min(", "max(", "bool_and(", "bool_or(", "every(")
 
 
@@ -55,6 +60,19 @@ def in_order(query: BoundQuery, catalog: Catalog, source: int) -> BoundQuery:
     Args:
         source: A number that no relation has.
     """
+    early = [] if query.limit or query.offset or query.locked else list(dict.fromkeys(computed_to_estimate(query)))
+    query = _results_in_order(query, catalog, source)
+    if not early:
+        return query
+    no_limit = behind(list(map(_only_its_error, early[:EARLY_MAX])), Constant(INT8, None))  # SQLite begins with LIMIT
+    return replace(query, limit=no_limit)
+
+
+def _only_its_error(value: Bound) -> Bound:
+    return Choice(TEXT, ((IsWhat(value, "null", negated=False), Constant(TEXT, None)),), None)
+
+
+def _results_in_order(query: BoundQuery, catalog: Catalog, source: int) -> BoundQuery:
     body = query.body
     if not isinstance(body, BoundSelect) or query.limit or query.offset or query.locked:
         return query
@@ -82,7 +100,7 @@ def group_keys(body: BoundSelect, catalog: Catalog, statement: BoundQuery | None
 
     SQLite tests a condition on groups, also of a query around, before it makes them if its columns are among these.
     """
-    if statement is None or (statement.limit and statement.body is body):
+    if statement is None or (isinstance(statement.limit, Constant | Input | Apply) and statement.body is body):
         return body.group
     computed = (target for target in body.targets if target not in body.group)
     if body.group and _has_several_errors(*computed, body.having):
@@ -118,7 +136,7 @@ def _by_one_row(body: BoundSelect, source: int) -> BoundSelect | None:
     aggregates = within(results, Aggregated)
     if not all(each.function.startswith(EXTREMES) and each.filter is None for each in aggregates):
         return None
-    if any(map(is_volatile, aggregates)):
+    if any(map(is_volatile, aggregates)) or (aggregates and found_rows(body.where) == 1):
         return None
     is_wanted = any(
         not isinstance(it, Constant) or it.value is not None for each in aggregates for it in each.arguments
@@ -158,7 +176,7 @@ def _windows_first(body: BoundSelect, windows: list[Windowed], catalog: Catalog)
             raising, instead[window] = both
             aggregates.append(raising)
         elif fetched_first(new) is not None:
-            functions.append(Choice(TEXT, ((IsWhat(new, "null", negated=False), Constant(TEXT, None)),), None))
+            functions.append(_only_its_error(new))
 
     def change(part: Any) -> Any:
         if isinstance(part, BoundQuery):  # its windows are its own

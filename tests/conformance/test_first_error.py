@@ -134,6 +134,9 @@ select nothing < case when id = any (array[1, 3]) then v::int end from t
 select id = any (array[1, null]), k = any (array[2]), v = any (null::text[]), k = any ('{}') from t
 select a.id from t a join t b on a.v = b.v and a.id <> b.id where b.v::int > 0
 select a.id from t a join t b on a.k = b.k where b.v::int > 0 order by a.id
+select id from t where id > 9 and id + 1 + 1 < to_number('x', '9')
+select 1 / zero from t except select id from t where to_number('x', '9') in (id, k)
+select id from t where date '2001-01-01' + id < now() - interval '1 day' order by 1 desc
 """.strip().splitlines()
 
 STATEMENTS += (

@@ -175,10 +175,13 @@ class _Simplifier:
 def _never(condition: Bound | None, wanted: int = 1) -> bool:
     """Whether its constants keep it from being true; or false, if that is wanted."""
     if isinstance(condition, Among):  # several constants are an array, which the planner searches for a constant alone
-        if not wanted and condition.operand == _null(condition.operand) and within(condition.items, ColumnOf):
+        if wanted:
+            return False
+        if condition.operand == _null(condition.operand) and within(condition.items, ColumnOf):
             return True  # an item with a column is compared by itself
-        known = [item.value for item in condition.items if isinstance(item, Constant)]
-        return not wanted and None in known and (len(known) == 1 or isinstance(condition.operand, Constant))
+        listed = [item for item in condition.items if not within(item, ColumnOf)]
+        is_searched = len(listed) == 1 or all(isinstance(each, Constant) for each in (condition.operand, *listed))
+        return is_searched and any(isinstance(it, Constant) and it.value is None for it in listed)
     if isinstance(condition, ComparedWith):
         return bool(wanted) and condition.is_joined and _never(condition.condition)
     if not isinstance(condition, Logic):

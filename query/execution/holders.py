@@ -4,6 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from query.execution.plans import Plan
+
+PLANS_MAX = 16
+"""Of a transaction with so many statements nobody knows any more what it went by."""
+
+LAPSED = (0, 0)
+"""Stands in a layer for what has lapsed of it, and so goes with the same savepoint."""
 
 
 class Holder:
@@ -19,6 +29,12 @@ class Holder:
     """How many values of keys a keeper has granted it."""
     lapses = 0
     """How often it has asked a keeper that was lost before it answered."""
+    has_lapsed = False
+    """Something may be `lapsed`."""
+    plans: tuple[Plan, ...] = ()
+    """Of its first statements; looked at only then (`execution.lapses`)."""
+    tables_said: frozenset[int] = frozenset()
+    """In LOCK TABLE."""
 
     def __init__(self) -> None:
         self.layers: list[dict[tuple[int, int], AbstractSet[int]]] = [{}]
@@ -37,6 +53,21 @@ class Holder:
         self.waits_for: Holder | None = None
         self.waiting: list[Callable[[], None]] = []
         """Called when it has let go."""
+
+    def note(self, plan: Plan) -> None:
+        """Its transaction executes this."""
+        if len(self.plans) < PLANS_MAX:
+            self.plans += (plan,)
+
+    def lapse(self) -> None:
+        """What it has by now keeps nobody at another node waiting any more."""
+        self.has_lapsed = True
+        for layer in filter(None, self.layers):
+            layer[LAPSED] = {oid for oid, _ in layer}
+
+    def lapsed(self) -> set[int]:
+        """The tables of such rows, and the keys of such values; negative: tables that it had as a whole."""
+        return {oid for layer in self.layers for oid in layer.get(LAPSED, ())}
 
     def save(self) -> int:
         """What `RowLocks.release` is to keep, to come back to this moment."""

@@ -156,6 +156,7 @@ class LockedRows:
             if says_so and (other := self._locks.take_table(self._holder, table.oid, WRITING)):
                 raise RowTaken(other)
             other = self._locks.take(self._holder, {table.oid: {row}}, strength)
+            self._locks.lapse_if_elsewhere(self._holder)
         elif wait == SKIP_LOCKED and (table.oid, row) in self._skipped:
             return False
         else:

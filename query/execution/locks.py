@@ -83,8 +83,17 @@ class RowLocks:
         """The sessions' transactions that have changed a table; see `TableLocks.closing`."""
 
     def go_by(self, keeper: KeeperElsewhere | None) -> None:
-        """The locks are kept there from now on."""
+        """The locks are kept there from now on, and those that anybody has have lapsed."""
         self.keeper, self.tables.are_elsewhere = keeper, keeper is not None
+        with self._lock:
+            for holder in self.tables.lockers.union(self._large, *self._holders.values()):
+                holder.lapse()
+
+    def lapse_if_elsewhere(self, holder: Holder) -> None:
+        """For a thread that has just taken a row: `go_by` may have come in between."""
+        if self.keeper is not None:
+            with self._lock:
+                holder.lapse()
 
     def take(self, holder: Holder, rows: Rows, strength: int = UPDATE) -> Holder | None:
         """Have all of these rows, or none of them; returns who has one."""

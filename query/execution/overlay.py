@@ -425,7 +425,12 @@ class Overlay:
 @lru_cache(TEXTS_KEPT)
 def tables_of(text: str) -> frozenset[int]:
     """The stored tables that a statement speaks of."""
-    return frozenset(map(int, _TABLES.findall(text)))
+    return frozenset(tables_named(text))
+
+
+def tables_named(text: str) -> list[int]:
+    """The same, each as often as it does."""
+    return list(map(int, _TABLES.findall(text)))
 
 
 def _types_of(table: Table) -> dict[str, str]:

@@ -141,7 +141,7 @@ class PromptTransaction(Transaction):
             False: Nothing has changed, so nobody has to agree. None: it takes longer.
         """
         overlay = self.tools.overlay
-        if self._objects or self.has_snapshot or not overlay.has_few_rows:
+        if self._objects or self.has_snapshot or self.holder.has_lapsed or not overlay.has_few_rows:
             return None
         if self.timing.referring and not self._takes_parents():
             return None

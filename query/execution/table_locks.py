@@ -51,14 +51,14 @@ class TableLocks:
 
     def __init__(self) -> None:
         self._modes: dict[Holder, dict[int, set[str]]] = {}
-        self._lockers: set[Holder] = set()
+        self.lockers: set[Holder] = set()
         self._closing: dict[Holder, int] = {}  # who waits for the writers of which table
         self.are_elsewhere = False
         """They are kept by another node."""
 
     def __bool__(self) -> bool:
         """Whether somebody has said LOCK, or may have."""
-        return bool(self._lockers or self._closing or self.are_elsewhere)
+        return bool(self.lockers or self._closing or self.are_elsewhere)
 
     def has(self, holder: Holder, table: int, mode: str) -> bool:
         """Whether it has locked the table so."""
@@ -66,7 +66,7 @@ class TableLocks:
 
     def is_open(self, table: int) -> bool:
         """Whether anybody may begin to change it."""
-        modes = (self._modes[each].get(table, ()) for each in self._lockers)
+        modes = (self._modes[each].get(table, ()) for each in self.lockers)
         return table not in self._closing.values() and all(map(AGAINST_WRITING.isdisjoint, modes))
 
     def intend(self, holder: Holder, keys: Iterable[int]) -> None:
@@ -110,22 +110,22 @@ class TableLocks:
         """It has the table, whoever else has."""
         self._modes.setdefault(holder, {}).setdefault(table, set()).add(mode)
         if mode != WRITING:
-            self._lockers.add(holder)
+            self.lockers.add(holder)
             holder.layers[-1][_mark(table, mode)] = set()
 
     def go_back(self, holder: Holder) -> None:
         """It has let go of the rows behind a savepoint; a writer it stays."""
-        if holder in self._lockers:
+        if holder in self.lockers:
             marks, tables = {mark for layer in holder.layers for mark in layer}, self._modes[holder]
             for table, modes in list(tables.items()):
                 tables[table] = {mode for mode in modes if mode == WRITING or _mark(table, mode) in marks}
                 if not tables[table]:
                     del tables[table]
             if all(modes <= {WRITING} for modes in tables.values()):
-                self._lockers.discard(holder)
+                self.lockers.discard(holder)
 
     def release(self, holder: Holder) -> None:
         """Its transaction has ended."""
         if holder in self._modes:
             del self._modes[holder]
-            self._lockers.discard(holder)
+            self.lockers.discard(holder)

@@ -25,6 +25,7 @@ from query.execution.changing import Changing, Outcome
 from query.execution.clashes import refuse_clashes
 from query.execution.holders import Holder, Scope, as_parent
 from query.execution.implied_reads import read_by_rules
+from query.execution.lapses import refuse_lapsed
 from query.execution.locked_rows import LockedRows, RowTaken
 from query.execution.locks import NO_LOCK, UPDATE, Rows
 from query.execution.own_sequences import OwnSequences
@@ -117,11 +118,8 @@ class Transaction:
         self.know(newest)
 
     def know(self, newest: Catalog) -> None:
-        """Go by this catalog; what the transaction has defined is laid over it.
-
-        Raises:
-            SqlError: 40001, they have changed the same, or a table whose rows this one has changed.
-        """
+        """Go by this catalog; what the transaction has defined is laid over it. Raises 40001 if others have changed
+        the same, or a table whose rows this one has changed."""
         self.tools.overlay.follow(newest)
         if newest is self.stored:
             return
@@ -409,6 +407,8 @@ class Transaction:
             if self._objects:
                 self.tools.temporary.refuse_references(self._objects.values(), self.catalog)
                 defined = {oid: now for oid, now in self._objects.items() if not self._is_temporary(oid)}
+            if self.holder.has_lapsed and (defined or rows):
+                refuse_lapsed(self, self._reads)
             if defined:
                 stands = (each for own in (self.own, *self.restarts.values()) for each in own.stand())
                 entry = Commit((), (), self._tables_read(), b"", tuple(at for at in stands if defined.get(at.sequence)))

@@ -1,7 +1,7 @@
 """The side of a node that does not lead: its transactions get their locks from the keeper.
 
 What is granted is noted in this process's own locks. So nothing is asked for twice, and should this node come to lead,
-its clients keep what they have.
+others still wait for its clients; but see `execution.lapses`.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class KeeperElsewhere:
             await wait(answer.wait)
         finally:
             del self._asked[ask.number]
-        return answer.given
+        return answer.given if self._locks.keeper is self else None
 
     def _has(self, holder: Holder, want: Want) -> bool:
         if want.mode:

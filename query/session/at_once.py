@@ -270,4 +270,5 @@ def _begun_now(
         return None
     state.statement, state.statement_us = prepared.text, now_us()
     transaction.begin_statement(state.known_catalog())
+    transaction.holder.note(prepared.plan)
     return transaction if transaction.catalog is catalog and state.place(catalog) is place else None

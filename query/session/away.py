@@ -75,6 +75,7 @@ async def execute_text(
     """Execute what the worker has understood. None: it was understood here by now, and is to be executed here."""
     if not is_alone:
         state.own_transaction().has_begun = True
+        state.own_transaction().holder.note(prepared.plan)
     if _has_nothing(state) if is_alone else _may_go_within(state, only_reads=prepared.reads_away):
         given = await executed(state, prepared, inputs, has_looked=False)
         if given is not None:
@@ -165,6 +166,7 @@ async def copied(state: SessionState, here: CopyIn, insert: Prepared) -> CopyIn 
     assert isinstance(insert, PreparedStatement), "this session has made it"
     transaction = state.own_transaction()
     transaction.has_begun = True
+    transaction.holder.note(insert.plan)
     if transaction.isolation != READ_COMMITTED:
         transaction.begin_statement(state.stored_catalog())
     if not may_go(state, insert, is_alone=False) or (statement := await _begin_within(state, insert)) is None:

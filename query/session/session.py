@@ -347,6 +347,7 @@ class SqlSession:
         state.connection.begin(partial(state.moment, state.statement_us))
         state.require(transaction, plan.privileges)
         transaction.note_read(plan)
+        transaction.holder.note(plan)
         if state.held is not None and (given := await away.beside_held(state, prepared, parameters)) is not None:
             return given
         if plan.read is None or plan.steps:

@@ -13,7 +13,7 @@ from query.defining.planned import Verify
 from query.definitions import ForeignKey, Key, Table
 from query.errors import SqlError
 from query.execution.portals import Said
-from query.execution.table_locks import AGAINST_WRITING
+from query.execution.table_locks import AGAINST_WRITING, WRITING
 from query.execution.taking import take_table
 from query.execution.transaction import Transaction
 from query.parse import command_tree as commands
@@ -80,7 +80,7 @@ async def _look_at(
 
 
 async def lock(state: SessionState, statement: commands.Lock) -> Execution:
-    """LOCK TABLE. Should the lock lapse, and somebody else change the table, the commit is refused (40001)."""
+    """LOCK TABLE. Should somebody else change the table, the commit is refused (40001); see `execution.lapses`."""
     if state.standing is Standing.IDLE:
         raise SqlError("25P01", "LOCK TABLE can only be used in transaction blocks")
     transaction = state.own_transaction()
@@ -99,6 +99,9 @@ async def lock(state: SessionState, statement: commands.Lock) -> Execution:
         await take_table(transaction, table.oid, statement.mode, wait=not statement.nowait)
         if state.learn_definitions() and _draft(state, transaction).table(name, statement.at).oid != table.oid:
             return await lock(state, statement)
+        transaction.holder.tables_said |= {table.oid}
+        if statement.mode == WRITING:  # any writer has that unnoted: a weaker one shows when it lapses
+            state.tools.locks.tables.give(transaction.holder, table.oid, "row share")
         if statement.mode not in OTHERS_MAY_WRITE:
             transaction.lock([table.oid])
     return Said("LOCK TABLE")

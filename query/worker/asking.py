@@ -246,7 +246,8 @@ class Life:
         has_waited = False
         while self.has(statement):  # else nobody would let go of them
             # An upsert that has waited for a key finds a row then: with the key it must not wait for who has that.
-            other = None if has_waited and claim.is_key else self._take(statement, claim, {claim.oid: numbers})
+            asks_anew = has_waited and (claim.is_key or self._locks.keeper is not None)  # or another node leads by now
+            other = None if asks_anew else self._take(statement, claim, {claim.oid: numbers})
             if other is None:
                 statement.may_commit |= statement.is_alone and not has_waited
                 self.line.say(Claimed(claim.number, has_waited))

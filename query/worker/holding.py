@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 
 from query.catalog import Catalog
+from query.execution.lapses import refuse_lapsed
 from query.execution.moving import MovedRow
 from query.execution.plans import Plan
 from query.execution.prompt import PromptTransaction
@@ -92,6 +93,8 @@ class HeldRows:
         """In place of `Transaction.commit`, and raises as it does."""
         has_changed = False
         try:
+            if self.transaction.holder.has_lapsed and self.transaction.tools.overlay.extent.count:
+                refuse_lapsed(self.transaction, self.transaction.reads)
             statement = self.statement()
             finished = await statement.ask(Finish(statement.number, asker, tuple(self.transaction.reads.items())))
             assert isinstance(finished, Finished), "that is the answer"

@@ -6,6 +6,7 @@ import random
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import count
 from math import inf
 from pathlib import Path
 
@@ -37,7 +38,7 @@ DANGLING = (
 
 
 class Nodes:
-    """Each has its own copy of the tables; a tunnel has the number of the node that asks through it."""
+    """Each has its own copy of the tables; a first tunnel has the number of the node that asks through it."""
 
     def __init__(self, folder: Path) -> None:
         self._log = Log(random.Random(1), 0)
@@ -48,25 +49,43 @@ class Nodes:
         self.ends = [
             TunnelEnds(each.locks, each.access, partial(self._say, node)) for node, each in enumerate(self._sessions)
         ]
+        self.leader, self._numbers = 0, count(1)
+        self._tunnels: dict[int, int] = {}  # who asks through each
         for node in (1, 2):
-            self.ends[node].take(KeeperAt(node))
+            self.link(node)
 
     def _say(self, node: int, said: Passed | Closed) -> None:
         self.said.append(said)
-        self._send.send_nowait((0 if node else said.tunnel, self._replicas[node].applied, said))
+        to = self._tunnels.get(said.tunnel, node) if node == self.leader else self.leader
+        self._send.send_nowait((to, self._replicas[node].applied, said))
 
     async def carry(self) -> None:
         async for node, applied, said in self._sent:
             await self._log.pause()
             self._replicas[node].catch_up(applied)
-            self.ends[node].take(said)
+            if said.tunnel in self._tunnels:
+                self.ends[node].take(said)
 
     async def at(self, node: int) -> SqlSession:
         return await self._sessions[node].begin("freecloud", "freecloud", {})
 
     def cut_off(self, node: int) -> None:
-        self.ends[0].take(Closed(node))
+        for tunnel in [tunnel for tunnel, asker in self._tunnels.items() if asker == node]:
+            del self._tunnels[tunnel]
+            self.ends[self.leader].take(Closed(tunnel))
         self.ends[node].take(KeeperAt(0))
+
+    def link(self, node: int) -> None:
+        self._tunnels[tunnel := next(self._numbers)] = node
+        self.ends[node].take(KeeperAt(tunnel))
+
+    def elect(self, leader: int) -> None:
+        for node in list(self._tunnels.values()):
+            self.cut_off(node)
+        self.leader = leader
+        self._replicas[leader].catch_up(len(self._log.entries))
+        for node in sorted({0, 1, 2} - {leader}):
+            self.link(node)
 
 
 async def three(folder: Path) -> Nodes:

@@ -1,0 +1,63 @@
+"""A transaction whose locks have lapsed is refused, unless the check of its entry makes up for them.
+
+That check sees whether locked rows were changed. But a lock may stand for anything else that its holders read or write,
+and who refers to a row, shares it, or locks its table leaves no trace on it. See decisions/locks-at-the-leader.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from typing import TYPE_CHECKING
+
+from query.catalog import Catalog
+from query.definitions import Table
+from query.errors import SqlError
+from query.execution.holders import PLANS_MAX
+from query.execution.implied_reads import read_by_rules
+from query.execution.overlay import tables_named
+from query.execution.plans import LOCKING, Plan
+
+if TYPE_CHECKING:
+    from query.execution.transaction import Transaction
+
+
+def refuse_lapsed(transaction: Transaction, checked: Container[int]) -> None:
+    """It is about to propose its changes. Values of keys, and tables that definitions lock, are left to the store.
+
+    Args:
+        checked: Its entry is refused if anything in these tables has changed.
+
+    Raises:
+        SqlError: 40001.
+    """
+    lapsed = transaction.holder.lapsed()
+    whole = {oid for oid in transaction.holder.tables_said if -oid in lapsed}
+    for oid in lapsed | whole:
+        table = transaction.stored.find(oid)
+        if isinstance(table, Table) and not _keeps_to(transaction, table, is_whole=oid in whole and oid in checked):
+            detail = "Another node has come to lead, or the link to the leader was lost."
+            raise SqlError("40001", "could not serialize access: this transaction's locks have lapsed", detail=detail)
+
+
+def _keeps_to(transaction: Transaction, table: Table, *, is_whole: bool) -> bool:
+    """Whether it has to do with this table alone, and all that it has found there is checked with its entry."""
+    plans, catalog = transaction.holder.plans, transaction.catalog
+    if len(plans) == PLANS_MAX or catalog is not transaction.stored or not transaction.tools.overlay.has_only_rows:
+        return False
+    if not all(_concerns_only(plan, table.oid, catalog) for plan in plans):
+        return False
+    refers_to_itself = any(key.target == table.oid for key in table.foreign_keys)
+    return is_whole or (not refers_to_itself and all(map(_locks_what_it_finds, plans)))
+
+
+def _concerns_only(plan: Plan, table: int, catalog: Catalog) -> bool:
+    written = plan.read or plan.change
+    if written is None or plan.steps or (plan.change is not None and plan.change.table != table):
+        return False
+    return {*tables_named(written.text), *read_by_rules(plan, catalog, has_failed=False)} <= {table}
+
+
+def _locks_what_it_finds(plan: Plan) -> bool:
+    written = plan.parts[-1].does
+    locks = LOCKING in written.functions if plan.change is None else plan.change.kind != "insert"
+    return locks and len(tables_named(written.text)) == 1

@@ -294,10 +294,7 @@ class Emitter(RowsBeside):
 
     def _set(self, body: BoundSet) -> str:
         is_plain = body.all and body.operator == "union"
-        # SQLite's own EXCEPT and INTERSECT look no further at one side when the other has no more.
-        may_end_early = body.operator != "union" and bool(body.left.outputs)
-        is_whole = self._outermost is not None and self._outermost.body is body  # else a WHERE around has to get in
-        reads_all = may_end_early and ((is_whole and query_may_fail(body.left)) or query_may_fail(body.right))
+        reads_all = not is_plain and bool(body.left.outputs) and self._reads_all(body)
         if reads_all and body.operator == "intersect" and different_rows(body.left) > different_rows(body.right):
             body = replace(body, left=body.right, right=body.left)  # PostgreSQL begins with the smaller one
         by_keys = reads_all or (_has_keys(body.left) and not is_plain)
@@ -314,6 +311,13 @@ class Emitter(RowsBeside):
             f"SELECT {columns}, row_number() OVER (PARTITION BY {columns}) AS n FROM ({side})" for side in (left, right)
         ]
         return f"SELECT {columns} FROM ({f' {body.operator.upper()} '.join(numbered)})"
+
+    def _reads_all(self, body: BoundSet) -> bool:
+        """Whether errors would show that SQLite reads the sides by turns, and no further than it has to."""
+        is_whole = self._outermost is not None and self._outermost.body is body  # else a WHERE around has to get in
+        if body.operator == "union":
+            return is_whole and query_may_fail(body.left) and query_may_fail(body.right)
+        return (is_whole and query_may_fail(body.left)) or query_may_fail(body.right)
 
     def _set_by_keys(self, body: BoundSet, left: str, right: str) -> str:
         """The same where equal values may have several forms: what is on which side is counted for each key."""

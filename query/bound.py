@@ -322,7 +322,6 @@ class Sorting:
 class TableScan:
     source: int
     table: int
-    sorted_by: tuple[int, ...] = ()  # columns; of equal rows the last comes first
 
 
 @dataclass(frozen=True, slots=True)

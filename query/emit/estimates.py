@@ -6,12 +6,14 @@ Source: PostgreSQL 15, `cost_qual_eval` in `costsize.c`, `clauselist_selectivity
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from math import prod
 
 from query.bound import (
     Among,
     Apply,
+    ArrayOfItems,
     Bound,
     BoundQuery,
     BoundSelect,
@@ -32,8 +34,7 @@ from query.bound import (
 )
 from query.bound_parts import parts_of, within
 from query.emit.failing import has_query, is_harmless
-from query.emit.terms import comparison_of, has_column, operands_of, terms_of
-from query.types import BOOL
+from query.emit.terms import comparison_of, has_column, terms_of
 from query.values.array_form import unpack
 from query.volatile import is_volatile
 
@@ -48,8 +49,8 @@ EQUAL, UNEQUAL, UNKNOWN = 0.005, 1 / 3, 0.5
 LETTER, WILDCARDS = 0.2, {"_": 0.9, "%": 5.0}
 """What each sign of a pattern makes of the share."""
 
-ROWS = 200
-"""Of any table, about."""
+ROWS, SOME_ITEMS = 200, 10
+"""Of any table, about; of any array."""
 
 
 def cost(value: Bound) -> float:
@@ -75,6 +76,8 @@ def _own_cost(part: Bound) -> float:
             return _search_cost(len(part.items))
         case ComparedWithItems(array=Constant(value=bytes(items))):  # one comparison is among its parts
             return _search_cost(len(unpack(items)[1])) - 1
+        case ComparedWithItems(array=array):
+            return (len(array.items) if isinstance(array, ArrayOfItems) else SOME_ITEMS) / 2 - 1
         case HasRows() | ComparedWith(all=True):
             return QUERY_COST
     return 0
@@ -84,31 +87,28 @@ def _search_cost(items: int) -> float:
     return HASHED_COST if items >= HASHED_FROM else max(1, items / 2)
 
 
-def different_rows(query: BoundQuery) -> int:
-    """How many a query seems to give."""
-    body = query.body
-    if not isinstance(body, BoundSelect):
-        return ROWS
-    columns = set(within(body.targets, ColumnOf))
-    values = prod(2 if column.type == BOOL else ROWS for column in columns)
-    return min(values, ROWS if body.where is None else found_rows(body.where))
-
-
 def found_rows(where: Bound) -> int:
     """For how many of a table it seems to hold."""
-    return max(1, round(ROWS * _share_of_all(terms_of(where))))
+    shares = Shares(lambda left, right: 1 - EQUAL if left == right else EQUAL)
+    return max(1, round(ROWS * shares.of_all(terms_of(where))))
 
 
-def computed_to_estimate(query: BoundQuery) -> Iterator[Bound]:
+def computed_to_estimate(part: BoundQuery | Bound) -> Iterator[Bound]:
     """Values such as `to_date('x', 'YYYY')` that WHERE compares with those of rows: the planner wants to know them."""
-    match query.body:
-        case BoundSet(left=left, right=right):
+    match part:
+        case BoundQuery(BoundSet(left=left, right=right)):
             yield from (*computed_to_estimate(left), *computed_to_estimate(right))
-        case BoundSelect(source=TableScan(), where=where) if where is not None and not is_harmless(where):
-            for term in terms_of(where):
-                for _, *sides in filter(None, map(comparison_of, operands_of(term, "or"))):
-                    if any(map(has_column, sides)):
-                        yield from filter(_is_stable, sides)
+        case BoundQuery(BoundSelect(source=TableScan(), where=where)) if where is not None and not is_harmless(where):
+            yield from computed_to_estimate(Logic("and", tuple(terms_of(where))))
+        case BoundQuery():
+            return
+        case Logic():
+            for operand in part.operands:
+                yield from computed_to_estimate(operand)
+        case _:
+            _, *sides = comparison_of(part) or ("",)
+            if any(map(has_column, sides)):
+                yield from filter(_is_stable, sides)
 
 
 def _is_stable(value: Bound) -> bool:
@@ -117,51 +117,69 @@ def _is_stable(value: Bound) -> bool:
     )
 
 
-def _share_of_all(terms: list[Bound]) -> float:
-    """Two limits of one value are taken for a narrow range."""
-    limits = {(found[0][0], found[1]) for found in map(comparison_of, terms) if found and _is_a_limit(*found)}
-    ranges = sum(sign == "<" and (">", value) in limits for sign, value in limits)
-    return prod(map(_share, terms)) * (EQUAL / UNEQUAL**2) ** ranges
+class Shares:
+    """Of rows for which conditions seem to hold.
+
+    Args:
+        equal: That for which two values are.
+    """
+
+    def __init__(self, equal: Callable[[Bound, Bound], float]) -> None:
+        self._equal = equal
+
+    def of_all(self, terms: Sequence[Bound]) -> float:
+        """Two limits of one value are taken for a narrow range."""
+        limits = {limit for limit in map(_limit_of, terms) if limit}
+        ranges = sum(is_upper and (False, value) in limits for is_upper, value in limits)
+        others = prod(self._of(term) for term in terms if not _limit_of(term))
+        return others * UNEQUAL ** (len(limits) - 2 * ranges) * EQUAL**ranges
+
+    def _of(self, term: Bound) -> float:
+        if found := comparison_of(term):
+            sign, left, right = found
+            if sign == "=":
+                return self._equal(left, right)
+            return 1 - self._equal(left, right) if sign == "<>" else UNEQUAL
+        match term:
+            case Constant():
+                return term.value == 1
+            case HasRows() | Logic("not", (HasRows(),)) if len({each.source for each in within(term, ColumnOf)}) < 2:
+                return 1  # it is asked once, before all rows
+            case Logic("not", (ComparedWithItems() as test,)):  # with a NULL among them neither may hold
+                return self._of(replace(test, condition=Logic("not", (test.condition,)), all=not test.all))
+            case Logic("not", (operand,)):
+                return 1 - self._of(operand)
+            case Logic("and"):
+                return self.of_all(term.operands)
+            case Logic():
+                return 1 - prod(1 - self._of(operand) for operand in term.operands)
+        return self._of_test(term)
+
+    def _of_test(self, term: Bound) -> float:
+        match term:
+            case IsWhat(what="null"):
+                return 1 - EQUAL if term.negated else EQUAL
+            case IsSame():
+                return self._equal(term.left, term.right)
+            case Among():
+                return min(1, sum(self._equal(term.operand, item) for item in term.items))
+            case Apply() if term.function.endswith("like"):
+                joins = len({each.source for each in within(term, ColumnOf)}) > 1
+                share = EQUAL if joins else _share_of_pattern(term.arguments[1], any_case="ic" in term.function)
+                return 1 - share if term.function.endswith("nlike") else share
+            case ComparedWithItems(array=array):
+                items = unpack(array.value)[1] if isinstance(array, Constant) and array.value else range(SOME_ITEMS)
+                shares = [0 if item is None else self._of(term.condition) for item in items]
+                return prod(shares) if term.all else 1 - prod(1 - share for share in shares)
+        return UNKNOWN
 
 
-def _is_a_limit(sign: str, _: Bound, limit: Bound) -> bool:
-    return sign not in ("=", "<>") and not has_column(limit)
-
-
-def _share(term: Bound) -> float:
-    if found := comparison_of(term):
-        if found[0] == "=":
-            return 1 - EQUAL if found[1] == found[2] else EQUAL
-        return 1 - EQUAL if found[0] == "<>" else UNEQUAL
-    match term:
-        case Constant():
-            return term.value == 1
-        case HasRows() | Logic("not", (HasRows(),)) if len({each.source for each in within(term, ColumnOf)}) < 2:
-            return 1  # it is asked once, before all rows
-        case Logic("not", (operand,)):
-            return 1 - _share(operand)
-        case Logic("and"):
-            return _share_of_all(list(term.operands))
-        case Logic():
-            return 1 - prod(1 - _share(operand) for operand in term.operands)
-    return _share_of_test(term)
-
-
-def _share_of_test(term: Bound) -> float:
-    match term:
-        case IsWhat(what="null", negated=True):
-            return 1 - EQUAL
-        case IsWhat(what="null") | IsSame():
-            return EQUAL
-        case Among():
-            return min(1, EQUAL * len(term.items))
-        case Apply() if term.function.endswith("like"):
-            share = _share_of_pattern(term.arguments[1], any_case="ic" in term.function)
-            return 1 - share if term.function.endswith("nlike") else share
-        case ComparedWithItems(array=Constant(value=bytes(items))):
-            shares = [0 if item is None else _share(term.condition) for item in unpack(items)[1]]
-            return prod(shares) if term.all else 1 - prod(1 - share for share in shares)
-    return UNKNOWN
+def _limit_of(term: Bound) -> tuple[bool, Bound] | None:
+    """Whether it is an upper one, and of what."""
+    sign, left, right = comparison_of(term) or ("=", term, term)
+    if sign in ("=", "<>") or has_column(left) == has_column(right):
+        return None
+    return (sign[0] == "<", left) if has_column(left) else (sign[0] == ">", right)
 
 
 def _share_of_pattern(pattern: Bound, *, any_case: bool) -> float:

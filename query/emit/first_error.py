@@ -1,6 +1,6 @@
 """A query whose results can fail in several places computes them in PostgreSQL's order, and so has its error.
 
-That is: groups and partitions with NULL as the last; for each row all window functions, whoever needs them; then the
+That is: partitions with NULL as the last; for each row all window functions, whoever needs them; then the
 columns from left to right; then the sort. A query with LIMIT, which may be over long before, is left alone.
 
 Source: PostgreSQL 15, `ExecWindowAgg` in `nodeWindowAgg.c`, `make_sort_input_target` in `planner.c`.
@@ -19,15 +19,12 @@ from query.bound import (
     Bound,
     BoundQuery,
     BoundSelect,
-    BoundSource,
     Choice,
     ColumnOf,
     Constant,
     Derived,
     FirstKnown,
-    Input,
     IsWhat,
-    Joined,
     TableScan,
     Windowed,
 )
@@ -78,8 +75,7 @@ def _results_in_order(query: BoundQuery, catalog: Catalog, source: int) -> Bound
         return query
     if (short := _by_one_row(body, source)) is not None and not query.order:
         return replace(query, body=short)
-    parts = [part for target in body.targets for part in all_parts(target)]
-    windows = list(dict.fromkeys(part for part in parts if isinstance(part, Windowed)))
+    windows = windows_of(body)
     if not (windows or query.order) or body.rows or body.distinct_on or body.groups is not None:
         return query
     may_be_skipped = any(each not in body.targets and fetched_first(each) for each in windows)
@@ -88,37 +84,11 @@ def _results_in_order(query: BoundQuery, catalog: Catalog, source: int) -> Bound
     ):
         return query
     if windows:
-        body = _windows_first(body, windows, catalog)
+        body = windows_first(body, catalog)
     query = replace(query, body=body)
     if not body.distinct and all(key.target for key in query.order) and query.order:
         return _sorted_last(query, body, source)
     return query
-
-
-def group_keys(body: BoundSelect, catalog: Catalog, statement: BoundQuery | None) -> tuple[Bound, ...]:
-    """By which the same groups are made, in PostgreSQL's order if that decides the error.
-
-    SQLite tests a condition on groups, also of a query around, before it makes them if its columns are among these.
-    """
-    if statement is None or (isinstance(statement.limit, Constant | Input | Apply) and statement.body is body):
-        return body.group
-    computed = (target for target in body.targets if target not in body.group)
-    if body.group and _has_several_errors(*computed, body.having):
-        keys = _nulls_last(body.group, body, catalog)
-        are_all_wanted = statement.body is body and body.having is None
-        return keys if are_all_wanted else (*keys, *(key for key in body.group if key not in keys))
-    return body.group
-
-
-def last_partner_first(source: BoundSource | None, body: BoundSelect, catalog: Catalog) -> BoundSource | None:
-    """The same FROM. A FULL JOIN that no index helps with finds a row's partners in the order of a hash join, and
-    rows without one in that of a merge join."""
-    match source:
-        case Joined("full", _, TableScan() as right) if _has_several_errors(*body.targets, body.where):
-            keys = tuple(key.column for key in within(source.condition, ColumnOf) if key.source == right.source)
-            if indexed_columns(catalog, right.table).isdisjoint(keys):
-                return replace(source, right=replace(right, sorted_by=keys))
-    return source
 
 
 def _has_several_errors(*values: Bound | None) -> bool:
@@ -165,12 +135,17 @@ def _is_indexed(key: ColumnOf, tables: Mapping[int, int], catalog: Catalog) -> b
     return key.source in tables and key.column in indexed_columns(catalog, tables[key.source])
 
 
-def _windows_first(body: BoundSelect, windows: list[Windowed], catalog: Catalog) -> BoundSelect:
+def windows_of(body: BoundSelect) -> list[Windowed]:
+    """Those of its columns, each once."""
+    return list(dict.fromkeys(part for each in body.targets for part in all_parts(each) if isinstance(part, Windowed)))
+
+
+def windows_first(body: BoundSelect, catalog: Catalog) -> BoundSelect:
     """The first column raises their errors: those of functions such as `lag`, then those of aggregates."""
     functions: list[Bound] = []
     aggregates: list[Bound] = []
     instead = {}
-    for window in windows:
+    for window in windows_of(body):
         instead[window] = new = replace(window, partition=_nulls_last(window.partition, body, catalog))
         if (both := apart(new)) is not None:
             raising, instead[window] = both

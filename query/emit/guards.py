@@ -42,6 +42,7 @@ from query.emit.terms import comparison_of, operands_of, terms_of
 from query.functions.all import find
 from query.functions.library import Inline, Scalar
 from query.types import BOOL
+from query.values.array_form import unpack
 from query.volatile import is_volatile
 
 OF_ANOTHER_ROW = ("window_lag", "window_lead", "window_first_value", "window_last_value", "window_nth_value")
@@ -78,7 +79,7 @@ def guarded(
     if isinstance(source, TableScan) and not _goes_by_texts(source, catalog):
         return source, in_order_of_cost(where, source, catalog)
     terms: list[Bound] = []
-    source = None if source is None else _without_conditions(_as_inner(source, _needed_by(where)), terms)
+    source = None if source is None else _without_conditions(_as_inner(source, needed_by(where)), terms)
     terms += [each for term in operands_of(where) for each in ([term] if is_harmless(term) else terms_of(term))]
     if len(terms) > 1:
         own = set(sources_of(source))
@@ -125,16 +126,16 @@ def _as_inner(source: BoundSource, needed: set[int]) -> BoundSource:
     return replace(source, left=_as_inner(source.left, needed))
 
 
-def _needed_by(where: Bound) -> set[int]:
+def needed_by(where: Bound) -> set[int]:
     """Relations without a row of which it does not hold."""
-    found: set[int] = set()
-    for term in operands_of(where):
-        match term:
-            case IsWhat(what="null", negated=True):
-                found |= _null_without(term.operand)
-            case _:
-                found |= _null_without(term)
-    return found
+    match where:
+        case Logic("and"):
+            return set[int]().union(*map(needed_by, where.operands))
+        case Logic("or"):
+            return set.intersection(*map(needed_by, where.operands))
+        case IsWhat(value, "null", negated=True) | Logic("not", (IsWhat(value, "null", negated=False),)):
+            return _null_without(value)
+    return _null_without(where)
 
 
 def _null_without(value: Bound) -> set[int]:
@@ -144,6 +145,8 @@ def _null_without(value: Bound) -> set[int]:
             return {value.source}
         case Relabel() | Reread() | Among():
             return _null_without(value.operand)
+        case ComparedWithItems(array=Constant(value=bytes(items))) if unpack(items)[1]:
+            return _null_without(value.condition)
         case Logic():
             return set.intersection(*map(_null_without, value.operands))
         case Apply() if isinstance(does := find(value.function), Inline | Scalar) and is_strict(does):

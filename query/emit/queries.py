@@ -32,10 +32,8 @@ from query.bound import (
     Zipped,
 )
 from query.bound_parts import all_parts, common_uses, relations_of, within
-from query.emit.estimates import different_rows
-from query.emit.expressions import stored_name
 from query.emit.failing import query_may_fail
-from query.emit.first_error import group_keys, in_order, last_partner_first
+from query.emit.first_error import in_order
 from query.emit.functions import Functions, calls_volatile, sql_name
 from query.emit.guards import guarded
 from query.emit.lifted import (
@@ -208,13 +206,12 @@ class Emitter(RowsBeside):
     def _select(self, body: BoundSelect, more: Callable[[], Sequence[str]] = tuple) -> str:
         """SELECT without what is behind its groups; `more` gives further columns, once it is known how tables lie."""
         whole, wanted = guarded(body.source, body.where, self._catalog)
-        whole = last_partner_first(whole, body, self._catalog)
         if body.rows is not None:
             whole = body.rows if whole is None else Joined("cross", whole, body.rows, None)
         source = "" if whole is None else f" FROM {self._source(whole)}"
         targets = [f"{self.text(target)} AS c{place}" for place, target in enumerate(body.targets, 1)]
         where = "" if wanted is None else f" WHERE {self.condition(wanted)}"
-        keys = [self.key(key) for key in group_keys(body, self._catalog, self._outermost) if not _is_constant(key)]
+        keys = [self.key(key) for key in body.group if not _is_constant(key)]
         group = f" GROUP BY {', '.join(keys) or 'NULL'}" if body.group else ""  # a number would be a column's
         having = "" if body.having is None else f" HAVING {self.condition(body.having)}"
         if body.is_grouped and not body.group and not any(map(_has_aggregate, body.targets)):
@@ -295,8 +292,6 @@ class Emitter(RowsBeside):
     def _set(self, body: BoundSet) -> str:
         is_plain = body.all and body.operator == "union"
         reads_all = not is_plain and bool(body.left.outputs) and self._reads_all(body)
-        if reads_all and body.operator == "intersect" and different_rows(body.left) > different_rows(body.right):
-            body = replace(body, left=body.right, right=body.left)  # PostgreSQL begins with the smaller one
         by_keys = reads_all or (_has_keys(body.left) and not is_plain)
         left, right = (
             f"SELECT * FROM ({self._within(side)})" if by_keys and gives_volatile(side) else self._side(side)
@@ -358,8 +353,6 @@ class Emitter(RowsBeside):
                 return self._zipped(source)
             case TableScan():
                 self._stored[source.source] = self._catalog.table(source.table)
-                if keys := "".join(f"{stored_name(column)} NULLS LAST, " for column in source.sorted_by):
-                    return f"(SELECT * FROM t{source.table} ORDER BY {keys}_id DESC LIMIT -1) AS r{source.source}"
                 return f"t{source.table} AS r{source.source}"
             case Derived():
                 return f"({self._within(source.query, is_joined=is_joined)}) AS r{source.source}"

@@ -11,7 +11,9 @@ from functools import cache
 from query.bound import Among, Apply, Bound, BoundQuery, ColumnOf, Constant, Logic
 from query.bound_parts import all_parts, within
 from query.resolution.tables import table
+from query.resolution.types import type_of
 from query.types import BOOL
+from query.values.keys import key_of
 from query.volatile import is_volatile
 
 ITEMS_MAX = 8
@@ -40,6 +42,12 @@ def comparison_of(term: Bound) -> tuple[str, Bound, Bound] | None:
         case Logic("not", (operand,)) if found := comparison_of(operand):
             return OPPOSITE[found[0]], found[1], found[2]
     return None
+
+
+def equality_of(type_: int) -> str:
+    """The function of `=` between two values of it; "": it has none of its own."""
+    name = "anyarray" if type_of(type_).element else type_of(type_).name
+    return next((line[4] for line in table("operators").lines("=") if line[1] == line[2] == name), "")
 
 
 def has_column(value: Bound) -> bool:
@@ -98,9 +106,12 @@ def _one_by_one(value: Among) -> Bound:
 
     def test(item: Bound) -> Bound:
         is_null = any(isinstance(each, Constant) and each.value is None for each in (value.operand, item))
+        match value.operand, item:
+            case Constant(type_, one), Constant(value=other) if item.type == type_ and not is_null:
+                return Constant(BOOL, int(key_of(type_)(one) == key_of(type_)(other)))
         return Constant(BOOL, None) if is_null else Apply(BOOL, value.equal, (value.operand, item))
 
     known = tuple(item for item in value.items if not has_column(item))
-    if len(known) < 2:
+    if len(known) < 2 or all(isinstance(each, Constant) for each in (value.operand, *known)):
         return Logic("or", tuple(map(test, value.items)))
     return Logic("or", (replace(value, items=known), *map(test, filter(has_column, value.items))))

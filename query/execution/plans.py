@@ -8,7 +8,7 @@ neighbours.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar
@@ -27,6 +27,8 @@ from query.distribution import groups_of
 from query.emit.changes import ChangeEmitter, WrittenChange
 from query.emit.queries import Emitter, Written, write_query
 from query.errors import OTHER_RESULT, SqlError, other_types
+from query.execution.connection import Connection, Row
+from query.execution.retracing import Retracing
 from query.execution.runner import Runner
 from query.execution.settling import Part
 from query.execution.short_reads import LIGHT, ShortRead
@@ -37,7 +39,7 @@ from query.parse.tokens import cut_names
 from query.parse.tree import Delete, Insert, Query, Update
 from query.privileges import Need
 from query.settings import Settings
-from query.types import INT2, INT4, INT8, TEXT, UNKNOWN, VARCHAR
+from query.types import INT2, INT4, INT8, TEXT, UNKNOWN, VARCHAR, Value
 
 T = TypeVar("T")
 
@@ -81,6 +83,12 @@ class Plan:
     failure: SqlError | None = None  # it fails whenever it is executed, if there are rows or not
     notices: tuple[Notice, ...] = ()  # for whoever prepares it
     groups: frozenset[int] = frozenset()  # that have the rows of its tables
+    retracing: Retracing | None = None  # of a query that can fail
+
+    def rows(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> Iterator[Row]:
+        """Of a query without steps, as they are found; the catalog is the one that it was made for."""
+        assert self.read is not None, "it is a query"
+        return self.retracing.rows(connection, catalog, inputs) if self.retracing else connection.run(self.read, inputs)
 
     @property
     def parts(self) -> list[Part]:
@@ -257,7 +265,10 @@ def make_plan(
     written = _written(bound, catalog, len(known))
     if isinstance(written, Written):
         outputs = result_columns(bound.outputs)
-        return Plan(statement, known, outputs, written, None, privileges, steps, context.failure, groups=groups)
+        plan = Plan(statement, known, outputs, written, None, privileges, steps, context.failure, groups=groups)
+        may_fail = plan.only_reads and not plan.is_simple_read and len(written.text) <= PLAN_TEXT_MAX
+        assert isinstance(bound, BoundQuery), "nothing else is read"
+        return replace(plan, retracing=Retracing(bound, written, catalog)) if may_fail and not written.system else plan
     returned = result_columns(bound.outputs) if bound.outputs else None
     return Plan(statement, known, returned, None, written, privileges, steps, groups=groups)
 

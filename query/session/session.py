@@ -286,8 +286,7 @@ class SqlSession:
             try:
                 plan = await self._plan(prepared, catalog)
                 require_all(catalog, state.place(catalog).role, plan.privileges)
-                assert plan.read is not None, "it was a query when it was prepared"
-                rows = partial(state.connection.run, plan.read, tuple(parameters))
+                rows = partial(plan.rows, state.connection, catalog, tuple(parameters))
                 found = state.reading = Reading(state.tools.runner, rows, plan.columns or ())
                 await found.begin(is_long=len(prepared.text) > SHORT_TEXT)
             except SqlError as error:
@@ -357,7 +356,7 @@ class SqlSession:
             return carried_out(plan.tag(done), plan.columns, returned)
         if any(name.startswith(ASKING) for name in plan.read.functions):
             return await self._read_asking(plan, parameters, transaction)
-        rows = partial(state.connection.run, plan.read, tuple(parameters))
+        rows = partial(plan.rows, state.connection, transaction.catalog, tuple(parameters))
         state.reading = reading = Reading(state.tools.runner, rows, plan.columns or ())
         with transaction.planned():
             await reading.begin(is_long=len(prepared.text) > SHORT_TEXT)

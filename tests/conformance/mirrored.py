@@ -27,6 +27,7 @@ from query.definitions import CATALOG, FIRST_OID, Column, Key, Table, View, View
 from query.emit.queries import Emitter, write_query
 from query.errors import SqlError
 from query.execution.connection import Connection
+from query.execution.retracing import Retracing
 from query.execution.sqlite_errors import translated
 from query.parse import tree
 from query.parse.statement import parse
@@ -271,7 +272,7 @@ class Mirror:
 
         rows = tuple(
             tuple(text(value, place) for place, value in enumerate(row[: len(codecs)]))
-            for row in self._connection.run(statement)
+            for row in Retracing(bound, statement, catalog).rows(self._connection, catalog, ())
         )
         outputs = bound.outputs
         return Answer("", "", tuple(one.type for one in outputs), tuple(one.name for one in outputs), rows)

@@ -1,0 +1,120 @@
+"""When a query is retraced, and what comes of that."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from query.bound import (
+    Aggregated,
+    Apply,
+    Bound,
+    BoundQuery,
+    BoundSelect,
+    BoundSet,
+    ColumnOf,
+    FunctionScan,
+    RowOf,
+    SystemScan,
+    TableScan,
+)
+from query.bound_parts import parts_of, within
+from query.catalog import Catalog
+from query.emit.failing import has_query, is_harmless
+from query.emit.late_errors import OR_NULL
+from query.emit.scans import indexed_columns
+from query.plain_queries import pulled_up
+from query.retrace.problem import RELATIONS_MAX, Unknown
+from query.retrace.results import selects_of
+from query.retrace.values import Values, query_of
+from query.types import BOOL
+from query.volatile import VOLATILE
+
+ROWS_MAX = 50
+"""Of a table. One with more is soon analyzed by PostgreSQL (`autovacuum_analyze_threshold`), and has other plans."""
+
+OF_A_VALUE = ("21", "22", "42601", "54000", "0A000")
+"""How the SQLSTATEs begin that an expression has for some rows, and not for others."""
+
+
+def tables_of(query: BoundQuery) -> set[int]:
+    """Those that it reads; none if it cannot be retraced, or somebody could tell that it was."""
+    parts = within(query, object)
+    scans = [part for part in parts if isinstance(part, TableScan)]
+    return set() if len(scans) > 2 * RELATIONS_MAX or any(map(_forbids, parts)) else {scan.table for scan in scans}
+
+
+def _forbids(part: object) -> bool:
+    match part:
+        case Apply():
+            return part.function in VOLATILE
+        case RowOf():
+            return bool(part.source)
+        case BoundQuery():
+            return bool(part.locked)
+    return isinstance(part, FunctionScan | SystemScan)
+
+
+def doubts_of(query: BoundQuery, catalog: Catalog) -> list[BoundQuery]:
+    """What WHERE computes of single tables, for all their rows. By a join or a key SQLite may have found its answer
+    without a row that PostgreSQL fails for; but not if these have no error."""
+    body = (pulled_up(query) or query).body
+    if isinstance(body, BoundSet) and not query.limit:
+        return doubts_of(body.left, catalog) + doubts_of(body.right, catalog)
+    if not isinstance(body, BoundSelect) or body.where is None or query.limit:
+        return []
+    scans = {scan.source: scan for scan in within((body.source, body.where), TableScan)}
+    keys = {(scan.source, column) for scan in scans.values() for column in indexed_columns(catalog, scan.table)}
+    may_skip = len(scans) > 1 or any((each.source, each.column) in keys for each in within(body.where, ColumnOf))
+    if not may_skip or any(_has_other_indexes(scan.table, catalog) for scan in scans.values()):
+        return []
+    found: dict[int, list[Bound]] = {}
+    for where in (body.where, *(each.where for each in within(body.where, BoundSelect) if each.where)):
+        for source, value in _of_one_relation(where):
+            found.setdefault(source, []).append(value)
+    return [query_of(BoundSelect(tuple(found[source]), scans[source])) for source in found if source in scans]
+
+
+def _has_other_indexes(table: int, catalog: Catalog) -> bool:
+    """Than `search` knows of: PostgreSQL may pass over the same rows by them, so an answer is not called in doubt."""
+    return bool(catalog.indexes(table)) or any(len(key.columns) > 1 for key in catalog.table(table).keys)
+
+
+def _of_one_relation(value: Bound) -> Iterator[tuple[int, Bound]]:
+    if is_harmless(value) or isinstance(value, Aggregated):
+        return
+    sources = {column.source for column in within(value, ColumnOf)}
+    if len(sources) == 1 and not has_query(value):
+        yield sources.pop(), value
+    else:
+        for part in parts_of(value):
+            yield from _of_one_relation(part)
+
+
+def retrace(query: BoundQuery, values: Values) -> bool:
+    """Whether PostgreSQL comes to its end; False: that is not known.
+
+    Raises:
+        SqlError: The first that it comes upon.
+    """
+    try:
+        selects = selects_of(query, values.catalog)
+        for select in selects:
+            select.estimate(values)
+        for select in selects:
+            select.execute(values)
+    except Unknown:
+        return False
+    return True
+
+
+def lenient(query: BoundQuery) -> BoundQuery:
+    """With NULL for the calls in WHERE that fail. For one that `retrace` has come to the end of: each row was decided
+    without those calls there, so their values do not matter."""
+    query = pulled_up(query) or query
+    match body := query.body:
+        case BoundSet():
+            return replace(query, body=replace(body, left=lenient(body.left), right=lenient(body.right)))
+        case BoundSelect() if body.where is not None:
+            return replace(query, body=replace(body, where=Apply(BOOL, OR_NULL, (body.where,))))
+    return query

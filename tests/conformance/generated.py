@@ -17,7 +17,6 @@ from query import types
 from tests.conformance import shares
 from tests.conformance.generated_expressions import LITERALS, NAMES, Expressions, Forms
 from tests.conformance.mirrored import Answer, Asked, Mirror
-from tests.conformance.open_errors import BY_A_PLAN, BY_ROWS, Proofs
 from tests.conformance.shares import Share
 
 TABLES = ("g1", "g2")
@@ -306,7 +305,7 @@ class Queries:
 def compare(mirror: Mirror, random: Random, count: int) -> Iterator[Asked]:
     """So many queries; those that PostgreSQL itself finds no meaning in do not count."""
     prepare(mirror, random)
-    queries, proofs = Queries(random, Forms()), Proofs(mirror, TABLES, ROWS)
+    queries = Queries(random, Forms())
     while count:
         texts = [queries.query() for _ in range(min(count, QUERIES_AT_ONCE))]
         unsure = []
@@ -320,15 +319,7 @@ def compare(mirror: Mirror, random: Random, count: int) -> Iterator[Asked]:
             else:
                 yield Asked(text, "")
         for text, ours, right in unsure:
-            yield Asked(text, verdict(mirror, proofs, text, ours, right))
-
-
-def verdict(mirror: Mirror, proofs: Proofs, text: str, ours: Answer, right: Answer) -> str:
-    """How two answers differ; if by an error, and PostgreSQL shows that this is open, then how it does."""
-    difference = partial(_difference, mirror, text, ours)
-    if ours.sqlstate == right.sqlstate or ours.sqlstate.startswith(("0A000", "XX")):
-        return difference(right)
-    return proofs.find(text, ours, right, difference) or difference(right)
+            yield Asked(text, _difference(mirror, text, ours, right))
 
 
 def _ordered(text: str, answer: Answer) -> Sequence[int] | None:
@@ -358,8 +349,8 @@ def _by_equality(mirror: Mirror, answer: Answer) -> Answer:
 
 
 def is_wrong(cause: str) -> bool:
-    """All is that is neither equal, nor refused by name, nor shown by PostgreSQL to be open."""
-    is_excused = cause.startswith(("0A000", BY_ROWS, BY_A_PLAN)) and not cause.startswith("0A000 this statement")
+    """All is that is neither equal, nor refused by name."""
+    is_excused = cause.startswith("0A000") and not cause.startswith("0A000 this statement")
     return bool(cause) and not is_excused
 
 
@@ -386,9 +377,6 @@ def main() -> int:
     refused = sum(count for cause, count in causes.items() if cause.startswith("0A000") and not is_wrong(cause))
     wrong = sum(count for cause, count in causes.items() if is_wrong(cause))
     print(f"{found['generated'].right} equal, {refused} refused by name, {wrong} WRONG")
-    for proof in (BY_ROWS, BY_A_PLAN):
-        kinds = {cause.removeprefix(proof): count for cause, count in causes.items() if cause.startswith(proof)}
-        print(f"{sum(kinds.values())} {proof}{', '.join(f'{kind} {count}' for kind, count in sorted(kinds.items()))}")
     return int(wrong > 0 or refused > REFUSED_SHARE_MAX * told.count)
 
 

@@ -12,8 +12,7 @@ import pytest
 
 from tests.conformance import counts, data_sets, generated, regression, regression_statements, sqllogictest
 from tests.conformance.clients import suites
-from tests.conformance.mirrored import Answer, Mirror
-from tests.conformance.open_errors import BY_ROWS, Proofs
+from tests.conformance.mirrored import Mirror
 from tests.postgres import Postgres
 
 SHARED = Path(__file__).parents[3] / "shared/data"
@@ -63,21 +62,6 @@ def test_generated_queries_are_answered_as_postgresql_does_or_refused_by_name(mi
     refused = sum(count for cause, count in causes.items() if cause.startswith("0A000"))
     assert not [cause for cause in causes if generated.is_wrong(cause)]
     assert refused <= generated.REFUSED_SHARE_MAX * GENERATED
-    assert GENERATED - causes[""] - refused <= 0.005 * GENERATED, causes
-
-
-def test_another_error_is_wrong_unless_postgresql_shows_that_it_is_open(mirror: Mirror) -> None:
-    generated.prepare(mirror, Random(1))
-    proofs = Proofs(mirror, generated.TABLES, generated.ROWS)
-
-    def verdict(text: str, sqlstate: str) -> str:
-        return generated.verdict(mirror, proofs, text, Answer(sqlstate), mirror.judge(text))
-
-    assert verdict("select (1 / a.id), ln((5 - a.id)) from g1 a", "2201E").startswith(BY_ROWS)
-    assert generated.is_wrong(verdict("select (1 / a.id), ln(a.id) from g1 a", "2201E"))
-    assert generated.is_wrong(verdict("select (1 / a.id) from g1 a", "2201E"))
-    assert generated.is_wrong(verdict("select (1 / a.id) from g1 a where a.id > 0", "22012"))
-    assert generated.is_wrong(verdict("select case when a.id > 0 then (1 / a.id) end from g1 a", "22012"))
 
 
 @pytest.mark.parametrize("name", SMALL_FILES)

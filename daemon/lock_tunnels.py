@@ -23,7 +23,8 @@ from mesh.peers import Peers
 from mesh.rpc import Caller, RpcServer
 from mesh.tunnel import Tunnel
 from mesh.versioned import Codec, Limits
-from query.channel.messages import AboutLocks, Closed, Decoder, KeeperAt, Passed, encode
+from query.channel.messages import AboutLocks, Closed, Decoder, KeeperAt, Passed, TenuresKnown, encode
+from query.store.entries import TENURES_LEVEL
 
 logger = logging.getLogger(__name__)
 
@@ -87,6 +88,7 @@ class LockTunnels:
         self._ends: dict[int, _End] = {}
         self._say: Callable[[AboutLocks], None] | None = None
         self._started = trio.Event()
+        self._has_told_level = False
         self.wanted = trio.Event()
         """Another node asks for a lock, and there is no process."""
         server.register_tunnel(LOCKS_KIND, Role.TRUSTED, self._serve)
@@ -102,7 +104,8 @@ class LockTunnels:
 
     async def run(self, say: Callable[[AboutLocks], None]) -> None:
         """For one life of the process: tell it where the locks are kept, whenever that changes."""
-        self._say = say
+        self._say, self._has_told_level = say, False
+        self._tell_level()
         self._started.set()
         try:
             while True:
@@ -124,7 +127,15 @@ class LockTunnels:
         """While nobody leads the locks stay where they are: the same node may lead again."""
         async with self._ledger.watch() as changes:
             while self._ledger.leader in (leader, None):
+                self._tell_level()
                 await changes.receive()
+
+    def _tell_level(self) -> None:
+        if self._has_told_level or self._say is None:
+            return
+        if (mesh := self._ledger.state.mesh) is not None and mesh.feature_level >= TENURES_LEVEL:
+            self._has_told_level = True
+            self._say(TenuresKnown())
 
     async def _reach(self, leader: NodeId, say: Callable[[AboutLocks], None]) -> None:
         """Have a tunnel to the leader. While it gives none, as an older program does, the process keeps its own locks,

@@ -128,6 +128,12 @@ class KeeperAt:
     tunnel: int  # 0: the process keeps them itself
 
 
+@CHANNEL.message("tenures-known")
+@dataclass(frozen=True, slots=True)
+class TenuresKnown:
+    """The mesh is at `TENURES_LEVEL`: from now on keepers tell their tenures, and commits name them."""
+
+
 @CHANNEL.message("passed")
 @dataclass(frozen=True, slots=True)
 class Passed:
@@ -145,7 +151,7 @@ class Closed:
     tunnel: int
 
 
-AboutLocks = KeeperAt | Passed | Closed
+AboutLocks = KeeperAt | TenuresKnown | Passed | Closed
 Call = Propose | ReadBarrier | Age
 Message = Begin | Call | Answer | Failure | Ping | Awake | AboutLocks
 

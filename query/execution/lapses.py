@@ -1,12 +1,13 @@
 """A transaction whose locks have lapsed is refused, unless the check of its entry makes up for them.
 
 That check sees whether locked rows were changed. But a lock may stand for anything else that its holders read or write,
-and who refers to a row, shares it, or locks its table leaves no trace on it. See decisions/locks-at-the-leader.md.
+and who refers to a row, shares it, or locks its table leaves no trace on it.
+Of a lapse that its node has not heard of the ledger finds out, by its `reliance`. See decisions/locks-at-the-leader.md.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from typing import TYPE_CHECKING
 
 from query.catalog import Catalog
@@ -15,7 +16,9 @@ from query.errors import SqlError
 from query.execution.holders import PLANS_MAX
 from query.execution.implied_reads import read_by_rules
 from query.execution.overlay import tables_named
+from query.execution.pieces import ChangedRows
 from query.execution.plans import LOCKING, Plan
+from query.store.entries import Reliance
 
 if TYPE_CHECKING:
     from query.execution.transaction import Transaction
@@ -37,6 +40,29 @@ def refuse_lapsed(transaction: Transaction, checked: Container[int]) -> None:
         if isinstance(table, Table) and not _keeps_to(transaction, table, is_whole=oid in whole and oid in checked):
             detail = "Another node has come to lead, or the link to the leader was lost."
             raise SqlError("40001", "could not serialize access: this transaction's locks have lapsed", detail=detail)
+
+
+def reliance(transaction: Transaction, rows: Sequence[ChangedRows]) -> Reliance | None:
+    """What the entry with these rows has to say of its locks, if anything; it takes no more of them."""
+    referred: tuple[int, ...] = ()
+    for each in rows:
+        for key in transaction.catalog.table(each.table).foreign_keys:
+            is_new = each.inserted or (each.updated and not set(key.columns).isdisjoint(each.columns))
+            if is_new and key.target not in referred and key.target in transaction.stored.objects:
+                referred += (key.target,)
+    if not (referred or transaction.locked.since):
+        return None
+    tenure, locked = transaction.tools.locks.tenure_of(transaction.holder), tables_locked(transaction)
+    if tenure is None or not (locked or referred):
+        return None
+    return Reliance(tenure, transaction.locked.since, locked, referred)
+
+
+def tables_locked(transaction: Transaction) -> tuple[int, ...]:
+    """See `Reliance.locked`. Without those whose locks have lapsed: `refuse_lapsed` has found that it needs none."""
+    lapsed = transaction.holder.lapsed()
+    said = {oid for oid in transaction.holder.tables_said if -oid not in lapsed}
+    return tuple(oid for oid in said.union(transaction.locked.tables) - lapsed if oid in transaction.stored.objects)
 
 
 def _keeps_to(transaction: Transaction, table: Table, *, is_whole: bool) -> bool:

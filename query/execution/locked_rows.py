@@ -72,6 +72,9 @@ class LockedRows:
     _before: list[tuple[int, int, int | None, Staying | None]] | None = None
     """From the first savepoint on: tables and rows, with what `_stamps` and `shared` had of them before a change."""
 
+    since = 0
+    """See `Reliance`."""
+
     def __init__(self, locks: RowLocks, holder: Holder, now: ShortReads) -> None:
         self._locks = locks
         self._now = now
@@ -92,14 +95,29 @@ class LockedRows:
         """Whether there are any."""
         return bool(self._stamps)
 
+    @property
+    def tables(self) -> Iterable[int]:
+        """That they are of."""
+        return self._stamps
+
+    def rely(self, sqlite: apsw.Connection) -> None:
+        """What the transaction reads from now on may go by a lock: of these rows, a table, or a new reference."""
+        if not self.since:
+            self.since = sqlite.execute("SELECT max(entry) FROM store.changed").get
+
+    def rely_since(self, since: int) -> None:
+        """Another process says so."""
+        self.since = min(self.since, since) or self.since or since
+
     def packed(self) -> bytes:
         """What they were like, for another process that goes on with the transaction."""
-        packed: bytes = msgpack.packb((self._stamps, self.shared))
+        packed: bytes = msgpack.packb((self._stamps, self.shared, self.since))
         return packed
 
     def take_over(self, packed: bytes) -> None:
         """Go by what was `packed` there."""
-        self._stamps, self.shared = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
+        self._stamps, self.shared, since = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
+        self.rely_since(since)
 
     def save(self) -> int:
         """SAVEPOINT."""
@@ -191,6 +209,7 @@ class LockedRows:
                     return False
         self.check(self._last)
         for (table, row, stamp), strength in self._last.items():
+            self.rely(sqlite)
             stamps = self._stamps.setdefault(table, {})
             was = stamps.get(row), self.shared.get((table, row))
             if strength > SHARE:

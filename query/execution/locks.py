@@ -23,6 +23,7 @@ from query.errors import SqlError
 from query.execution.holders import Holder, Permit, Scope, Waiter
 from query.execution.row_numbers import RowNumbers
 from query.execution.table_locks import AGAINST_WRITING, TableLocks, has_rows_of
+from query.store.entries import NO_TENURE
 
 if TYPE_CHECKING:
     from query.locking.asking import KeeperElsewhere
@@ -75,6 +76,8 @@ class RowLocks:
         self.tables = TableLocks()
         self.keeper: KeeperElsewhere | None = None
         """Who has to be asked instead of `take`; None: the locks are kept here."""
+        self.tenure: int | None = None
+        """Of the locks that are kept here; None: the mesh knows of no such thing."""
         self.permits: list[Permit] = []
         """That other nodes have from here, and those of `let_refer`."""
         self.are_handed_on = False
@@ -86,8 +89,15 @@ class RowLocks:
         """The locks are kept there from now on, and those that anybody has have lapsed."""
         self.keeper, self.tables.are_elsewhere = keeper, keeper is not None
         with self._lock:
-            for holder in self.tables.lockers.union(self._large, *self._holders.values()):
+            referring = (permit.waits_for for permit in self.permits if permit.waits_for is not None)
+            for holder in self.tables.lockers.union(self._large, referring, *self._holders.values()):
                 holder.lapse()
+
+    def tenure_of(self, holder: Holder) -> int | None:
+        """One under which it has had all that it has by now."""
+        if self.tenure is None:
+            return None
+        return NO_TENURE if holder.has_lapsed else (self.keeper or self).tenure
 
     def lapse_if_elsewhere(self, holder: Holder) -> None:
         """For a thread that has just taken a row: `go_by` may have come in between."""

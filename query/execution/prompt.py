@@ -22,6 +22,7 @@ from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Outcome
 from query.execution.heavy_rows import are_light
+from query.execution.lapses import reliance
 from query.execution.locked_rows import RowTaken
 from query.execution.locks import KEY_SHARE, UPDATE, Keys, RowsTaken
 from query.execution.moving import MovedRow, Terms
@@ -36,7 +37,7 @@ from query.execution.small_changes import SmallChange
 from query.execution.table_locks import WRITING
 from query.execution.transaction import Transaction
 from query.settings import Moment
-from query.store.entries import CATALOG, SQL, Commit, TableRead
+from query.store.entries import CATALOG, SQL, Commit, RelyingCommit, TableRead
 from query.types import Value
 
 SMALL_BYTES = 64 * 1024
@@ -129,6 +130,8 @@ class PromptTransaction(Transaction):
             rows = {each.table.oid: each.numbers}
             if each.numbers and locks.take(holder, rows, each.strength) is not None:
                 return False
+        if KEY_SHARE in keys:
+            self.locked.rely(self.tools.connection.sqlite)
         return not keys or locks.take_keys(holder, keys, is_last=False) is None
 
     def commit_soon(self, tell: Callable[[str | FreecloudError], None], *, is_newest: bool = True) -> bool | None:
@@ -156,7 +159,8 @@ class PromptTransaction(Transaction):
         if not are_light(self.tools.short_reads, self.stored, changes):
             return None
         reads = self._tables_read() if is_newest else (*self._tables_read(), TableRead(CATALOG, self.stored.version))
-        entry = SQL.encode(Commit((), tables, reads))
+        on = reliance(self, changes)
+        entry = SQL.encode(Commit((), tables, reads) if on is None else RelyingCommit((), tables, reads, reliance=on))
         deadline = trio.current_time() + COMMIT_S
         is_proposed = self.tools.access.propose_soon(entry, deadline=deadline, tell=tell, is_blind=not is_newest)
         return True if is_proposed else None

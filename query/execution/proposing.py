@@ -31,6 +31,8 @@ from query.store.entries import (
     Commit,
     Fragment,
     ObjectChange,
+    Reliance,
+    RelyingCommit,
     SharingCommit,
     Stage,
     TableChanges,
@@ -51,12 +53,17 @@ TRIES_MAX = 100
 
 
 async def propose(
-    tools: Tools, entry: Commit, rows: Sequence[ChangedRows], stored: Catalog, shared: Shared | None = None
+    tools: Tools,
+    entry: Commit,
+    rows: Sequence[ChangedRows],
+    stored: Catalog,
+    shared: Shared | None,
+    reliance: Reliance | None,
 ) -> None:
     """Have the entry agreed on with all of its rows, which were read by this catalog; what does not fit goes before."""
     steps = await in_steps(tools.short_reads, stored, rows)
     staged = _Staged(tools.access)
-    if (entry.objects or entry.reads) and not _fits(entry):
+    if (entry.objects or entry.reads) and not _fits(_relying(entry, reliance, shared)):
         await staged.add_whole(_readable(JOINED, entry, "the definitions of this transaction are too many"))
         entry = Commit((), ())
     pieces = in_pieces(steps)
@@ -64,13 +71,15 @@ async def propose(
     for piece in pieces:
         await staged.add(last)
         last = piece
-    payload = SQL.encode(Commit(entry.objects, last, entry.reads, staged.name, entry.sequences))
+    payload = SQL.encode(
+        _relying(Commit(entry.objects, last, entry.reads, staged.name, entry.sequences), reliance, shared)
+    )
     is_heavy = len(steps) > len(rows) or len(entry.objects) > FEW_OBJECTS
     room = ENTRY_BYTES if shared is None else PIECE_BYTES
     if len(payload) > room or is_heavy:  # only what has pieces is sure to be applied in steps
         await staged.add(last)
-        payload, last = SQL.encode(replace(entry, staged=staged.name)), ()
-    if shared is not None:
+        payload, last = SQL.encode(_relying(replace(entry, staged=staged.name), reliance, shared)), ()
+    if shared is not None and reliance is None:
         sharing = SQL.encode(SharingCommit((), last, entry.reads, staged.name, (), shared.seen))
         try:  # alone, for only then is its level asked for
             await tools.access.propose(sharing, deadline=trio.current_time() + COMMIT_S, takes_long=True)
@@ -80,8 +89,15 @@ async def propose(
             payload = SQL.encode(Commit((), last + shared.as_changes, entry.reads, staged.name))
         else:
             return
-    takes_long = bool(staged.name or entry.objects)
+    takes_long = bool(staged.name or entry.objects or (shared and reliance))
     await tools.access.propose(payload, deadline=trio.current_time() + COMMIT_S, takes_long=takes_long)
+
+
+def _relying(entry: Commit, reliance: Reliance | None, shared: Shared | None) -> Commit:
+    if reliance is None:
+        return entry
+    seen = () if shared is None else shared.seen
+    return RelyingCommit(entry.objects, entry.tables, entry.reads, entry.staged, entry.sequences, seen, reliance)
 
 
 class _Staged:
@@ -128,7 +144,12 @@ def _readable(codec: Codec, message: object, what: str) -> bytes:
 
 
 async def propose_defined(
-    tools: Tools, entry: Commit, rows: Sequence[ChangedRows], defined: Defined, stored: Catalog
+    tools: Tools,
+    entry: Commit,
+    rows: Sequence[ChangedRows],
+    defined: Defined,
+    stored: Catalog,
+    reliance: Reliance | None,
 ) -> None:
     """`propose`, with definitions that were made over this catalog; see `execution.clashes`."""
     written = {
@@ -142,7 +163,7 @@ async def propose_defined(
         objects = tuple(change for change in changes if change.before or change.definition)
         reads = (*entry.reads, TableRead(entries.CATALOG, newest.version))
         try:
-            return await propose(tools, replace(entry, objects=objects, reads=reads), rows, stored)
+            return await propose(tools, replace(entry, objects=objects, reads=reads), rows, stored, None, reliance)
         except SqlError as error:
             if error.sqlstate != "40001" or attempt == TRIES_MAX:
                 raise

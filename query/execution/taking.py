@@ -28,6 +28,8 @@ async def take_changed(
 ) -> Holder | None:
     """Lock what a statement changes. Returns whom it waits for before it begins anew; its own holder: nobody."""
     locks, holder = transaction.tools.locks, transaction.holder
+    if not is_last and KEY_SHARE in keys:
+        transaction.locked.rely(transaction.tools.connection.sqlite)
     if locks.keeper is not None or transaction.locked.wanted:
         if is_last and _is_permitted(transaction, found):
             transaction.timing.referring.clear()  # under a permit nothing may wait

@@ -25,7 +25,7 @@ from query.execution.changing import Changing, Outcome
 from query.execution.clashes import refuse_clashes
 from query.execution.holders import Holder, Scope, as_parent
 from query.execution.implied_reads import read_by_rules
-from query.execution.lapses import refuse_lapsed
+from query.execution.lapses import refuse_lapsed, reliance
 from query.execution.locked_rows import LockedRows, RowTaken
 from query.execution.locks import NO_LOCK, UPDATE, Rows
 from query.execution.own_sequences import OwnSequences
@@ -227,8 +227,7 @@ class Transaction:
         return self.tools.temporary.sequences if self._is_temporary(sequence) else self.own
 
     def _is_temporary(self, oid: int) -> bool:
-        temporary = self.tools.temporary
-        return bool(temporary or self._objects) and temporary.has(oid, self.catalog)
+        return bool(self.tools.temporary or self._objects) and self.tools.temporary.has(oid, self.catalog)
 
     # --- changing rows ----------------------------------------------------------------------------------------
 
@@ -412,10 +411,11 @@ class Transaction:
             if defined:
                 stands = (each for own in (self.own, *self.restarts.values()) for each in own.stand())
                 entry = Commit((), (), self._tables_read(), b"", tuple(at for at in stands if defined.get(at.sequence)))
-                await propose_defined(self.tools, entry, rows, defined, self.stored)
+                await propose_defined(self.tools, entry, rows, defined, self.stored, reliance(self, rows))
             elif rows:
                 shared = None if self._objects else self.locked.to_look_at(rows, self.catalog)
-                await propose(self.tools, Commit((), (), self._tables_read()), rows, self.stored, shared)
+                entry = Commit((), (), self._tables_read())
+                await propose(self.tools, entry, rows, self.stored, shared, reliance(self, rows))
             self.holder.has_committed = bool(defined or rows)
             if self._objects or self.tools.temporary:
                 self.tools.temporary.commit(self._objects, self.restarts, self.catalog, self.tools.overlay)

@@ -17,6 +17,7 @@ from query.execution.locks import UPDATE, RowLocks, deadlock
 from query.execution.runner import Runner
 from query.locking.messages import ASKED_BYTES_MAX, LAYERS_MAX, Ask, Granted, LetGo, ToKeeper, Want
 from query.locking.permits import PermitsHeld
+from query.store.entries import NO_TENURE
 
 KEYS_HELD_MAX = 100_000
 """With so many values of keys a transaction locks no more: the keeper's memory is that of all the leader's clients."""
@@ -46,6 +47,8 @@ class KeeperElsewhere:
     def __init__(self, locks: RowLocks, say: Callable[[ToKeeper], None]) -> None:
         self._locks, self._say = locks, say
         self.permits = PermitsHeld(say)
+        self.tenure = NO_TENURE
+        """The last one that it has told."""
         self._numbers = count(1)
         self._holders: dict[Holder, int] = {}
         self._asked: dict[int, Waiting[Granted | None]] = {}
@@ -125,6 +128,7 @@ class KeeperElsewhere:
 
     def end(self) -> None:
         """The tunnel is gone, and the locks with it."""
+        self.permits.lapse()
         for answer in self._asked.values():
             answer.give(None)
 

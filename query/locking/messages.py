@@ -126,5 +126,13 @@ class Permitted:
     holds: bool
 
 
+@LOCKS.message("locks.tenure")
+@dataclass(frozen=True, slots=True)
+class Tenure:
+    """What the node has, and is granted from now on, it has under this one."""
+
+    number: int
+
+
 ToKeeper = Ask | LetGo | WantsPermit
-FromKeeper = Granted | Permitted
+FromKeeper = Granted | Permitted | Tenure

@@ -56,6 +56,11 @@ class PermitsHeld:
         elif said.scope in self._held:
             self._give_back(said.scope)
 
+    def lapse(self) -> None:
+        """The tunnel is gone: no other keeper knows of the inserts that are under way."""
+        for holder in self._under_way:
+            holder.has_lapsed = True
+
     def tick(self) -> None:
         """Some seconds have passed: those that were hardly used go back."""
         for scope in [each for each in self._held if self._inserts[each] < STREAM]:

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import logging
+import secrets
 from collections.abc import Callable
 from functools import partial
 
 from mesh.errors import ProtocolError, UpgradeNeeded
 from query.access import Access
-from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed
+from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed, TenuresKnown
 from query.execution.locks import RowLocks
 from query.locking.asking import KeeperElsewhere
 from query.locking.keeper import Keeper
-from query.locking.messages import LOCKS, FromKeeper, Granted, Permitted, ToKeeper, WantsPermit
+from query.locking.messages import LOCKS, FromKeeper, Granted, Permitted, Tenure, ToKeeper, WantsPermit
 
 logger = logging.getLogger(__name__)
 
@@ -52,8 +53,12 @@ class TunnelEnds:
                     locks.keeper.end()
                 self._to_keeper = tunnel
                 locks.go_by(KeeperElsewhere(locks, partial(self._pass, tunnel)) if tunnel else None)
+            case TenuresKnown():
+                self._begin_tenure()
             case Closed(tunnel):
                 if (keeper := self._keepers.pop(tunnel, None)) is not None:
+                    if locks.tenure is not None and (keeper.holders or keeper.permits):
+                        self._begin_tenure()  # before anybody gets what they had: their commits may be under way
                     keeper.end()
             case Passed(tunnel, payload):
                 try:
@@ -63,6 +68,11 @@ class TunnelEnds:
                     self._say(Closed(tunnel))
         locks.are_handed_on = bool(self._keepers)
 
+    def _begin_tenure(self) -> None:
+        self._locks.tenure = 1 + secrets.randbits(62)
+        for tunnel in self._keepers:
+            self._pass(tunnel, Tenure(self._locks.tenure))
+
     def _hear(self, tunnel: int, payload: bytes) -> None:
         said: object = LOCKS.decode(payload)
         if tunnel == self._to_keeper and self._locks.keeper is not None:
@@ -70,6 +80,8 @@ class TunnelEnds:
                 self._locks.keeper.take(said)
             elif isinstance(said, Permitted):
                 self._locks.keeper.permits.take(said)
+            elif isinstance(said, Tenure):
+                self._locks.keeper.tenure = said.number
             else:
                 raise ProtocolError("a question came from the keeper")
             return
@@ -77,6 +89,8 @@ class TunnelEnds:
             raise ProtocolError("an answer came where nothing was asked")
         if tunnel not in self._keepers:
             self._keepers[tunnel] = Keeper(self._locks, self._access, partial(self._pass, tunnel))
+            if self._locks.tenure is not None:
+                self._pass(tunnel, Tenure(self._locks.tenure))
         self.heard += 1
         if isinstance(said, WantsPermit):
             self._keepers[tunnel].permits.take(said)

@@ -100,6 +100,7 @@ async def lock(state: SessionState, statement: commands.Lock) -> Execution:
         if state.learn_definitions() and _draft(state, transaction).table(name, statement.at).oid != table.oid:
             return await lock(state, statement)
         transaction.holder.tables_said |= {table.oid}
+        transaction.locked.rely(state.connection.sqlite)
         if statement.mode == WRITING:  # any writer has that unnoted: a weaker one shows when it lapses
             state.tools.locks.tables.give(transaction.holder, table.oid, "row share")
         if statement.mode not in OTHERS_MAY_WRITE:

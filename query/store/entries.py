@@ -26,6 +26,12 @@ FRAGMENTS_LEVEL = 11
 SHARING_LEVEL = 11
 """Before it, a row that is only to be looked at is told as changed."""
 
+TENURES_LEVEL = 12
+"""Before it, the ledger knows nothing of locks."""
+
+NO_TENURE = 0
+"""Of locks that may have lapsed: it is another one than any, itself too."""
+
 BEHIND = "feature.behind"
 """The code of the error that says so."""
 
@@ -112,6 +118,24 @@ class SharingCommit(Commit):
     seen: tuple[RowsSeen, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class Reliance:
+    """Locks that a transaction went by, and that the check of its rows does not make up for (`store.tenures`)."""
+
+    tenure: int  # under which it had all of them
+    since: int  # what it has read behind them was no older than this entry; 0: it has read nothing then
+    locked: tuple[int, ...]  # tables, by LOCK TABLE, or FOR UPDATE and its like
+    referred: tuple[int, ...]  # tables to whose rows it may make new references
+
+
+@SQL.message("sql.relying-commit")
+@dataclass(frozen=True, slots=True)
+class RelyingCommit(SharingCommit):
+    """Of a transaction that has such locks."""
+
+    reliance: Reliance = Reliance(NO_TENURE, 0, (), ())
+
+
 @SQL.message("sql.stage")
 @dataclass(frozen=True, slots=True)
 class Stage:
@@ -177,6 +201,8 @@ def level_of(payload: bytes) -> int:
         return FRAGMENTS_LEVEL
     if payload.startswith(SQL.encode(SharingCommit((), ())).partition(b"\x90")[0]):
         return SHARING_LEVEL
+    if payload.startswith(SQL.encode(RelyingCommit((), ())).partition(b"\x90")[0]):
+        return TENURES_LEVEL
     head, no_objects, _ = SQL.encode(Commit((), ())).partition(b"\x90")  # msgpack's empty list; the rest may be large
     defines = payload.startswith(head) and not payload.startswith(head + no_objects)
     return DEFINITIONS_LEVEL if defines else FEATURE_LEVEL

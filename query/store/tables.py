@@ -32,6 +32,7 @@ from query.store.entries import (
     Commit,
     Fragment,
     ObjectChange,
+    RelyingCommit,
     Reserve,
     RowsSeen,
     SetSequence,
@@ -50,6 +51,7 @@ from query.store.refusals import NotApplied, stale
 from query.store.rows import RowTables
 from query.store.sequences import CREATE_SEQUENCES, Sequences
 from query.store.staging import CREATE_STAGED, Staging
+from query.store.tenures import Tenures
 
 STORE_TABLES = Tables(1, (*ANSWER_TABLES, *first_rows(), *CREATE_SEQUENCES, *CREATE_STAGED), provide=provide)
 
@@ -85,7 +87,7 @@ def open_store(folder: Path, key: bytes, *, has_others: Callable[[], bool] = lam
 
 def _has_rows_alone(commit: Commit) -> bool:
     """Whether there is nothing in it but changes of rows that are all there."""
-    if commit.objects or commit.staged or commit.sequences or type(commit) is SharingCommit:
+    if commit.objects or commit.staged or commit.sequences or type(commit) is not Commit:
         return False
     for changes in commit.tables:  # noqa: SIM110 - `any` would take as long as all the rest
         if changes.emptied:
@@ -114,6 +116,7 @@ class StoreTables:
         self._rows = RowTables(state, self._catalog, self.leaving)
         self._sequences = Sequences(state, self._catalog)
         self._staging = Staging(state)
+        self._tenures = Tenures(state)
         self._last_changes = LastChanges(state)
         self.filling = Filling(state, self._catalog)
         """Of the indexes that are not whole yet."""
@@ -260,6 +263,8 @@ class StoreTables:
 
     def _commit(self, commit: Commit, index: int, at_once: int = sys.maxsize) -> Iterator[None]:
         """Step by step; `at_once`: rows in each."""
+        if isinstance(commit, RelyingCommit):
+            self._tenures.rely(commit.reliance, index)
         for seen in commit.seen if isinstance(commit, SharingCommit) else ():
             self._rows.look_at(self._as_computed(seen, index), seen)
         if commit.staged:

@@ -235,7 +235,7 @@ class Life:
         if claim.oid < 0:  # it lists tables `as_parent`, and asks for `let_refer`
             if self.has(statement):
                 parents = tuple(msgpack.unpackb(claim.listed))
-                self.line.say(Claimed(claim.number, not self._locks.let_refer(statement.holder, parents)))
+                self.line.say(self._claimed(statement, not self._locks.let_refer(statement.holder, parents)))
             return
         numbers = RowNumbers(dict(claim.pages)) if claim.pages else set(msgpack.unpackb(claim.listed))
         if self._locks.keeper is not None and self.has(statement):
@@ -250,7 +250,7 @@ class Life:
             other = None if asks_anew else self._take(statement, claim, {claim.oid: numbers})
             if other is None:
                 statement.may_commit |= statement.is_alone and not has_waited
-                self.line.say(Claimed(claim.number, has_waited))
+                self.line.say(self._claimed(statement, has_waited))
                 return
             has_waited, statement.waiting = True, trio.CancelScope()
             try:
@@ -289,7 +289,10 @@ class Life:
         if is_anew and statement.keys_layer is not None and self.has(statement):
             self._locks.release(holder, kept=statement.keys_layer)
         statement.may_commit |= statement.is_alone and not is_anew
-        return Claimed(claim.number, is_anew)
+        return self._claimed(statement, is_anew)
+
+    def _claimed(self, statement: Statement, has_waited: bool) -> Claimed:
+        return Claimed(statement.number, has_waited, tenure=self._locks.tenure_of(statement.holder))
 
     def _take(self, statement: Statement, claim: Claim, rows: Rows) -> Holder | None:
         """See `RowLocks.take`."""

@@ -21,7 +21,7 @@ from query.execution.row_numbers import RowNumbers
 from query.execution.settling import Changed, Settling
 from query.execution.transaction import FEW_ROWS
 from query.types import Value
-from query.worker.messages import Claim
+from query.worker.messages import Claim, Finish
 
 KEYS_MAX = 16_384
 """In one claim: the first process takes a millisecond or two for them."""
@@ -79,6 +79,12 @@ class ClaimingTransaction(PromptTransaction):
         """The last statement leaves keys to the store, unless it may have to wait for one."""
         minds_keys = self.others_have_keys and written.concerns_others
         return await super().change(written, inputs, is_last=is_last and not minds_keys)
+
+    def go_by(self, finish: Finish) -> None:
+        """Know what the client's own session has noted for the commit."""
+        self.reads.update(finish.reads)
+        self.tools.locks.tenure, self.holder.tables_said = finish.tenure, frozenset(finish.locked)
+        self.locked.rely_since(finish.since)
 
     async def take_rows(self, rows: Rows, strength: int) -> bool:
         """In the first process."""

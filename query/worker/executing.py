@@ -69,6 +69,7 @@ class Job:
         assert isinstance(self._told, messages.Claimed), "that is the answer"
         if self._told.refusal is not None:
             raise self._told.refusal.error()
+        self.session.state.tools.locks.tenure = self._told.tenure
         return not self._told.has_waited
 
     async def borrow(self, sequence: int, taken: int) -> list[int]:
@@ -201,7 +202,7 @@ class Executing:
                 return messages.Handed(job.number, *next(job.going))
             case messages.Finish():
                 await session.go_back(question.asker.version)
-                session.held.reads.update(question.reads)
+                session.held.go_by(question)
                 return messages.Finished(job.number, await session.commit_held())
         if question.asker.held:
             await session.go_back(question.asker.version)

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 
 from query.catalog import Catalog
-from query.execution.lapses import refuse_lapsed
+from query.execution.lapses import refuse_lapsed, tables_locked
 from query.execution.moving import MovedRow
 from query.execution.plans import Plan
 from query.execution.prompt import PromptTransaction
@@ -95,8 +95,9 @@ class HeldRows:
         try:
             if self.transaction.holder.has_lapsed and self.transaction.tools.overlay.extent.count:
                 refuse_lapsed(self.transaction, self.transaction.reads)
-            statement = self.statement()
-            finished = await statement.ask(Finish(statement.number, asker, tuple(self.transaction.reads.items())))
+            statement, own = self.statement(), self.transaction
+            relied = own.tools.locks.tenure_of(own.holder), own.locked.since, tables_locked(own)
+            finished = await statement.ask(Finish(statement.number, asker, tuple(own.reads.items()), *relied))
             assert isinstance(finished, Finished), "that is the answer"
             has_changed = finished.has_changed
         finally:

@@ -125,6 +125,9 @@ class Finish:
     number: int
     asker: Asker
     reads: tuple[tuple[int, int], ...]  # see `Transaction.lock`
+    tenure: int | None  # see `RowLocks.tenure_of`
+    since: int  # see `Reliance`
+    locked: tuple[int, ...]
 
 
 @WORK.message("finished")
@@ -259,6 +262,7 @@ class Claimed:
     number: int
     has_waited: bool  # for another one: it has to be computed anew
     refusal: Refusal | None = None  # they do not: it would have to wait for itself
+    tenure: int | None = None  # see `RowLocks.tenure_of`
 
 
 @WORK.message("borrow")

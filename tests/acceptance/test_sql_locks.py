@@ -85,6 +85,21 @@ def wait_for_commit(mesh: Cluster, first: str, second: str, sqlstate: str) -> No
         assert [told(holder, "COMMIT"), answer.result(WAIT_S)] == [DONE, sqlstate]
 
 
+def test_all_nodes_have_their_locks_under_one_tenure(mesh: Cluster) -> None:
+    def run() -> None:
+        for node in mesh.nodes:
+            with closing(connect(node)) as holder:
+                holder.execute("CREATE TABLE IF NOT EXISTS children (id text REFERENCES counts)")
+                holder.execute("BEGIN; SELECT FROM counts WHERE id = '3' FOR UPDATE")
+                for other in mesh.nodes:
+                    with connect(other) as client:
+                        client.execute("INSERT INTO children VALUES ('4')")
+                        client.execute("INSERT INTO children SELECT id FROM counts WHERE length(id) = 4")
+                assert told(holder, "INSERT INTO children VALUES ('3'); COMMIT") == DONE
+
+    mesh.in_one_term(run)
+
+
 def test_nobody_waits_for_a_dead_node_nor_at_one(mesh: Cluster) -> None:
     change = "UPDATE counts SET n = -1 WHERE id = '2'"
     block = f"BEGIN; {change}; COMMIT"

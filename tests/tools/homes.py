@@ -65,6 +65,7 @@ STATEMENTS = (
     "INSERT INTO kept (name, price, seen, notes) VALUES ('Ada', 1.5, '2026-01-02', '{\"a\": 1}')",
     "INSERT INTO kept (name) VALUES (NULL)",
     "CREATE VIEW shown AS SELECT * FROM kept",
+    "UPDATE kept SET name = name WHERE id IN (SELECT id FROM kept FOR UPDATE)",  # its entry names a tenure
 )
 
 CLOSE_INDEX = """

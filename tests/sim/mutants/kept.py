@@ -36,4 +36,5 @@ KEPT: dict[str, Kept] = {
     "a piece is called kept as soon as one node has it": Kept(1, 0.25, "pieces"),
     "an object's first version goes with the next": Kept(10, 0.5, "laws"),
     "a row that was changed meanwhile is passed over": Kept(2, 0.25, "once"),
+    "a reference of another tenure is passed over": Kept(7, 1.0, "once"),
 }

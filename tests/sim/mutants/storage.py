@@ -9,6 +9,7 @@ from typing import Any
 from consensus.ledger_entries import Result
 from consensus.ledger_facts import Context
 from query.store.rows import Rows, RowTables
+from query.store.tenures import Tenures
 from storage.index_entries import DeleteObject, Past
 from storage.places import Places
 from tests.sim.mutants.mutant import Mutant, replacing
@@ -44,6 +45,10 @@ def _whoever_has_changed_it(original: Made) -> Made:
     return change
 
 
+def _whoever_kept_them(original: Made) -> Made:
+    return lambda self, oid, reliance: oid > 0 and original(self, oid, reliance)
+
+
 MUTANTS: tuple[Mutant, ...] = (
     Mutant(
         106,
@@ -70,6 +75,13 @@ MUTANTS: tuple[Mutant, ...] = (
         109,
         "a row that was changed meanwhile is passed over",
         replacing(RowTables, "_change_each", _whoever_has_changed_it),
+        workloads=("transfers",),
+        checkers=("once",),
+    ),
+    Mutant(
+        110,
+        "a reference of another tenure is passed over",
+        replacing(Tenures, "_is_overtaken", _whoever_kept_them),
         workloads=("transfers",),
         checkers=("once",),
     ),

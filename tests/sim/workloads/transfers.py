@@ -4,7 +4,8 @@ twice.
 Each transfer is computed from the rows that the asked node shows, which may be old, and leaves a mark of its own beside
 them. Often two are ready at the same time and go in one entry, where each may be refused. Some want a place as well
 that only one can have: a unique key that rows of several nodes compete for. Now and then an index comes, or goes, with
-a transfer; each node gives it its rows while others follow.
+a transfer; each node gives it its rows while others follow. Some say that they had locks, under one tenure or
+another.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from itertools import combinations
 
 import msgpack
 
@@ -19,11 +21,14 @@ from consensus.ledger_entries import Entry, ForPart
 from consensus.ledger_state import LedgerState
 from query.definitions import CATALOG, Column, Index, IndexPart, Key, Table
 from query.store.entries import (
+    NO_TENURE,
     PART,
     REFUSED,
     SQL,
     Commit,
     ObjectChange,
+    Reliance,
+    RelyingCommit,
     RowsSeen,
     SharingCommit,
     TableChanges,
@@ -68,6 +73,9 @@ COMES, GOES = 0.5, 0.1
 SHARES = 0.25, 0.4
 """With a chance between these it wants a third account to be as it was."""
 
+RELIES = 0.35, 0.8
+"""Likewise it has locked the accounts, or refers to them."""
+
 
 class Transfers(Workload):
     name = "transfers"
@@ -75,6 +83,7 @@ class Transfers(Workload):
     def __init__(self, *arguments: object) -> None:
         super().__init__(*arguments)  # type: ignore[arg-type]
         self._marks = 0
+        self._relied: dict[str, Reliance] = {}
 
     def act(self, client: str, done: Callable[[], None]) -> None:
         host = self.clients.any_host(self.rng)
@@ -87,7 +96,7 @@ class Transfers(Workload):
             mark, chance = f"m{self._marks}", self.rng.random()
             place = self._marks // PLACES * PLACES + self.rng.randrange(PLACES) if chance < 0.3 else None
             operation = self.clients.begin(client, "transfer", "accounts", mark)
-            moved = partial(transfer, mark=mark, place=place, chance=chance)
+            moved = partial(transfer, mark=mark, place=place, chance=chance, relied=self._relied)
             self.clients.propose(host, operation, moved, together.end, by=together.propose)
 
     def check(self, final: LedgerState) -> None:
@@ -95,11 +104,21 @@ class Transfers(Workload):
         tables = tables_of(final)
         marks = [mark for (mark,) in tables.rows(f"SELECT c1 FROM t{MARKS}")]
         check_once(operations, marks, kind="transfer")
+        check_tenures(tables, self._relied)
         if (found := tables.look_over()) != "ok":
             raise Violation("once", f"an index is not what its table says: {found}")
         seen = {one.answer for one in operations if one.kind == "sum" and one.outcome is Outcome.DONE}
         if wrong := {*seen, total(final)} - {"None", f"{SUM}", ""}:
             raise Violation("once", f"the accounts have {wrong} together, and had {SUM}")
+
+
+def check_tenures(tables: StoreModel, relied: dict[str, Reliance]) -> None:
+    """While one had its locks, none was applied that they exclude, unless the same keeper knew of both."""
+    marks = tables.rows(f"SELECT c1, _stamp FROM t{MARKS} ORDER BY _id")
+    for (before, index), (mark, _) in combinations((each for each in marks if each[0] in relied), 2):
+        first, second = relied[before], relied[mark]
+        if index > second.since and (first.locked or second.locked) and not first.tenure == second.tenure != NO_TENURE:
+            raise Violation("once", f"{before} and {mark} had one lock at the same time: {first}, {second}")
 
 
 class Gathered:
@@ -153,8 +172,8 @@ def total(state: LedgerState) -> str:
     return f"{rows[0][0]}" if rows else ""
 
 
-def transfer(state: LedgerState, mark: str, place: int | None, chance: float) -> Entry:
-    """The entry that moves something, or makes the tables first."""
+def transfer(state: LedgerState, mark: str, place: int | None, chance: float, relied: dict[str, Reliance]) -> Entry:
+    """The entry that moves something, or makes the tables first. What it says of locks is noted by its mark."""
     tables = tables_of(state)
     accounts = tables.rows(f"SELECT _id, _stamp, c2 FROM t{ACCOUNTS}")
     if not accounts:
@@ -171,9 +190,14 @@ def transfer(state: LedgerState, mark: str, place: int | None, chance: float) ->
         TableChanges(ACCOUNTS, definition, (2,), updated=msgpack.packb(moved)),
         TableChanges(MARKS, definition, (1, 2), msgpack.packb([[mark, place]])),
     )
-    if SHARES[0] < chance < SHARES[1]:
-        third = RowsSeen(ACCOUNTS, definition, (0,), msgpack.packb([accounts[first - 2][:2]]))
-        return for_tables(SharingCommit((), changes, seen=(third,)))
+    third = RowsSeen(ACCOUNTS, definition, (0,), msgpack.packb([accounts[first - 2][:2]]))
+    seen = (third,) if SHARES[0] < chance < SHARES[1] else ()
+    if RELIES[0] < chance < RELIES[1]:
+        locked, referred = ((ACCOUNTS,), ()) if amount % 2 else ((), (ACCOUNTS,))
+        relied[mark] = Reliance(amount % 3, max(stamp for _, stamp, _ in pair), locked, referred)
+        return for_tables(RelyingCommit(index_changed(tables, chance), changes, seen=seen, reliance=relied[mark]))
+    if seen:
+        return for_tables(SharingCommit((), changes, seen=seen))
     return for_tables(Commit(index_changed(tables, chance), changes))
 
 

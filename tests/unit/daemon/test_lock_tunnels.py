@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 import trio
 
+from consensus.ledger_entries import ChangeMember, RaiseFeatureLevel
 from daemon.lock_tunnels import LockTunnels
-from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed
+from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed, TenuresKnown
+from query.store.entries import TENURES_LEVEL
 from tests.unit.consensus.test_ledger import LedgerNode, mesh_of, propose, soon
 
 
@@ -71,3 +73,19 @@ async def test_a_node_keeps_its_own_locks_while_the_leader_cannot_start_its_proc
         asking.take(Passed(1, b"may I"))
         assert await asker.receive() == KeeperAt(0)
         nursery.cancel_scope.cancel()
+
+
+async def test_each_process_is_told_when_all_nodes_know_of_tenures(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path, 1, voters=1) as mesh:
+        tunnels = tunnels_of(leader := await mesh.wait_leader())
+        async with trio.open_nursery() as nursery:
+            told = process_at(tunnels, nursery)
+            assert await told.receive() == KeeperAt(0)
+            newer = ChangeMember(leader.node.id, None, None, None, None, None, None, None, feature_level=TENURES_LEVEL)
+            for entry in (newer, RaiseFeatureLevel(TENURES_LEVEL)):
+                await leader.ledger.propose(entry, deadline=soon())
+            assert await told.receive() == TenuresKnown()
+            nursery.cancel_scope.cancel()
+        async with trio.open_nursery() as nursery:
+            assert await process_at(tunnels, nursery).receive() == TenuresKnown()
+            nursery.cancel_scope.cancel()

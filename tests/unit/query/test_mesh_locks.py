@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from query.backend import Row
-from query.channel.messages import Closed, KeeperAt, Passed
+from query.channel.messages import Closed, KeeperAt, Passed, TenuresKnown
 from query.errors import SqlError
 from query.execution.holders import Holder
 from query.execution.locks import UPDATE, RowLocks
@@ -41,8 +41,8 @@ class Nodes:
     """Each has its own copy of the tables; a first tunnel has the number of the node that asks through it."""
 
     def __init__(self, folder: Path) -> None:
-        self._log = Log(random.Random(1), 0)
-        self._replicas = [Replica(folder / str(node), self._log) for node in range(3)]
+        self.log = Log(random.Random(1), 0)
+        self._replicas = [Replica(folder / str(node), self.log) for node in range(3)]
         self._sessions = [Sessions(replica) for replica in self._replicas]
         self._send, self._sent = trio.open_memory_channel[tuple[int, int, Passed | Closed]](inf)
         self.said: list[Passed | Closed] = []
@@ -61,7 +61,7 @@ class Nodes:
 
     async def carry(self) -> None:
         async for node, applied, said in self._sent:
-            await self._log.pause()
+            await self.log.pause()
             self._replicas[node].catch_up(applied)
             if said.tunnel in self._tunnels:
                 self.ends[node].take(said)
@@ -83,13 +83,15 @@ class Nodes:
         for node in list(self._tunnels.values()):
             self.cut_off(node)
         self.leader = leader
-        self._replicas[leader].catch_up(len(self._log.entries))
+        self._replicas[leader].catch_up(len(self.log.entries))
         for node in sorted({0, 1, 2} - {leader}):
             self.link(node)
 
 
-async def three(folder: Path) -> Nodes:
+async def three(folder: Path, *, is_behind: bool = False) -> Nodes:
     made = Nodes(folder)
+    for end in () if is_behind else made.ends:
+        end.take(TenuresKnown())
     trio.lowlevel.spawn_system_task(made.carry)
     table = "CREATE TABLE t (id int PRIMARY KEY, n int)"
     await do(await made.at(0), table, "INSERT INTO t VALUES (1, 10), (2, 20), (3, 30)")

@@ -1,0 +1,47 @@
+"""Under which tenures the locks of each table were last relied on, and who is refused for it.
+
+Locks exclude each other within one tenure. Of two commits that had theirs at the same time under different ones, the
+second is refused. See decisions/locks-at-the-leader.md.
+"""
+
+from __future__ import annotations
+
+from consensus.sqlite_state import SqliteState
+from query.store.entries import NO_TENURE, Reliance
+from query.store.refusals import stale
+
+_CREATE = """CREATE TABLE IF NOT EXISTS tenures (oid INTEGER PRIMARY KEY, tenure INTEGER NOT NULL,
+    entry INTEGER NOT NULL, other INTEGER NOT NULL) STRICT"""
+"""The last commit that had locked a table (negative: referred to it), and the last one of another tenure than that.
+Made by the first entry that needs it: until then a node has the same tables as one with an older program."""
+
+_NOT_OWN = f"iif(tenure = ?2 AND tenure != {NO_TENURE}, other, entry)"
+_IS_OVERTAKEN = f"SELECT 1 FROM tenures WHERE oid = ?1 AND {_NOT_OWN} > ?3"
+_NOTE = f"UPDATE tenures SET other = {_NOT_OWN}, tenure = ?2, entry = ?3 WHERE oid = ?1"
+_FORGET_DROPPED = "DELETE FROM tenures WHERE abs(oid) NOT IN (SELECT oid FROM changed)"
+
+
+class Tenures:
+    """The table `tenures`."""
+
+    def __init__(self, state: SqliteState) -> None:
+        self._state = state
+
+    def rely(self, reliance: Reliance, index: int) -> None:
+        """This entry does. Raises NotApplied if its locks have not kept somebody else waiting."""
+        state, tenure, locked, referred = self._state, reliance.tenure, reliance.locked, reliance.referred
+        state.run(_CREATE)
+        against = (*locked, *referred, *(-oid for oid in locked)) if reliance.since else ()
+        if any(self._is_overtaken(oid, reliance) for oid in against):
+            raise stale("Another transaction was given its locks by another keeper.")
+        new = []
+        for oid in (*locked, *(-oid for oid in referred)):
+            state.run(_NOTE, (oid, tenure, index))
+            if not state.connection.changes():
+                new.append((oid, tenure, index))
+        if new:
+            state.run(_FORGET_DROPPED)
+            state.run_each("INSERT INTO tenures VALUES (?, ?, ?, 0)", new)
+
+    def _is_overtaken(self, oid: int, reliance: Reliance) -> bool:
+        return self._state.row(_IS_OVERTAKEN, (oid, reliance.tenure, reliance.since)) is not None

@@ -6,7 +6,7 @@ others still wait for its clients; but see `execution.lapses`.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate, count
 
 from mesh.dataclass import dataclass
@@ -53,7 +53,7 @@ class KeeperElsewhere:
         self._holders: dict[Holder, int] = {}
         self._asked: dict[int, Waiting[Granted | None]] = {}
 
-    async def obtain(self, holder: Holder, wants: Iterable[Want], runner: Runner, *, is_last: bool = False) -> Obtained:
+    async def obtain(self, holder: Holder, wants: Sequence[Want], runner: Runner, *, is_last: bool = False) -> Obtained:
         """Have these locks. Whoever is interrupted has to `RowLocks.release` them: the keeper may still grant some.
 
         The first question is answered at once, so that `lock_timeout` counts only a wait for somebody else.
@@ -62,8 +62,10 @@ class KeeperElsewhere:
             SqlError: 40P01; 40001, no keeper stays; as `Runner.wait_lock`.
         """
         if holder.keys_got >= KEYS_HELD_MAX:
-            wants = (want for want in wants if not want.is_key or want.strength != UPDATE)
+            wants = [want for want in wants if not want.is_key or want.strength != UPDATE]
         left = new = [want for want in wants if not self._has(holder, want)]
+        if new:  # `as_parent` goes with its rows each time: it may be an earlier keeper who has granted that
+            left = [want for want in wants if want.oid < 0 and want not in new] + new
         waits, times_let_go = False, holder.times_let_go
         while left:
             fit = sum(size <= ASKED_BYTES_MAX for size in accumulate(want.size for want in left))

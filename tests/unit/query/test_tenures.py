@@ -17,7 +17,7 @@ from query.session.session import SqlSession
 from query.store.entries import TENURES_LEVEL, level_of
 from tests.unit.query.clients import ask, say
 from tests.unit.query.test_lapsed_locks import CHILD, CHILDREN, DELETE, SHARE, TABLES, WITHIN_LIMIT, _anywhere
-from tests.unit.query.test_mesh_locks import READ, Nodes, do, three, waiting
+from tests.unit.query.test_mesh_locks import ADD, READ, Nodes, do, three, waiting
 
 __all__ = ["_anywhere"]
 pytestmark = pytest.mark.usefixtures("_anywhere")
@@ -170,3 +170,13 @@ async def test_the_first_commit_that_names_one_may_be_refused_and_a_large_one_na
     await do(await nodes.at(1), "INSERT INTO c VALUES (1, repeat('x', 2000000))")
     await do(one, DELETE)
     assert await told(one, "COMMIT") == "40001"
+
+
+async def test_who_has_waited_through_an_election_has_children_wait(tmp_path: Path) -> None:
+    nodes = await three(tmp_path)
+    await do(holder := await nodes.at(2), *TABLES, "BEGIN")
+    await do(await nodes.at(0), "BEGIN", ADD + "1")
+    async with waiting(holder, READ, [(10,)]):
+        nodes.elect(1)
+    async with waiting(await nodes.at(1), CHILD, "23503"):
+        await do(holder, DELETE, "COMMIT")

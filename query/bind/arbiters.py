@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from query.bound import Bound, Logic
+from query.bind.equivalents import comparable, joined_by
+from query.bound import Bound
 from query.catalog import Catalog
 from query.definitions import Table
 from query.errors import SqlError
@@ -26,7 +27,7 @@ def arbiters(written: tree.Conflict, table: Table, catalog: Catalog, bind: Bind)
         if not found:
             raise SqlError("42704", f'constraint "{written.constraint}" for table "{table.name}" does not exist')
     elif written.columns:
-        found = _inferred(written, table, catalog, bind)
+        found = _inferred(written, table, catalog, lambda each: comparable(bind(each)))
     for key in table.keys:
         if key.deferrable and (key.oid in found or not found):
             what = "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters"
@@ -45,19 +46,12 @@ def _inferred(written: tree.Conflict, table: Table, catalog: Catalog, bind: Bind
         return bind(parse_expression(column.generated) if column.hidden else tree.Name((column.name,), 0))
 
     wanted = set(map(bind, written.columns))
-    given = set() if written.where is None else _conjuncts(bind(written.where))
+    given = set() if written.where is None else joined_by("and", bind(written.where))
     found = [key.oid for key in table.keys if set(map(meant, key.columns)) == wanted]
     for index in catalog.indexes(table.oid):
         is_on_them = index.unique and {meant(part.column) for part in index.parts} == wanted
-        if is_on_them and (not index.where or _conjuncts(bind(parse_expression(index.where))) <= given):
+        if is_on_them and (not index.where or joined_by("and", bind(parse_expression(index.where))) <= given):
             found.append(index.oid)
     if not found:
         raise SqlError("42P10", "there is no unique or exclusion constraint matching the ON CONFLICT specification")
     return found
-
-
-def _conjuncts(condition: Bound) -> set[Bound]:
-    match condition:
-        case Logic("and", parts):
-            return {each for part in parts for each in _conjuncts(part)}
-    return {condition}

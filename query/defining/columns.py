@@ -21,7 +21,7 @@ from query.resolution.casts import Context as Occasion
 from query.resolution.casts import find_cast
 from query.resolution.types import format_type, read_type, type_of
 from query.settings import DEFAULT_SETTINGS, Settings
-from query.types import BOOL, INT2, INT4, INT8, UNKNOWN
+from query.types import BOOL, INT2, INT4, INT8, INTERVAL, UNKNOWN
 from query.values.codecs import codec_of
 
 SERIALS = {"smallserial": INT2, "serial2": INT2, "serial": INT4, "serial4": INT4, "bigserial": INT8, "serial8": INT8}
@@ -112,7 +112,7 @@ def default_of(draft: Draft, column: Column, expression: tree.Expression | None)
     if named is not None:
         raise SqlError("0A000", "cannot use column reference in DEFAULT expression", position=named.at + 1)
     found = bind(draft, expression, None, "DEFAULT expressions")
-    typed = _as_constant(column, expression, draft.context.settings)
+    typed = _as_constant(column, expression, found.type, draft.context.settings)
     if is_untyped(found):
         bind(draft, typed, None, "DEFAULT expressions")  # which reads the value
     else:
@@ -132,23 +132,19 @@ def _names(expression: tree.Expression) -> list[tree.Name]:
     return [node for node in nodes(expression) if isinstance(node, tree.Name)]
 
 
-def _as_constant(column: Column, expression: tree.Expression, settings: Settings) -> tree.Expression:
+def _as_constant(column: Column, expression: tree.Expression, given: int, settings: Settings) -> tree.Expression:
     """PostgreSQL shows a string as of the column's type, and a negative number as a string: so do we."""
     if not isinstance(expression, tree.Literal):
         return expression
     if expression.kind == "string":
         codec = codec_of(column.type)
-        text = codec.write_text(codec.read_text(expression.text, -1, settings), -1, DEFAULT_SETTINGS)
+        fields = column.typmod if column.type == INTERVAL else -1  # '5' is 5 minutes as an INTERVAL MINUTE
+        text = codec.write_text(codec.read_text(expression.text, fields, settings), -1, DEFAULT_SETTINGS)
         if column.type == BOOL:
             return tree.Literal("boolean", "true" if text == "t" else "false", expression.at)
         return tree.Cast(replace(expression, text=text), plain_type(column.type), expression.at)
     if expression.text.startswith("-"):
-        type_ = "integer" if expression.kind == "integer" and abs(int(expression.text)) < 2**31 else "numeric"
-        return tree.Cast(
-            tree.Literal("string", expression.text, expression.at),
-            tree.TypeName((type_,), (), 0, expression.at),
-            expression.at,
-        )
+        return tree.Cast(replace(expression, kind="string"), plain_type(given), expression.at)
     return expression
 
 

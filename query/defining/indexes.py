@@ -12,7 +12,7 @@ from query.defining.columns import find_column, with_column
 from query.defining.constraints import check_ordered, no_duplicates
 from query.defining.draft import Draft
 from query.defining.expressions import bind, is_immutable, stored
-from query.defining.names import first_free, is_relation, joined
+from query.defining.names import first_free, index_columns, is_relation, joined
 from query.defining.planned import Fill, Verify
 from query.defining.stored_expressions import bounded, stored_key, stored_where
 from query.definitions import Column, Index, IndexPart, Table, View
@@ -171,14 +171,6 @@ def _where(draft: Draft, table: Table, expression: tree.Expression) -> tuple[str
 
 
 def _free_name(draft: Draft, table: Table, parts: tuple[IndexPart, ...]) -> str:
-    """`t_a_lower_idx`, as PostgreSQL puts it together: a call has the name of its function, all else is `expr`."""
-    names: list[str] = []
-    for part in parts:
-        found = parse_expression(part.expression) if part.expression else None
-        name = found.name[-1] if isinstance(found, tree.Call) else "expr"
-        name = name if part.expression else table.columns[part.column - 1].name
-        number = 0
-        while (numbered := f"{name}{number or ''}") in names:
-            number += 1
-        names.append(numbered)
+    """`t_a_lower_idx`, as PostgreSQL puts it together."""
+    names = index_columns(table, parts)
     return first_free(table.name, joined(names), "idx", lambda each: is_relation(draft.catalog, table.schema, each))

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from query.bind.result_names import name_of
 from query.catalog import Catalog, constraints_of
-from query.definitions import Check, ForeignKey, Key, Table
+from query.definitions import Check, ForeignKey, IndexPart, Key, Table
+from query.parse.statement import parse_expression
 from query.parse.tokens import IDENTIFIER_BYTES_MAX
 
 Constraint = Key | ForeignKey | Check
@@ -56,3 +58,15 @@ def is_constraint(catalog: Catalog, schema: int, name: str) -> bool:
 
 def constraint_names(table: Table) -> list[str]:
     return [constraint.name for constraint in constraints_of(table)]
+
+
+def index_columns(table: Table, parts: tuple[IndexPart, ...]) -> list[str]:
+    """How the parts of an index are called: as results of a query, or `expr`; no two alike."""
+    names: list[str] = []
+    for part in parts:
+        name = name_of(parse_expression(part.expression)) if part.expression else table.columns[part.column - 1].name
+        number = 0
+        while (numbered := f"{name or 'expr'}{number or ''}") in names:
+            number += 1
+        names.append(numbered)
+    return names

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
+from query.bind.equivalents import with_lists
 from query.bound import Apply, Bound, BoundQuery, ColumnOf, Constant
 from query.bound_parts import all_parts
 from query.catalog import Catalog
@@ -55,6 +56,7 @@ def stored_where(catalog: Catalog, table: Table, value: Bound) -> str:
 
 
 def _written(writer: IndexWriter, value: Bound, *, is_key: bool) -> str:
+    value = with_lists(value)
     try:
         text = writer.key(value) if is_key else writer.text(value)
     except SqlError:  # a function that this database has not: whoever asks for it is told so then

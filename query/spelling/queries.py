@@ -23,7 +23,7 @@ from query.volatile import is_volatile
 
 
 class Speller(Sources):
-    """Spells one view, or one check."""
+    """Spells one view, or one expression of a table."""
 
     def query(self, found: tree.Query, *, is_named: bool, names: Sequence[str] = (), types: Sequence[int] = ()) -> str:
         """The query, without brackets.

@@ -32,7 +32,7 @@ class Sources(Calls):
         super().__init__(meanings, is_pretty=is_pretty)
         self._shown = shown
         self._names = {-1: "old", -2: "new"}  # of the relations in sight, by their numbers; each rule has these two
-        self._own: set[int] | None = None  # the numbers of the present query's; None: this is a check
+        self._own: set[int] | None = None  # the numbers of the present query's; None: there is no query
         self._common: set[str] = set()
 
     @contextmanager

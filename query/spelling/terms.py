@@ -124,6 +124,13 @@ class Terms:
         term = self.typed(term, type_)
         return term if term.type == type_ else replace(term, text=self.operand(term), kind=Kind.CLOSED)
 
+    def assigned(self, term: Term, type_: int, typmod: int) -> str:
+        """As the value of a column: the cast to its type is not shown, nor that to its length, but their brackets."""
+        term = self.typed(term, type_, typmod)
+        if term.type != type_:
+            term = replace(self.cast(term, type_), text=self.operand(term))
+        return term.text if typmod in (-1, term.typmod) else self.operand(term)
+
     def wanted(self, term: Term, type_: int) -> Term:
         """With the cast that is implied where this type is wanted."""
         return term if term.type == type_ or type_of(type_).kind == "p" else self.cast(term, type_)

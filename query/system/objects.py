@@ -111,9 +111,7 @@ for _name in ("config", "dict", "parser", "template"):
 def expression(moment: Moment, text: str, relation: int, is_pretty: int = 0) -> str:
     seen = seen_at(moment)
     table = seen.catalog.find(relation)
-    if isinstance(table, Table) and any(check.expression == text for check in table.checks):
-        return written.condition(seen, table, text, is_pretty=bool(is_pretty))
-    return written.expression(seen, text, is_pretty=bool(is_pretty))
+    return written.node(seen, table if isinstance(table, Table) else None, text, is_pretty=bool(is_pretty))
 
 
 @LIBRARY.scalar("pg_get_indexdef", momentary=True)
@@ -125,7 +123,7 @@ def index(moment: Moment, number: int) -> str | None:
 def index_or_column(moment: Moment, number: int, column: int, is_pretty: int) -> str | None:
     """All of it for column 0."""
     if column:
-        return written.index_column(seen_at(moment), number, column)
+        return written.index_column(seen_at(moment), number, column, is_pretty=bool(is_pretty))
     return written.index(seen_at(moment), number, is_pretty=bool(is_pretty))
 
 

@@ -6,12 +6,17 @@ Source: PostgreSQL 15, sections 53.6, 53.7, 53.11 and 53.47.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
+from query.bound import Bound, Constant
 from query.catalog import PG_TEMP
+from query.defining.names import index_columns
 from query.definitions import FIRST_OID, Column, Index, Key, Relation, Sequence, Table, View
+from query.errors import SqlError
 from query.resolution.system_rows import SystemRelation, system_relation_with, system_relations
 from query.resolution.system_tables import INFORMATION_SCHEMA, OF_A_SEQUENCE
 from query.resolution.types import type_of
+from query.system import written
 from query.system.access_lists import access_list, access_list_of_column
 from query.system.library import Record, Seen, SystemTables
 from query.system.names import INFORMATION_SCHEMA_OID, PG_CATALOG_OID, ROW_TYPE
@@ -169,13 +174,13 @@ def _of_key(table: Table, key: Key) -> Iterator[Record]:
 
 def _of_index(seen: Seen, index: Index) -> Iterator[Record]:
     table = seen.catalog.table(index.table)
-    for place, part in enumerate(index.parts, 1):
-        if not part.expression:
-            column = table.columns[part.column - 1]
-            yield _attribute(index.oid, place, column.name, column.type, column.typmod)
-        else:  # the name of a call's function is that of its column
-            name, bracket, _ = part.expression.partition("(")
-            yield _attribute(index.oid, place, name if bracket and name.isidentifier() else "expr", TEXT)
+    for place, (part, name) in enumerate(zip(index.parts, index_columns(table, index.parts), strict=True), 1):
+        value: Column | Bound = Constant(TEXT, None)
+        with suppress(SqlError):  # a date in it may be none with this session's settings
+            value = (
+                written.meanings(seen, table, part.expression)[0] if part.expression else table.columns[part.column - 1]
+            )
+        yield _attribute(index.oid, place, name, value.type, value.typmod)
 
 
 def _of_system(relation: SystemRelation) -> Iterator[Record]:
@@ -229,10 +234,9 @@ def attributes_of(seen: Seen, number: int) -> Iterator[Record]:
 
 def _defaults(table: Table) -> Iterator[Record]:
     for column in table.columns:
-        expression = column.default or column.generated
-        if expression and column.is_visible:
+        if (column.default or column.generated) and column.is_visible:
             number = default_number(table, column)
-            yield {"oid": number, "adrelid": table.oid, "adnum": column.number, "adbin": expression}
+            yield {"oid": number, "adrelid": table.oid, "adnum": column.number, "adbin": written.default_node(column)}
 
 
 @TABLES.table("pg_attrdef")

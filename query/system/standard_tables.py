@@ -177,9 +177,10 @@ def _column_of_table(seen: Seen, table: Table, column: Column) -> Record:
     found = _column(seen, column.name, column.number, column.type, column.typmod)
     found |= {"is_nullable": NO if column.not_null else YES, "is_updatable": YES}
     if column.generated:
-        found |= {"is_generated": "ALWAYS", "generation_expression": written.expression(seen, column.generated)}
+        found["is_generated"] = "ALWAYS"
+        found["generation_expression"] = written.node(seen, table, written.default_node(column))
     elif column.default:
-        found["column_default"] = written.expression(seen, column.default)
+        found["column_default"] = written.node(seen, None, written.default_node(column))
     if column.identity:
         found |= {"is_identity": YES, "identity_generation": "ALWAYS" if column.identity == "a" else "BY DEFAULT"}
         for relation in seen.catalog.relations(table.schema):

@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from query.bind.context import Context
+from query.bind.equivalents import comparable
 from query.bind.result_names import name_of
 from query.bind.scope import Scope
+from query.bound import Bound
 from query.catalog import PG_TEMP, constraints_of
 from query.defining.expressions import with_names
 from query.defining.queries import query_of, with_later_columns_aside
@@ -27,9 +30,10 @@ from query.resolution.system_tables import system_table_named
 from query.resolution.types import format_type
 from query.spelling.meanings import Meanings
 from query.spelling.queries import Speller
-from query.spelling.terms import in_lines
+from query.spelling.terms import in_lines, listed
 from query.system.library import Record, Seen
 from query.system.names import qualified, relation_name, shown_relation
+from query.types import BOOL
 from query.values.array_form import unpack
 
 ACTIONS = {"r": "RESTRICT", "c": "CASCADE", "n": "SET NULL", "d": "SET DEFAULT"}
@@ -38,26 +42,46 @@ ACTIONS = {"r": "RESTRICT", "c": "CASCADE", "n": "SET NULL", "d": "SET DEFAULT"}
 MODES = {"i": "", "o": "OUT", "b": "INOUT", "v": "VARIADIC"}
 """Of a function's parameters, by the letters of `pg_proc`."""
 
-_CAST = re.compile(r"""('(?:[^']|'')*'|"(?:[^"]|"")*")|\(([\w.]+)\)::""")
-"""A cast of one word, which needs no brackets; what is in quotes is passed over."""
+_ASSIGNED = re.compile(r"\{(\d+) (-?\d+)\} (.*)", re.DOTALL)
+"""See `default_node`."""
 
 
-def expression(seen: Seen, text: str, *, is_pretty: bool = False) -> str:
-    """An expression as the catalog keeps it, for people: relations have their names instead of their numbers."""
-    shown = with_names(text, lambda number: shown_relation(seen, number))
-    if not is_pretty:
-        return shown
-    return _CAST.sub(lambda found: found[1] or f"{found[2]}::", without_brackets(shown))
+def default_node(column: Column) -> str:
+    """`pg_attrdef.adbin`: the column's type and modifier, which decide about brackets, and the expression."""
+    return f"{{{column.type} {column.typmod}}} {column.default or column.generated}"
 
 
-def condition(seen: Seen, table: Table, text: str, *, is_pretty: bool = False) -> str:
-    """That of a check, as PostgreSQL spells it."""
-    found, speller = parse_expression(text), _speller(seen, is_pretty=is_pretty)
+def node(seen: Seen, table: Table | None, text: str, *, is_pretty: bool = False) -> str:
+    """A `pg_node_tree` of the system's tables: a default, a condition, or the expressions of an index."""
+    speller = _speller(seen, is_pretty=is_pretty)
+    if assigned := _ASSIGNED.fullmatch(text):
+        text = assigned[3]
     try:
-        speller.meanings.bind(found, Scope(speller.meanings.table_scan(table, None, "", 0)[1]))
-        return in_lines(speller.condition(found))
+        found = parse_expression(f"ROW({text})")
+        assert isinstance(found, tree.Row), "so it begins"
+        speller.meanings.bind(found, _scope(speller, table))
+        terms = [speller.term(each) for each in found.items]
+        if assigned:
+            return in_lines(speller.assigned(terms[0], int(assigned[1]), int(assigned[2])))
+        return in_lines(listed(speller.typed(term, BOOL) for term in terms))
     except (SqlError, RecursionError):  # a backup needs it all the same
-        return expression(seen, text, is_pretty=is_pretty)
+        return _named(seen, text)
+
+
+def meanings(seen: Seen, table: Table, *texts: str) -> list[Bound]:
+    """Of expressions over the columns of a table."""
+    speller = _speller(seen, is_pretty=False)
+    scope = _scope(speller, table)
+    return [speller.meanings.bind(parse_expression(text), scope) for text in texts]
+
+
+def _named(seen: Seen, text: str) -> str:
+    """As the catalog keeps it, but relations have their names instead of their numbers."""
+    return with_names(text, lambda number: shown_relation(seen, number))
+
+
+def _scope(speller: Speller, table: Table | None) -> Scope:
+    return Scope() if table is None else Scope(speller.meanings.table_scan(table, None, "", 0)[1])
 
 
 def _speller(seen: Seen, *, is_pretty: bool) -> Speller:
@@ -72,21 +96,6 @@ def _speller(seen: Seen, *, is_pretty: bool) -> Speller:
     return Speller(Meanings(context), shown, is_pretty=is_pretty)
 
 
-def without_brackets(text: str) -> str:
-    """An expression without the pair of brackets that is around all of it."""
-    if not (text.startswith("(") and text.endswith(")")):
-        return text
-    try:
-        parse_expression(text[1:-1])
-    except SqlError:  # they were two pairs: (a) + (b)
-        return text
-    return text[1:-1]
-
-
-def _in_brackets(text: str) -> str:
-    return text if without_brackets(text) != text else f"({text})"
-
-
 # --- indexes --------------------------------------------------------------------------------------------------
 
 
@@ -95,9 +104,8 @@ def index(seen: Seen, number: int, *, is_pretty: bool = False) -> str | None:
     found, owner = seen.catalog.find(number), seen.catalog.owner_of(number)
     if isinstance(found, Index):
         table = seen.catalog.table(found.table)
-        parts = [_part(seen, table, part) for part in found.parts]
-        where = found.where and expression(seen, found.where, is_pretty=is_pretty)
-        where = f" WHERE {where if is_pretty else _in_brackets(where)}" if where else ""
+        parts = [_what_is_indexed(seen, found, part, is_pretty=is_pretty) + _order(part) for part in found.parts]
+        where = found.where and f" WHERE {_of_index(seen, found, found.where, is_pretty=is_pretty)}"
         return _create_index(seen, found.name, table, parts, unique=found.unique, is_pretty=is_pretty) + where
     if owner is not None:
         for key in owner.keys:
@@ -113,27 +121,41 @@ def _create_index(seen: Seen, name: str, table: Table, parts: list[str], *, uniq
     return f"CREATE {kind} {quoted(name)} ON {on} USING btree ({', '.join(parts)})"
 
 
-def _part(seen: Seen, table: Table, part: IndexPart) -> str:
-    text = _what_is_indexed(seen, table, part)
+def _order(part: IndexPart) -> str:
     if part.descending:
-        return f"{text} DESC" if part.nulls_first else f"{text} DESC NULLS LAST"
-    return f"{text} NULLS FIRST" if part.nulls_first else text
+        return " DESC" if part.nulls_first else " DESC NULLS LAST"
+    return " NULLS FIRST" * part.nulls_first
 
 
-def _what_is_indexed(seen: Seen, table: Table, part: IndexPart) -> str:
+def _what_is_indexed(seen: Seen, found: Index, part: IndexPart, *, is_pretty: bool) -> str:
     if not part.expression:
-        return quoted(table.columns[part.column - 1].name)
-    text = expression(seen, part.expression)
-    is_call = text.endswith(")") and text.partition("(")[0].replace("_", "a").isalnum()
-    return text if is_call else _in_brackets(text)
+        return quoted(seen.catalog.table(found.table).columns[part.column - 1].name)
+    text = _of_index(seen, found, part.expression, is_pretty=is_pretty)
+    with suppress(SqlError):  # the pretty form is not made to be read again
+        if isinstance(parse_expression(text), tree.Call | tree.Name):
+            return text
+    return f"({text})"
 
 
-def index_column(seen: Seen, number: int, place: int) -> str | None:
+def _of_index(seen: Seen, found: Index, kept: str, *, is_pretty: bool) -> str:
+    """A unique one that is restored has to be found by the same ON CONFLICT; else it is shown as it is kept."""
+    table = seen.catalog.table(found.table)
+    text = node(seen, table, kept, is_pretty=is_pretty)
+    if is_pretty or not found.unique:
+        return text
+    with suppress(SqlError, RecursionError):
+        before, after = map(comparable, meanings(seen, table, kept, text))
+        if before == after:
+            return text
+    return _named(seen, kept)
+
+
+def index_column(seen: Seen, number: int, place: int, *, is_pretty: bool) -> str | None:
     """What stands at one place of an index, from 1; None: nothing."""
     found, owner = seen.catalog.find(number), seen.catalog.owner_of(number)
     if isinstance(found, Index):
-        table = seen.catalog.table(found.table)
-        return _what_is_indexed(seen, table, found.parts[place - 1]) if 0 < place <= len(found.parts) else ""
+        is_there = 0 < place <= len(found.parts)
+        return _what_is_indexed(seen, found, found.parts[place - 1], is_pretty=is_pretty) if is_there else ""
     key = next((key for key in owner.keys if key.oid == number), None) if owner is not None else None
     if owner is None or key is None:
         return None
@@ -152,7 +174,7 @@ def constraint(seen: Seen, number: int, *, is_pretty: bool = False) -> str | Non
     validity = " NOT VALID" * (number in table.not_valid)
     match found:
         case Check():
-            return f"CHECK ({condition(seen, table, found.expression, is_pretty=is_pretty)}){validity}"
+            return f"CHECK ({node(seen, table, found.expression, is_pretty=is_pretty)}){validity}"
         case Key():
             kind = "PRIMARY KEY" if found.primary else "UNIQUE"
             return f"{kind} ({_columns(table, found.columns)}){_when(found)}"
@@ -177,12 +199,6 @@ def _when(part: Key | ForeignKey) -> str:
     return " DEFERRABLE" * part.deferrable + " INITIALLY DEFERRED" * part.deferred
 
 
-def default(seen: Seen, column: Column) -> str | None:
-    """What a column has where nothing is said; None: NULL."""
-    text = column.default or column.generated
-    return expression(seen, text, is_pretty=True) if text else None
-
-
 # --- views and functions --------------------------------------------------------------------------------------
 
 
@@ -197,7 +213,7 @@ def query(seen: Seen, view: View, *, is_pretty: bool = False) -> str:
         speller.meanings.query(query_of(replace(view, query=text)), None)  # or it could not be restored here
         return f"{text};"
     except (SqlError, RecursionError):  # a backup needs it all the same
-        return expression(seen, _as_kept(with_later_columns_aside(seen.catalog, view)))
+        return _named(seen, _as_kept(with_later_columns_aside(seen.catalog, view)))
 
 
 def _as_kept(view: View) -> str:

@@ -7,6 +7,7 @@ CREATE TABLE kinds (gone int, c char(4) DEFAULT 'a', v varchar(9) CHECK (v IN ('
     CHECK (n BETWEEN -5 AND 5), CHECK (w ~ '^\w' AND w NOT ILIKE 'x%'), UNIQUE (c, v) DEFERRABLE INITIALLY DEFERRED);
 ALTER TABLE kinds DROP gone;
 CREATE UNIQUE INDEX lowered ON kinds (lower(v));
+CREATE UNIQUE INDEX listed ON kinds (u) WHERE v IN ('a', 'b') AND w NOT IN ('c', 'd');
 CREATE INDEX mixed ON kinds (d DESC NULLS LAST, (n + 1), (c || v), (r::int), (j ->> 'a')) WHERE v <> 'b';
 INSERT INTO kinds (v, u, d, t, ip, r, j, grid) VALUES
     ('a', 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', '0044-03-15 BC', '12:00:01.25', '::1', 0.1, '{"a":  1}', '{{1},{2}}');

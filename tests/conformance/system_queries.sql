@@ -33,7 +33,7 @@ select indexrelid::regclass, indrelid::regclass, indnatts, indnkeyatts, indisuni
 select conname, connamespace, contype, condeferrable, condeferred, convalidated, conrelid::regclass, conindid::regclass, confrelid::regclass from pg_constraint where conrelid >= 16384
 select conname, confupdtype, confdeltype, confmatchtype, conislocal, coninhcount, connoinherit, conkey, confkey, pg_get_constraintdef(oid), pg_get_constraintdef(oid, true) from pg_constraint where conrelid >= 16384
 select seqrelid::regclass, seqtypid::regtype, seqstart, seqincrement, seqmax, seqmin, seqcache, seqcycle from pg_sequence
-select adrelid::regclass, adnum, pg_get_expr(adbin, adrelid) from pg_attrdef where adnum <> 8
+select adrelid::regclass, adnum, pg_get_expr(adbin, adrelid) from pg_attrdef
 select objoid::regclass, classoid::regclass, objsubid, description from pg_description where objoid >= 16384 and classoid = 'pg_class'::regclass
 select nspname, nspacl from pg_namespace where nspname = 'other'
 select * from pg_am

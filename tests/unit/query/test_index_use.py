@@ -9,7 +9,9 @@ import pytest
 from query.sessions import Sessions
 from query.store.alone import Alone
 
-TABLE = "create table people (id int primary key, name varchar(50) unique, born date, weight numeric(5, 2))"
+TABLE = """create table people (id int primary key, name varchar(50) unique, born date, weight numeric(5, 2),
+    town int, kind varchar(9))"""
+RESTORED = "create index on people (town) where kind::text = any (array['a'::varchar, 'b'::varchar]::text[])"
 
 
 @pytest.mark.parametrize(
@@ -21,12 +23,13 @@ TABLE = "create table people (id int primary key, name varchar(50) unique, born 
         "name in ('ann', 'bob')",
         "id in (select 1)",
         "weight = 70",
+        "town = 1 and kind in ('a', 'b')",
         "born between '2000-01-01' and '2000-12-31'",
     ],
 )
 async def test_rows_are_found_by_an_index(tmp_path: Path, condition: str) -> None:
     session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
-    for text in (TABLE, "create index on people (born)", "create index on people (weight)"):
+    for text in (TABLE, RESTORED, "create index on people (born)", "create index on people (weight)"):
         await session.execute(await session.prepare(text, ()), ())
         await session.finish()
     found = await session.execute(

@@ -259,10 +259,12 @@ class Expressions(Coercions):
         if isinstance(found.among, tree.Query):
             return self._compared_with_query("=", operand, found.among, scope, found.at, all_=False)
         items = [self.bind(each, scope) for each in found.among]
-        if not isinstance(operand, RowOf):
+        is_comparison = len(items) == 1 and items[0].type not in (UNKNOWN, operand.type)  # of no common type
+        if not isinstance(operand, RowOf) and not is_comparison:
             common = select_common_type([operand.type, *(item.type for item in items)])
             if isinstance(common, int):
-                operator = find_operator("=", operand.type if operand.type != UNKNOWN else common, common)
+                is_cast = operand.type == UNKNOWN or type_of(common).category == "D"  # days are not microseconds
+                operator = find_operator("=", common if is_cast else operand.type, common)
                 assert operator.left is not None, "= stands between two"
                 wanted = tuple(self.wanted(item, operator.right, found.at) for item in items)
                 return Among(operator.function, self.wanted(operand, operator.left, found.at), wanted)

@@ -207,6 +207,7 @@ class Calls(Expressions):
     def _aggregate(
         self, function: Function, arguments: tuple[Bound, ...], call: tree.Call, scope: Scope, clause: Clause
     ) -> Bound:
+        _check_form(function, call)
         order = self.sorting(call.order, scope)
         written = (*arguments, *(each.operand for each in arguments if isinstance(each, Relabel)))  # varchar as text
         if call.distinct and any(key.expression not in written for key in order):
@@ -257,8 +258,18 @@ class Calls(Expressions):
         if window.frame is None:
             return Windowed(call.type, call, partition, order, typmod=call.typmod)
         frame = window.frame
+        if frame.unit == "groups" and not order:
+            raise SqlError("42P20", "GROUPS mode requires an ORDER BY clause", position=window.at + 1)
         ends = [self._frame_limit(end, frame.unit, order, scope, written.at) for end in (frame.start, frame.end)]
         return Windowed(call.type, call, partition, order, frame.unit, ends[0], ends[1], frame.exclude, call.typmod)
+
+    def name_windows(self, windows: Sequence[tuple[str, tree.Window]], scope: Scope) -> None:
+        """Those of WINDOW; each may build on one before it."""
+        scope.windows = {}
+        for name, window in windows:
+            if name in scope.windows:
+                raise SqlError("42P20", f'window "{name}" is already defined', position=window.at + 1)
+            scope.windows[name] = self._resolved_window(window, scope, window.at)
 
     def _resolved_window(self, over: tree.Window | str, scope: Scope, at: int) -> tree.Window:
         name = over if isinstance(over, str) else over.base
@@ -322,6 +333,20 @@ class Calls(Expressions):
             expression = self.known(self.bind(key.expression, scope))
             found.append(Sorting(expression, key.descending, nulls_first(key)))
         return tuple(found)
+
+
+def _check_form(function: Function, call: tree.Call) -> None:
+    """Raises unless an aggregate is written as those of its kind are."""
+    name, is_ordered = ".".join(call.name), function.kind != "a"
+    if is_ordered and not call.within_group:
+        what = f"WITHIN GROUP is required for ordered-set aggregate {name}"
+    elif call.within_group and not is_ordered:
+        what = f"{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP"
+    elif not (call.arguments or call.star or is_ordered):
+        what = f"{name}(*) must be used to call a parameterless aggregate function"
+    else:
+        return
+    raise SqlError("42809", what, position=call.at + 1)
 
 
 def _finite(offset: Input) -> Bound:

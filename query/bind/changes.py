@@ -12,6 +12,7 @@ from functools import partial
 from query.bind.arbiters import arbiters
 from query.bind.coercions import located
 from query.bind.scope import Clause, Common, Namespace, Scope
+from query.bind.sources import refuse_lateral
 from query.bind.through_views import Changed, ThroughViews, refuse_computed, with_defaults_of_view
 from query.bound import (
     Apply,
@@ -266,6 +267,8 @@ class ChangeBinder(ThroughViews):
         scope.clause = Clause("FROM")
         scope.namespace = changed.namespace
         others = self.sources(written.sources, scope)
+        if others is not None:
+            refuse_lateral(others, changed.namespace, written.at)
         rows: BoundSource = scan if others is None else Joined("inner", scan, others, None)
         conditions = list(changed.conditions)
         if written.cursor:

@@ -68,8 +68,8 @@ class Binder(Sources, Grouping):
                 found = self._ordered_outputs(self._combined(query.body, inner), query)
         limit = self._count(query.limit, inner, "LIMIT")
         offset = self._count(query.offset, inner, "OFFSET")
-        if query.with_ties and not query.order:
-            raise SqlError("42601", "WITH TIES cannot be specified without ORDER BY clause")
+        if query.with_ties:
+            _check_ties(query)
         whole = replace(found, common=common, limit=limit, offset=offset, with_ties=query.with_ties)
         if scope is None and self.context.has_failing:
             self._note_failure(whole)
@@ -238,7 +238,7 @@ class Binder(Sources, Grouping):
             raise SqlError("42601", "SELECT ... INTO is not allowed here")
         scope.clause = Clause("FROM")
         source = self.sources(written.sources, scope)
-        scope.windows = dict(written.windows)
+        self.name_windows(written.windows, scope)
         where = wrong = None
         if written.where is not None:
             scope.clause = Clause("WHERE")
@@ -375,3 +375,12 @@ def renamed(outputs: Sequence[Output], names: Sequence[str], relation: str, at: 
         raise SqlError("42P10", what, position=at + 1)
     new = (replace(output, name=name) for output, name in zip(outputs, names, strict=False))
     return (*new, *outputs[len(names) :])
+
+
+def _check_ties(query: tree.Query) -> None:
+    if not query.order:
+        raise SqlError("42601", "WITH TIES cannot be specified without ORDER BY clause")
+    if any(each.wait == "skip locked" for each in query.locking):
+        raise SqlError("42601", "SKIP LOCKED and WITH TIES options cannot be used together")
+    if isinstance(query.limit, tree.Literal) and query.limit.kind == "null":
+        raise SqlError("2201W", "row count cannot be null in FETCH FIRST ... WITH TIES clause")

@@ -174,7 +174,8 @@ class Sources(FunctionSources):
         beside = replace_namespace(scope, scope.namespace.around(before))
         right, behind = self._source(written.right, beside)
         if written.kind in ("right", "full"):
-            _refuse_lateral(right, before, written.at)
+            detail = "The combining JOIN type must be INNER or LEFT for a LATERAL reference."
+            refuse_lateral(right, before, written.at, detail)
         names = written.using
         if written.natural:
             others = {column.name for column in behind.columns}
@@ -189,7 +190,7 @@ class Sources(FunctionSources):
             condition, both = self._using(kind, names, before, behind, written.at)
             if written.using_alias:
                 merged = Relation(written.using_alias, "", both.columns[: len(names)])
-                both = Namespace((*both.relations, merged), both.columns)
+                both = both.beside(Namespace((merged,), ()))
         elif written.on is not None:
             inner = replace_namespace(scope, both)
             inner.clause = Clause("JOIN conditions")
@@ -218,7 +219,7 @@ class Sources(FunctionSources):
         return condition, Namespace(before.relations + behind.relations, (*merged, *rest))
 
 
-def _refuse_lateral(right: BoundSource, left: Namespace, at: int) -> None:
+def refuse_lateral(right: BoundSource, left: Namespace, at: int, detail: str = "") -> None:
     """Rows that are made for each row beside them cannot be there without one."""
     columns = ((column.value, each.name) for each in left.relations for column in each.columns)
     names = {value: name for value, name in columns if isinstance(value, ColumnOf)}
@@ -226,7 +227,6 @@ def _refuse_lateral(right: BoundSource, left: Namespace, at: int) -> None:
     def look(part: object) -> None:
         if isinstance(part, ColumnOf) and part in names:
             what = f'invalid reference to FROM-clause entry for table "{names[part]}"'
-            detail = "The combining JOIN type must be INNER or LEFT for a LATERAL reference."
             raise SqlError("42P10", what, detail=detail, position=at + 1)
 
     rewritten(right, look)

@@ -77,7 +77,10 @@ class Calls(TypeNames):
     def _with_clauses(self, found: Call) -> Call:
         """WITHIN GROUP, FILTER and OVER."""
         order, within = found.order, False
+        at = self.next.at
         if self.take("within", "group"):
+            if order:
+                raise SqlError("42601", "cannot use multiple ORDER BY clauses with WITHIN GROUP", position=at + 1)
             order, within = self.in_brackets(self.order), True
         filtered = None
         if self.is_word("filter") and self.ahead().text == "(":

@@ -10,7 +10,7 @@ import trio
 
 from query.backend import Execution, Prepared, Row
 from query.bind.context import Context
-from query.copying.options import read_options
+from query.copying.options import FORCED, CopyOptions, read_options
 from query.copying.transfer import CopyingIn, CopyingOut, FromClient, ToClient
 from query.definitions import Column, Table, View
 from query.definitions import Sequence as SequenceObject
@@ -49,6 +49,7 @@ async def copy(session: SqlSession, statement: commands.Copy) -> Execution:
             await wait_for_types(state, [_copied(state, statement).oid])
         table = _copied(state, statement)
         targets = _columns(table, statement)
+        _check_forced(table, targets, options)
         listed = ", ".join(quoted(column.name) for column in targets)
         if statement.is_from:
             if statement.where is not None:
@@ -79,6 +80,16 @@ def _copied(state: SessionState, statement: commands.Copy) -> Table:
     kind = {View: "view", SequenceObject: "sequence"}.get(type(found), "non-table relation")
     way, hint = ("to", "") if statement.is_from else ("from", "Try the COPY (SELECT ...) TO variant.")
     raise SqlError("42809", f'cannot copy {way} {kind} "{found.name}"', hint=hint if kind == "view" else "")
+
+
+def _check_forced(table: Table, targets: list[Column], options: CopyOptions) -> None:
+    for option in FORCED:
+        for name in getattr(options, option):
+            if name == "*" or any(column.name == name for column in targets):
+                continue
+            if not any(column.name == name and column.is_visible for column in table.columns):
+                raise SqlError("42703", f'column "{name}" of relation "{table.name}" does not exist')
+            raise SqlError("42P10", f'{option.upper()} column "{name}" not referenced by COPY')
 
 
 def _columns(table: Table, statement: commands.Copy) -> list[Column]:

@@ -81,3 +81,4 @@ select sum(i) over (order by i rows 1 preceding) from t
 ~select * from text(1)
 ~select random() * 0 not in (1, 2), (random() * 0)::int::varchar in ('0', '1') b, 1 in (random() + 2, 3) c
 ~select 'a' collate "C" < v from t
+select sum(i) over x from u window p as (partition by w), x as (p order by i)

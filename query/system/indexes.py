@@ -13,6 +13,7 @@ from query.resolution.types import type_of
 from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.relations import BTREE
 from query.system.types import type_facts
+from query.system.written import part_type
 from query.types import ANYARRAY, TEXT, VARCHAR
 from query.values.array_form import listed
 
@@ -67,8 +68,8 @@ def _of_key(table: Table, key: Key) -> Record:
     return found | {"indisunique": 1, "indisprimary": int(key.primary), "indimmediate": int(not key.deferrable)}
 
 
-def _of_index(table: Table, index: Index) -> Record:
-    types = [table.columns[part.column - 1].type if part.column else TEXT for part in index.parts]
+def _of_index(seen: Seen, table: Table, index: Index) -> Record:
+    types = [part_type(seen, table, part)[0] for part in index.parts]
     options = [part.descending * DESCENDING + part.nulls_first * NULLS_FIRST for part in index.parts]
     found = _index(index.oid, table, [0 if part.expression else part.column for part in index.parts], types, options)
     found["indisunique"] = int(index.unique)
@@ -79,7 +80,7 @@ def _of_index(table: Table, index: Index) -> Record:
 
 def _indexes(seen: Seen, table: Table) -> Iterator[Record]:
     yield from (_of_key(table, key) for key in table.keys)
-    yield from (_of_index(table, index) for index in seen.catalog.indexes(table.oid))
+    yield from (_of_index(seen, table, index) for index in seen.catalog.indexes(table.oid))
 
 
 @TABLES.table("pg_index")
@@ -98,7 +99,7 @@ def indexes_of(seen: Seen, number: int) -> Iterator[Record]:
 def index_with(seen: Seen, number: int) -> Iterator[Record]:
     index, owner = seen.catalog.find(number), seen.catalog.owner_of(number)
     if isinstance(index, Index):
-        yield _of_index(seen.catalog.table(index.table), index)
+        yield _of_index(seen, seen.catalog.table(index.table), index)
     elif owner is not None:
         yield from (_of_key(owner, key) for key in owner.keys if key.oid == number)
 

@@ -6,13 +6,10 @@ Source: PostgreSQL 15, sections 53.6, 53.7, 53.11 and 53.47.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 
-from query.bound import Bound, Constant
 from query.catalog import PG_TEMP
 from query.defining.names import index_columns
 from query.definitions import FIRST_OID, Column, Index, Key, Relation, Sequence, Table, View
-from query.errors import SqlError
 from query.resolution.system_rows import SystemRelation, system_relation_with, system_relations
 from query.resolution.system_tables import INFORMATION_SCHEMA, OF_A_SEQUENCE
 from query.resolution.types import type_of
@@ -21,7 +18,6 @@ from query.system.access_lists import access_list, access_list_of_column
 from query.system.library import Record, Seen, SystemTables
 from query.system.names import INFORMATION_SCHEMA_OID, PG_CATALOG_OID, ROW_TYPE
 from query.system.types import type_facts
-from query.types import TEXT
 
 TABLES = SystemTables()
 
@@ -175,12 +171,7 @@ def _of_key(table: Table, key: Key) -> Iterator[Record]:
 def _of_index(seen: Seen, index: Index) -> Iterator[Record]:
     table = seen.catalog.table(index.table)
     for place, (part, name) in enumerate(zip(index.parts, index_columns(table, index.parts), strict=True), 1):
-        value: Column | Bound = Constant(TEXT, None)
-        with suppress(SqlError):  # a date in it may be none with this session's settings
-            value = (
-                written.meanings(seen, table, part.expression)[0] if part.expression else table.columns[part.column - 1]
-            )
-        yield _attribute(index.oid, place, name, value.type, value.typmod)
+        yield _attribute(index.oid, place, name, *written.part_type(seen, table, part))
 
 
 def _of_system(relation: SystemRelation) -> Iterator[Record]:

@@ -76,7 +76,7 @@ def column_privileges(seen: Seen) -> Iterator[Record]:
     whole = [each for each in _privileges(seen, with_public=True) if each[1] in OF_COLUMNS]
     for relation, _, found in whole:
         for column in relation.columns:
-            if not getattr(column, "dropped", False):
+            if getattr(column, "is_visible", True):
                 yield found | {"column_name": column.name}
     for schema, relation in relations_seen(seen):
         for column in relation.columns if isinstance(relation, Table) else ():

@@ -33,7 +33,7 @@ from query.spelling.queries import Speller
 from query.spelling.terms import in_lines, listed
 from query.system.library import Record, Seen
 from query.system.names import qualified, relation_name, shown_relation
-from query.types import BOOL
+from query.types import BOOL, TEXT
 from query.values.array_form import unpack
 
 ACTIONS = {"r": "RESTRICT", "c": "CASCADE", "n": "SET NULL", "d": "SET DEFAULT"}
@@ -68,7 +68,7 @@ def node(seen: Seen, table: Table | None, text: str, *, is_pretty: bool = False)
         return _named(seen, text)
 
 
-def meanings(seen: Seen, table: Table, *texts: str) -> list[Bound]:
+def _meanings(seen: Seen, table: Table, *texts: str) -> list[Bound]:
     """Of expressions over the columns of a table."""
     speller = _speller(seen, is_pretty=False)
     scope = _scope(speller, table)
@@ -121,6 +121,15 @@ def _create_index(seen: Seen, name: str, table: Table, parts: list[str], *, uniq
     return f"CREATE {kind} {quoted(name)} ON {on} USING btree ({', '.join(parts)})"
 
 
+def part_type(seen: Seen, table: Table, part: IndexPart) -> tuple[int, int]:
+    """With its modifier."""
+    try:
+        found = _meanings(seen, table, part.expression)[0] if part.expression else table.columns[part.column - 1]
+    except SqlError:  # a date in it may be none with this session's settings
+        return TEXT, -1
+    return found.type, found.typmod
+
+
 def _order(part: IndexPart) -> str:
     if part.descending:
         return " DESC" if part.nulls_first else " DESC NULLS LAST"
@@ -144,7 +153,7 @@ def _of_index(seen: Seen, found: Index, kept: str, *, is_pretty: bool) -> str:
     if is_pretty or not found.unique:
         return text
     with suppress(SqlError, RecursionError):
-        before, after = map(comparable, meanings(seen, table, kept, text))
+        before, after = map(comparable, _meanings(seen, table, kept, text))
         if before == after:
             return text
     return _named(seen, kept)

@@ -22,7 +22,7 @@ create table item (
 );
 create index item_price_idx on item (price desc, title);
 create index item_lower_idx on item (lower(title)) where pieces > 10;
-create unique index shop_open_idx on shop (lower(name), (area * 2)) where name not in ('a', 'b') and id between 1 and 9;
+create index shop_open_idx on shop (lower(name), (area * 2)) where name not in ('a', 'b') and id between 1 and 9;
 create table "Odd one" (x int, "Y z" char(3), constraint "Odd key" primary key (x, "Y z") deferrable initially deferred);
 create view cheap as select id, title, price from item where price < 10.0;
 create sequence ticket start 100 increment 5;

@@ -19,6 +19,7 @@ insert into t (a, bb) values (7, 'EF');
 select column_name from information_schema.columns where table_name = 't' order by 1;
 select attname from pg_attribute where attrelid = 't'::regclass and attnum > 0 and not attisdropped order by 1;
 select pg_get_indexdef('tl'::regclass);
+select distinct column_name from information_schema.column_privileges where table_name = 't' order by 1;
 create table l (like t including indexes);
 insert into l values (1, 'a'), (2, 'A');
 select * from l;

@@ -125,6 +125,9 @@ LIBRARY.inline("{0}", "i2toi4", "int28", "int48", "oidtoi8", "bool_int4", same=i
 for name, size in {"i4toi2": 2, "int82": 2, "int84": 4}.items():
     LIBRARY.inline(_fits(size, "{0}"), name, otherwise=_checked(size, lambda number: number))
 LIBRARY.inline("({0} <> 0)", "int4_bool", same=lambda number: int(number != 0))
+# The same 32 bits, without a sign and with one.
+LIBRARY.inline(f"({{0}} & {2**32 - 1})", "int4_as_oid", same=lambda number: number % 2**32)
+LIBRARY.inline("(({0} << 32) >> 32)", "oid_as_int4", same=lambda number: (number + 2**31) % 2**32 - 2**31)
 
 
 @LIBRARY.scalar("i8tooid")

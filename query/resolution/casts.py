@@ -49,8 +49,8 @@ VECTORS = frozenset({22, 30})
 """int2vector and oidvector: arrays that nothing is cast to element by element."""
 
 TO_BLANKLESS = Cast(Method.FUNCTION, "rtrim1")
-TO_OID = Cast(Method.FUNCTION, "i8tooid")
-FROM_OID = Cast(Method.FUNCTION, "int84")
+TO_OID = Cast(Method.FUNCTION, "int4_as_oid")
+FROM_OID = Cast(Method.FUNCTION, "oid_as_int4")
 RELABELLED = (TO_BLANKLESS, TO_OID, FROM_OID)
 """What PostgreSQL does without a function; here the stored form is another one."""
 

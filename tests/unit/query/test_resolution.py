@@ -102,7 +102,7 @@ def test_a_record_has_columns() -> None:
 def test_a_cast_goes_by_what_is_stored() -> None:
     assert find_cast(VARCHAR, TEXT) == Cast(Method.RELABEL)
     assert find_cast(TEXT, BPCHAR) == Cast(Method.FUNCTION, "rtrim1")
-    assert find_cast(INT4, OID) == Cast(Method.FUNCTION, "i8tooid")
+    assert find_cast(INT4, OID) == Cast(Method.FUNCTION, "int4_as_oid")
     assert find_cast(INT8, INT4) is None
     assert find_cast(INT8, INT4, Context.ASSIGNMENT) == Cast(Method.FUNCTION, "int84")
     assert find_cast(TEXT, INT4, Context.EXPLICIT) == Cast(Method.TEXT)

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from query.bind.coercions import located
+from query.bind.blanks import PADDED
+from query.bind.coercions import common_typmod, located
 from query.bind.function_sources import FunctionSources
 from query.bind.scope import Clause, Namespace, Relation, Scope, Visible, renamed
 from query.bound import (
@@ -208,15 +209,22 @@ class Sources(FunctionSources):
         conditions, merged = [], []
         for name in names:
             left, right = _only(before, name, "left", at), _only(behind, name, "right", at)
-            conditions.append(self.operate("=", left.value, right.value, at))
             type_, values = self.alike([left.value, right.value], "JOIN/USING", at)
-            value = values[1] if kind == "right" else values[0]
+            conditions.append(self.operate("=", left.value, right.value, at))
+            is_right = kind == "right" or (kind == "inner" and _only_right_fits(left.value, right.value, type_))
+            value = values[1] if is_right else values[0]
             if kind == "full":
                 value = FirstKnown(type_, tuple(values))
-            merged.append(Visible(name, value, Output(name, type_, left.output.typmod)))
+            typmod = value.typmod if type_ in PADDED and kind != "full" else common_typmod(values)
+            merged.append(Visible(name, value, Output(name, type_, typmod)))
         rest = tuple(column for column in (*before.columns, *behind.columns) if column.name not in names)
         condition = conditions[0] if len(conditions) == 1 else Logic("and", tuple(conditions))
         return condition, Namespace(before.relations + behind.relations, (*merged, *rest))
+
+
+def _only_right_fits(left: Bound, right: Bound, type_: int) -> bool:
+    """An inner join shows the side that needs no cast, not even to lose its modifier: 1.0 or 1, equal as they are."""
+    return (right.type, right.typmod) == (type_, -1) != (left.type, left.typmod)
 
 
 def refuse_lateral(right: BoundSource, left: Namespace, at: int, detail: str = "") -> None:

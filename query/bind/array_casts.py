@@ -7,7 +7,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from query.bind.coercions import Coercions
+from query.bound import Bound, Constant
 from query.parse import tree
+from query.resolution.casts import Context as Occasion
+from query.resolution.casts import cast_refusal
+from query.resolution.types import type_of
+from query.types import UNKNOWN
 
 
 def with_cast_items(cast: tree.Cast) -> tree.Expression:
@@ -25,6 +31,20 @@ def with_cast_items(cast: tree.Cast) -> tree.Expression:
     else:
         return operand
     return replace(operand, items=tuple(replace(cast, operand=item, type=type_) for item in operand.items))
+
+
+def each_cast(coercions: Coercions, items: list[Bound], array: int) -> list[Bound]:
+    """Those other items, once they are bound: if their types differ, the way through a common one would change them."""
+    types = {item.type for item in items if item != Constant(UNKNOWN, None)}
+    if len(types) < 2:
+        return items
+    target = array if any(type_of(type_).element for type_ in types) else type_of(array).element
+    found = []
+    for item in items:
+        if (cast := coercions.cast(item, target, Occasion.EXPLICIT)) is None:
+            raise cast_refusal(item.type, target)
+        found.append(cast)
+    return found
 
 
 def _are_single(items: tuple[tree.Expression, ...]) -> bool:

@@ -12,6 +12,7 @@ from sys import float_info
 
 from query.bind.blanks import as_written, width_of
 from query.bind.coercions import common_typmod, located
+from query.bind.equalities import INTEGERS
 from query.bind.expressions import Expressions
 from query.bind.folding import folded
 from query.bind.hypothetical import standing
@@ -40,9 +41,10 @@ from query.functions.library import VARIADIC
 from query.parse import tree
 from query.parse.statement import parse_expression
 from query.resolution.casts import Context as Occasion
+from query.resolution.casts import find_cast
 from query.resolution.functions import Function, find_function
 from query.resolution.system_tables import INFORMATION_SCHEMA
-from query.resolution.types import array_of, format_type, type_of
+from query.resolution.types import array_of, format_type
 from query.types import (
     BOOL,
     DATE,
@@ -50,7 +52,6 @@ from query.types import (
     FLOAT8,
     INT8,
     INTERVAL,
-    NUMERIC,
     RECORD,
     TIME,
     TIMESTAMP,
@@ -239,7 +240,7 @@ class Calls(Expressions):
             raise SqlError("42883", f"function {call.name[-1]}({types}) does not exist", position=call.at + 1)
         places = []
         for argument, key in zip(arguments, found.order, strict=False):
-            _, (value, expression) = self.alike([argument, key.expression], "WITHIN GROUP", call.at)
+            _, (expression, value) = self.alike([key.expression, argument], "WITHIN GROUP", call.at)
             places.append((value, Sorting(expression, key.descending, key.nulls_first)))
         return standing(function.function, places, found.filter)
 
@@ -301,6 +302,11 @@ class Calls(Expressions):
             what = "RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column"
             raise SqlError("42P20", what, position=at + 1)
         ordered = order[0].expression.type
+        if ordered not in (*UNITS_US, FLOAT4, FLOAT8, *INTEGERS):
+            raise unsupported(f"RANGE with an offset for {format_type(ordered)}", position=at + 1)
+        if not find_cast(offset.type, INTERVAL if ordered in UNITS_US else INT8 if ordered in INTEGERS else FLOAT8):
+            what = f"RANGE with an offset of type {format_type(offset.type)} for {format_type(ordered)}"
+            raise unsupported(what, position=at + 1)
         if ordered in UNITS_US:
             return FrameLimit(end.kind, self._distance(self.wanted(offset, INTERVAL, at), ordered, at))
         if ordered in (FLOAT4, FLOAT8):
@@ -310,8 +316,6 @@ class Calls(Expressions):
             if not isinstance(offset, Constant) or not isinstance(offset.value, float) or not isfinite(offset.value):
                 raise unsupported("RANGE with an offset that may be infinite", position=at + 1)
             return FrameLimit(end.kind, offset)
-        if type_of(ordered).category != "N" or ordered == NUMERIC:
-            raise unsupported(f"RANGE with an offset for {format_type(ordered)}", position=at + 1)
         return FrameLimit(end.kind, self.wanted(offset, ordered if offset.type == UNKNOWN else offset.type, at))
 
     def _distance(self, offset: Bound, ordered: int, at: int) -> Bound:
@@ -319,11 +323,15 @@ class Calls(Expressions):
         months, days, microseconds = 1, 0, 0
         if isinstance(offset, Constant) and offset.value is not None:
             months, days, microseconds = unpack(offset.value)
+            if ordered == TIME:  # as when an interval is added to it
+                months = days = 0
         if months or (days and ordered == TIMESTAMPTZ and self.context.settings.time_zone not in WITHOUT_SUMMER_TIME):
             raise unsupported("RANGE with an offset whose length depends on the day", position=at + 1)
         distance = days * DAY_US + microseconds
         if distance < 0:
             raise SqlError("22013", "invalid preceding or following size in window function", position=at + 1)
+        if UNITS_US[ordered] == 1 and distance < 2**63:  # a float loses microseconds, some centuries from 2000
+            return Constant(INT8, distance)
         return Constant(FLOAT8, distance / UNITS_US[ordered])
 
     def sorting(self, keys: Sequence[tree.SortKey], scope: Scope) -> tuple[Sorting, ...]:

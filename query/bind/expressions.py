@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from query.bind.array_casts import with_cast_items
+from query.bind.array_casts import each_cast, with_cast_items
 from query.bind.blanks import width_of
-from query.bind.coercions import Coercions, common_typmod, located
+from query.bind.coercions import common_typmod, located
 from query.bind.context import refuse_row_type
+from query.bind.equalities import Equalities
 from query.bind.folding import folded
 from query.bind.guesses import missing_column, missing_relation
 from query.bind.rows_compared import rows_compared
 from query.bind.scope import Relation, Scope
 from query.bound import (
-    Among,
     Apply,
     ArrayOfItems,
     ArrayOfRows,
@@ -28,7 +28,6 @@ from query.bound import (
     ComparedWithItems,
     Constant,
     HasRows,
-    IsSame,
     IsWhat,
     Logic,
     OnlyValue,
@@ -37,7 +36,7 @@ from query.bound import (
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.resolution.casts import Context as Occasion
-from query.resolution.casts import cast_refusal, common_type, select_common_type
+from query.resolution.casts import cast_refusal, common_type
 from query.resolution.operators import find_operator
 from query.resolution.types import array_of, format_type, read_type, type_of
 from query.types import ARRAY_OF, BOOL, CHAR, INT2, INT4, INT8, JSONB, NAME, NUMERIC, RECORD, TEXT, UNKNOWN, VARCHAR
@@ -51,7 +50,7 @@ ITEMS = 999_999
 """The relation of an array's elements, the same each time: `a = ANY (b)` twice is the same expression."""
 
 
-class Expressions(Coercions):
+class Expressions(Equalities):
     """Binds expressions; calls and queries in them are bound by the classes that build on this one."""
 
     def call(self, call: tree.Call, scope: Scope) -> Bound:
@@ -92,7 +91,7 @@ class Expressions(Coercions):
             case tree.Test():
                 return self._test(found, scope)
             case tree.Distinct():
-                same = self._same(self.bind(found.left, scope), self.bind(found.right, scope), found.at)
+                same = self.same(self.bind(found.left, scope), self.bind(found.right, scope), found.at)
                 return same if found.negated else Logic("not", (same,))
             case tree.Between():
                 return self._between(found, scope)
@@ -216,19 +215,10 @@ class Expressions(Coercions):
 
     def _records_compared(self, name: str, left: RowOf, right: RowOf, at: int) -> Bound:
         """Whole rows of relations are values: NULL in one is as good as NULL in another, and only no row is unknown."""
-        same = self._same(left, right, at)
+        same = self.same(left, right, at)
         is_missing = Logic("or", (IsWhat(left, "null", negated=False), IsWhat(right, "null", negated=False)))
         found = same if name == "=" else Logic("not", (same,))
         return Choice(BOOL, ((is_missing, Constant(BOOL, None)),), found)
-
-    def _same(self, left: Bound, right: Bound, at: int) -> Bound:
-        if isinstance(left, RowOf) and isinstance(right, RowOf):
-            pairs = zip(left.items, right.items, strict=True)
-            return Logic("and", tuple(self._same(one, other, at) for one, other in pairs))
-        with located(at):
-            operator = find_operator("=", left.type, right.type)
-        assert operator.left is not None, "= stands between two"
-        return IsSame(operator.function, self.wanted(left, operator.left, at), self.wanted(right, operator.right, at))
 
     def _test(self, found: tree.Test, scope: Scope) -> Bound:
         operand = self.bind(found.operand, scope)
@@ -259,15 +249,8 @@ class Expressions(Coercions):
         if isinstance(found.among, tree.Query):
             return self._compared_with_query("=", operand, found.among, scope, found.at, all_=False)
         items = [self.bind(each, scope) for each in found.among]
-        is_comparison = len(items) == 1 and items[0].type not in (UNKNOWN, operand.type)  # of no common type
-        if not isinstance(operand, RowOf) and not is_comparison:
-            common = select_common_type([operand.type, *(item.type for item in items)])
-            if isinstance(common, int):
-                is_cast = operand.type == UNKNOWN or type_of(common).category == "D"  # days are not microseconds
-                operator = find_operator("=", common if is_cast else operand.type, common)
-                assert operator.left is not None, "= stands between two"
-                wanted = tuple(self.wanted(item, operator.right, found.at) for item in items)
-                return Among(operator.function, self.wanted(operand, operator.left, found.at), wanted)
+        if not isinstance(operand, RowOf):
+            return self.among(operand, items, scope, found.at)
         pairs = [self._equal(operand, item, found.at) for item in items]
         return pairs[0] if len(pairs) == 1 else Logic("or", tuple(pairs))
 
@@ -288,7 +271,8 @@ class Expressions(Coercions):
             return self._compared_with_query(found.operator, left, found.right, scope, found.at, all_=found.all)
         array = self.bind(found.right, scope)
         if array.type == UNKNOWN:
-            array = self.wanted(array, array_of(left.type if left.type != UNKNOWN else TEXT), found.at)
+            with located(found.at):
+                array = self.wanted(array, array_of(find_operator(found.operator, left.type, UNKNOWN).right), found.at)
         element = type_of(array.type).element
         if not element:
             raise SqlError("42809", "op ANY/ALL (array) requires array on right side", position=found.at + 1)
@@ -350,7 +334,11 @@ class Expressions(Coercions):
         type_, typmod = self.type_named(found.type)
         if isinstance(found.operand, tree.Array) and found.operand.items == ():
             return ArrayOfItems(type_, (), nested=False)
-        operand = self.bind(with_cast_items(found) if type_of(type_).element else found.operand, scope)
+        written = with_cast_items(found) if type_of(type_).element else found.operand
+        if isinstance(written, tree.Array) and isinstance(written.items, tuple) and type_of(type_).element:
+            operand = self._array(written, scope, type_)
+        else:
+            operand = self.bind(written, scope)
         # What a literal cannot be is the literal's fault.
         with located(found.operand.at if isinstance(found.operand, tree.Literal) else found.at):
             cast = self.cast(operand, type_, Occasion.EXPLICIT, typmod=typmod)
@@ -372,7 +360,7 @@ class Expressions(Coercions):
                 raise SqlError("42704", f'type "{".".join(name.name)}" does not exist')
             return (array_of(found[0]), found[1]) if name.dimensions else found
 
-    def _array(self, found: tree.Array, scope: Scope) -> Bound:
+    def _array(self, found: tree.Array, scope: Scope, cast_to: int | None = None) -> Bound:
         if isinstance(found.items, tree.Query):
             query = self.query(found.items, scope)
             if len(query.outputs) != 1:
@@ -385,6 +373,7 @@ class Expressions(Coercions):
             raise SqlError("42P18", "cannot determine type of empty array", hint=hint, position=found.at + 1)
         items = [self.bind(each, scope) for each in found.items]
         with located(found.at):
+            items = items if cast_to is None else each_cast(self, items, cast_to)
             common = common_type([item.type for item in items], "ARRAY")
         wanted = tuple(self.wanted(item, common, found.at) for item in items)
         is_nested = type_of(common).element != 0

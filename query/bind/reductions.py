@@ -182,6 +182,8 @@ def _logic(value: Logic, context: Context) -> Bound:
         return value if known is None else Constant(BOOL, None if known[0] is None else int(not known[0]))
     deciding = Constant(BOOL, int(value.operator == "or"))
     if deciding in value.operands:
+        if known is None and all(id(each) in context.stable for each in value.operands if each == deciding):
+            return value  # PostgreSQL's planner does not know that the others are needless
         return value if context.has_failing and failure_of(value) else deciding
     return value if known is None else Constant(BOOL, None if None in known else int(value.operator == "and"))
 

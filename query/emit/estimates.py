@@ -58,6 +58,10 @@ def cost(value: Bound) -> float:
     match value:
         case Choice(branches=((Apply(arguments=(first, _)) as test, Constant(value=None)),)) if first == value.default:
             return cost(test)  # NULLIF
+        case Among() if apart := [item for item in value.items if has_column(item)]:  # each is compared by itself
+            listed, operand = len(value.items) - len(apart), cost(value.operand)
+            searching = operand + _search_cost(listed) if listed and has_column(value.operand) else 0
+            return searching + len(apart) * (operand + 1) + sum(map(cost, apart))
         case Logic("or", (Apply() as decides, Logic("and", (Apply() as same, *_, rest)))):
             if decides.arguments == same.arguments:  # `rows_compared`: one call for each pair
                 return cost(decides) + cost(rest)

@@ -98,7 +98,8 @@ class Expressions:
             case Logic():
                 if value.operator == "not":
                     return f"(NOT {self.text(value.operands[0])})"
-                if not any(map(may_fail, value.operands[1:])):
+                may_be_dropped = isinstance(value.operands[-1], Constant) and may_fail(value.operands[0])
+                if not may_be_dropped and not any(map(may_fail, value.operands[1:])):
                     return "(" + f" {value.operator.upper()} ".join(map(self.text, value.operands)) + ")"
                 return self._in_order(value)
             case IsWhat():

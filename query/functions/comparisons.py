@@ -8,8 +8,9 @@ from __future__ import annotations
 import operator as operators
 from collections.abc import Callable
 
-from query.functions.library import Library
+from query.functions.library import Library, Scalar
 from query.types import Value
+from query.values.keys import float_key
 
 LIBRARY = Library()
 
@@ -59,7 +60,8 @@ LIBRARY.inline("({0} <> {1})", "textne")
 # Of a NaN and a number SQLite's `max` takes the NaN, a text, as PostgreSQL does. Of equal ones (0 and -0) both take the
 # second, which for SQLite's `max` has to come first.
 KINDS = ("int2", "int4", "int8", "float4", "float8", "oid", "tid", "text_", "bpchar_", "network_")
-LIBRARY.inline("max({1}, {0})", "float4larger", "float8larger")
+LARGER = Scalar(lambda first, second: max(second, first, key=float_key))  # its arguments fail in their order
+LIBRARY.inline("max({1}, {0})", "float4larger", "float8larger", otherwise=LARGER)
 LIBRARY.inline("max({0}, {1})", *(f"{kind}larger" for kind in KINDS if "float" not in kind))
 LIBRARY.inline("min({0}, {1})", *(f"{kind}smaller" for kind in KINDS))
 LIBRARY.inline("min({0}, {1})", "booland_statefunc")

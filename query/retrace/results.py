@@ -97,7 +97,7 @@ class Select:
             values.whole(query_of(windows_first(self._body, values.catalog)))
             return
         if self._body.is_grouped:
-            if self._calls and not self._body.group and not within(tuple(self._calls), ColumnOf) and self._by_one_row:
+            if not self._body.group and self._may_stop_early():
                 raise Unknown
             found = self._groups(found, rows, values)
             targets, having = rewritten((targets, having), self._of_a_group)
@@ -107,9 +107,12 @@ class Select:
                 for target in failing:
                     values.of(target, row)
 
-    @property
-    def _by_one_row(self) -> bool:
-        return len(self._problem.relations) == 1 and all(each.function.startswith(EXTREMES) for each in self._calls)
+    def _may_stop_early(self) -> bool:
+        """Without aggregates no row is read; for the extremes of constants and keys one may do (`planagg.c`)."""
+        are_extremes = all(each.function.startswith(EXTREMES) and each.filter is None for each in self._calls)
+        arguments = [it for each in self._calls for it in each.arguments if self._problem.sources(it)]
+        is_in_order = len(self._problem.relations) == 1 and all(map(self._sizes.is_key, arguments))
+        return not self._calls or (are_extremes and is_in_order)
 
     def _of_a_group(self, part: Any) -> Any:
         if isinstance(part, BoundQuery):

@@ -137,6 +137,10 @@ select a.id from t a join t b on a.k = b.k where b.v::int > 0 order by a.id
 select id from t where id > 9 and id + 1 + 1 < to_number('x', '9')
 select 1 / zero from t except select id from t where to_number('x', '9') in (id, k)
 select id from t where date '2001-01-01' + id < now() - interval '1 day' order by 1 desc
+select float8larger(1 / zero, ln(zero)) from t
+select id from t where id + 0 in (k, zero, nothing) and v::int + 1 > 0
+select v::int = 1 and to_char(1, '9') = 'x' from t
+select id from t where v::int = 1 and to_char(1, '9') = 'x'
 select max(v::int) from t having max(id) not in (count(*), null)
 """.strip().splitlines()
 

@@ -57,7 +57,7 @@ class Connection:
             self._moment = self._make_moment()
         return self._moment
 
-    def run(self, written: Written, inputs: Sequence[Value] = ()) -> Iterator[Row]:
+    def run(self, written: Written, inputs: Sequence[Value] = ()) -> apsw.Cursor:
         """The rows of a statement, as they are found."""
         self.provide(written.functions, written.system)
         return self.execute(written.text, tuple(inputs[: written.inputs]))

@@ -130,6 +130,10 @@ class Place:
     search_path: tuple[str, ...]
     settings: Settings
 
+    def context(self, catalog: Catalog) -> Context:
+        """For a query that has no parameters."""
+        return Context(catalog, self.database, self.role, self.search_path, self.settings, may_fail=True)
+
 
 class PreparedStatement:
     """See `backend.Prepared`."""
@@ -268,7 +272,9 @@ def make_plan(
         plan = Plan(statement, known, outputs, written, None, privileges, steps, context.failure, groups=groups)
         may_fail = plan.only_reads and not plan.is_simple_read and len(written.text) <= PLAN_TEXT_MAX
         assert isinstance(bound, BoundQuery), "nothing else is read"
-        return replace(plan, retracing=Retracing(bound, written, catalog)) if may_fail and not written.system else plan
+        if may_fail and not written.system:
+            return replace(plan, retracing=Retracing(bound, written, catalog, place.context))
+        return plan
     returned = result_columns(bound.outputs) if bound.outputs else None
     return Plan(statement, known, returned, None, written, privileges, steps, groups=groups)
 

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import cached_property, partial
 from itertools import chain, islice
 
 import apsw
 
+from query.bind.context import Context
 from query.bound import BoundQuery
 from query.catalog import Catalog
 from query.emit.queries import Emitter, Written, write_query
 from query.errors import SqlError
 from query.execution.connection import Connection, Row
 from query.execution.portals import FIRST_ROWS
+from query.execution.sqlite_errors import REFUSALS
 from query.retrace.values import Values
-from query.retrace.verdict import OF_A_VALUE, ROWS_MAX, doubts_of, lenient, retrace, tables_of
+from query.retrace.verdict import OF_A_VALUE, ROWS_MAX, doubts_of, lenient, retrace, tables_of, with_values
 from query.types import Value
 
 
@@ -25,10 +27,13 @@ class Retracing:
 
     Args:
         written: The same query for SQLite.
+        context: Makes one like that in which it was understood.
     """
 
-    def __init__(self, query: BoundQuery, written: Written, catalog: Catalog) -> None:
-        self._query, self._written = query, written
+    def __init__(
+        self, query: BoundQuery, written: Written, catalog: Catalog, context: Callable[[Catalog], Context]
+    ) -> None:
+        self._query, self._written, self._context = query, written, context
         doubts = doubts_of(query, catalog)
         self._doubts = [write_query(Emitter(catalog), each) for each in doubts] if doubts and self._tables else []
 
@@ -38,35 +43,53 @@ class Retracing:
 
     def rows(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> Iterator[Row]:
         """As `Connection.run` gives them. The first ones are held back, for the query may begin anew."""
+        # Not behind the last row: that of a cursor may be fetched when the tables have changed.
+        passed_over = self._passed_over(connection, catalog, inputs) if self._doubts else None
         first: list[Row] = []
         try:
-            rows = connection.run(self._written, inputs)
-            first.extend(islice(rows, FIRST_ROWS))
-            yield from first
-            yield from rows
+            # A traceback may keep this frame, and an open cursor in it would keep the session at an old state.
+            with closing(connection.run(self._written, inputs)) as rows:
+                first.extend(islice(rows, FIRST_ROWS))
+                yield from first
+                yield from rows
         except SqlError as error:
             is_unseen = len(first) < FIRST_ROWS
             try:
+                if passed_over is not None and error.sqlstate.startswith(OF_A_VALUE):
+                    raise passed_over from None
                 again = self._instead_of(error, connection, catalog, inputs, may_begin=is_unseen)
             except SqlError:
                 yield from first if is_unseen else ()
                 raise
             yield from again
-            return
-        if self._doubts:
-            with self._standing_still(connection) as are_small:
+        if passed_over is not None:
+            raise passed_over
+
+    def _passed_over(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> SqlError | None:
+        """PostgreSQL's error, if it may be of a row that SQLite does not come to."""
+        try:
+            with _unless_refused(), self._standing_still(connection) as are_small:
                 if are_small and self._is_doubtful(connection, inputs):
-                    retrace(self._query, Values(catalog, partial(_run, connection), inputs))
+                    self._retrace(connection, catalog, inputs)
+        except SqlError as error:
+            if not error.sqlstate.startswith(OF_A_VALUE):
+                raise
+            return error.again()
+        return None
 
     def _instead_of(
         self, error: SqlError, connection: Connection, catalog: Catalog, inputs: Sequence[Value], *, may_begin: bool
     ) -> Iterator[Row]:
         """All rows, if PostgreSQL has no error. Else raises its error, or this one."""
         if error.sqlstate.startswith(OF_A_VALUE) and self._tables:
-            with self._standing_still(connection) as are_small:
-                if are_small and retrace(self._query, Values(catalog, partial(_run, connection), inputs)) and may_begin:
-                    return connection.run(write_query(Emitter(catalog), lenient(self._query)), inputs)
+            with _unless_refused(), self._standing_still(connection) as are_small:
+                if are_small and self._retrace(connection, catalog, inputs) and may_begin:
+                    return _run(connection, write_query(Emitter(catalog), lenient(self._query)), inputs)
         raise error
+
+    def _retrace(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> bool:
+        query = with_values(self._query, inputs, self._context(catalog)) if inputs else self._query
+        return query is not None and retrace(query, Values(catalog, partial(_run, connection)))
 
     @contextmanager
     def _standing_still(self, connection: Connection) -> Iterator[bool]:
@@ -77,14 +100,26 @@ class Retracing:
 
     def _is_doubtful(self, connection: Connection, inputs: Sequence[Value]) -> bool:
         try:
-            for _ in chain.from_iterable(connection.run(each, inputs) for each in self._doubts):
+            for _ in chain.from_iterable(_run(connection, each, inputs) for each in self._doubts):
                 pass
         except SqlError:
             return True
         return False
 
 
+@contextmanager
+def _unless_refused() -> Iterator[None]:
+    """That SQLite does not take a statement of ours, as when a table is gone by now, says nothing of the client's."""
+    try:
+        yield
+    except apsw.SQLError as error:
+        if any(words in str(error) for words, _, _ in REFUSALS):
+            raise
+
+
 def _run(connection: Connection, written: Written, inputs: Sequence[Value]) -> Iterator[Row]:
+    """Within `_standing_still`, which was shown the tables. To do that again might drop one, and SQLite cannot."""
     if connection.has_to_stop():  # these statements are too short for SQLite to ask
         raise apsw.InterruptError("its time is up")
-    return connection.run(written, inputs)
+    connection.provide(written.functions, written.system)
+    return connection.sqlite.execute(written.text, tuple(inputs[: written.inputs]))

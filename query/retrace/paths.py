@@ -6,6 +6,7 @@ Source: PostgreSQL 15, `costsize.c`; `btcostestimate` in `selfuncs.c`; `add_path
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from math import ceil, log2, sqrt
 
 from mesh.dataclass import dataclass
@@ -89,15 +90,27 @@ def _looks_up(sizes: Sizes, clause: Clause, source: int) -> bool:
     return sign != "<>" and len(own) == 1 and sizes.is_key(own[0])
 
 
+def _leading(sizes: Sizes, clause: Clause, source: int) -> Clause | None:
+    """What indexes find of it: all, or a part of each arm of an OR. Source: `generate_bitmap_or_paths`."""
+    if not isinstance(test := clause.test, Logic) or test.operator == "not":
+        return clause if _looks_up(sizes, clause, source) else None
+    found = [_leading(sizes, replace(clause, test=each), source) for each in test.operands]
+    if not (all if test.operator == "or" else any)(found):
+        return None
+    return replace(clause, test=replace(test, operands=tuple(each.test for each in found if each)))
+
+
 def _by_index(sizes: Sizes, source: int, joining: Sequence[Clause], loops: float) -> Path | None:
     clauses, tuples = [*sizes.filters[source], *joining], sizes.tuples[source]
-    if not any(_looks_up(sizes, each, source) for each in joining or clauses):
+    if not any(_leading(sizes, each, source) for each in joining or clauses):
         return None
-    leading = [each for each in clauses if _looks_up(sizes, each, source)]
+    leading = [part for each in clauses if (part := _leading(sizes, each, source))]
     others = [each for each in clauses if each not in leading]
     found, (once, each) = whole(tuples * sizes.share(leading)), sizes.cost(others)
     startup = once + CALL * (ceil(log2(tuples)) + 50 - len(leading)) + sizes.cost(leading)[1]
     searches = found if any(isinstance(each.test, Among | ComparedWithItems) for each in leading) else 1
+    for each_or in (it.test for it in leading if isinstance(it.test, Logic)):
+        startup += RANDOM_PAGE * (len(each_or.operands) - 1) * _fetched(loops, INDEX_PAGES) / loops
     pages = _fetched(found * loops, PAGES) / loops
     page = RANDOM_PAGE - (RANDOM_PAGE - 1) * sqrt(pages / PAGES) * (pages >= 2)  # by a bitmap they are read in order
     reading = RANDOM_PAGE * _fetched(searches * loops, INDEX_PAGES) / loops + page * pages

@@ -40,6 +40,11 @@ VALUE_BYTES_MAX = 4096
 """Of a value that is kept, or hashed."""
 
 
+def is_long(value: Value) -> bool:
+    """Whether nothing is retraced with it."""
+    return isinstance(value, str | bytes) and len(value) > VALUE_BYTES_MAX
+
+
 def query_of(body: BoundSelect) -> BoundQuery:
     """With no clauses besides."""
     return BoundQuery(body, tuple(Output("", each.type, each.typmod) for each in body.targets))
@@ -50,11 +55,10 @@ class Values:
 
     Args:
         run: Executes a statement.
-        inputs: The query's parameters.
     """
 
-    def __init__(self, catalog: Catalog, run: Run, inputs: Sequence[Value]) -> None:
-        self.catalog, self._run, self._inputs = catalog, run, inputs
+    def __init__(self, catalog: Catalog, run: Run) -> None:
+        self.catalog, self._run = catalog, run
         self.sources = {OF_A_GROUP}
         """Whose columns are taken from a `Row`."""
         self._written: dict[int, tuple[object, Written, list[tuple[int, int]]]] = {}  # by identity: hashes are slow
@@ -85,11 +89,11 @@ class Values:
         """The rows of one that stands by itself."""
         return self._all(write_query(Emitter(self.catalog), query))
 
-    def _all(self, written: Written, more: Sequence[Value] = ()) -> list[Sequence[Value]]:
+    def _all(self, written: Written, inputs: Sequence[Value] = ()) -> list[Sequence[Value]]:
         found = []
-        for row in self._run(written, (*self._inputs, *more)):
+        for row in self._run(written, inputs):
             self.step()
-            if any(isinstance(value, str | bytes) and len(value) > VALUE_BYTES_MAX for value in row):
+            if any(map(is_long, row)):
                 raise Unknown
             found.append(row)
         return found
@@ -101,7 +105,7 @@ class Values:
             if not isinstance(part, ColumnOf) or part.source not in self.sources:
                 return None
             place = places.setdefault((part.source, part.column), len(places) + 1)
-            return Input(part.type, len(self._inputs) + place, part.typmod)
+            return Input(part.type, place, part.typmod)
 
         alone, emitter = rewritten(what, parameter), Emitter(self.catalog)
         text = emitter.query(alone) if isinstance(alone, BoundQuery) else f"SELECT {emitter.text(alone)}"

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from query.bind.context import Context
+from query.bind.simplifying import simplified
 from query.bound import (
     Aggregated,
     Apply,
@@ -13,21 +15,24 @@ from query.bound import (
     BoundSelect,
     BoundSet,
     ColumnOf,
+    Constant,
     FunctionScan,
+    Input,
     RowOf,
     SystemScan,
     TableScan,
 )
-from query.bound_parts import parts_of, within
+from query.bound_parts import parts_of, rewritten, within
 from query.catalog import Catalog
 from query.emit.failing import has_query, is_harmless
 from query.emit.late_errors import OR_NULL
 from query.emit.scans import indexed_columns
+from query.emit.terms import operands_of
 from query.plain_queries import pulled_up
-from query.retrace.problem import RELATIONS_MAX, Unknown
+from query.retrace.problem import RELATIONS_MAX, Unknown, sides_of
 from query.retrace.results import selects_of
-from query.retrace.values import Values, query_of
-from query.types import BOOL
+from query.retrace.values import Values, is_long, query_of
+from query.types import BOOL, Value
 from query.volatile import VOLATILE
 
 ROWS_MAX = 50
@@ -68,11 +73,21 @@ def doubts_of(query: BoundQuery, catalog: Catalog) -> list[BoundQuery]:
     may_skip = len(scans) > 1 or any((each.source, each.column) in keys for each in within(body.where, ColumnOf))
     if not may_skip or any(_has_other_indexes(scan.table, catalog) for scan in scans.values()):
         return []
+    if len(scans) == 1 and any(_names_a_row(term, keys) for term in operands_of(body.where)):
+        return []
     found: dict[int, list[Bound]] = {}
     for where in (body.where, *(each.where for each in within(body.where, BoundSelect) if each.where)):
         for source, value in _of_one_relation(where):
             found.setdefault(source, []).append(value)
     return [query_of(BoundSelect(tuple(found[source]), scans[source])) for source in found if source in scans]
+
+
+def _names_a_row(term: Bound, keys: set[tuple[int, int]]) -> bool:
+    """Both look at no other one then."""
+    match sides_of(term):
+        case (ColumnOf() as key, Constant() | Input()) | (Constant() | Input(), ColumnOf() as key):
+            return (key.source, key.column) in keys
+    return False
 
 
 def _has_other_indexes(table: int, catalog: Catalog) -> bool:
@@ -89,6 +104,24 @@ def _of_one_relation(value: Bound) -> Iterator[tuple[int, Bound]]:
     else:
         for part in parts_of(value):
             yield from _of_one_relation(part)
+
+
+def with_values(query: BoundQuery, inputs: Sequence[Value], context: Context) -> BoundQuery | None:
+    """As PostgreSQL plans it, with constants for its parameters. None: they are too long.
+
+    Raises:
+        SqlError: Of what is computed from them alone.
+    """
+    if any(map(is_long, inputs)):
+        return None
+
+    def constant(part: object) -> Bound | None:
+        return Constant(part.type, inputs[part.number - 1], part.typmod) if isinstance(part, Input) else None
+
+    found, failure = simplified(rewritten(query, constant), context)
+    if failure is not None:
+        raise failure
+    return found
 
 
 def retrace(query: BoundQuery, values: Values) -> bool:

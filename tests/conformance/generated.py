@@ -34,7 +34,7 @@ STORED = LITERALS | {types.NUMERIC: (*LITERALS[types.NUMERIC], "1.50", "1.500", 
 """In the tables: there are equal numbers of different scales."""
 
 SETTINGS = {
-    "timezone": ("UTC", "UTC", "America/New_York", "Asia/Kolkata"),
+    "timezone": ("UTC", "UTC", "'America/New_York'", "'Asia/Kolkata'"),
     "datestyle": ("'ISO, MDY'", "'ISO, MDY'", "'SQL, DMY'", "'German'", "'Postgres, YMD'"),
     "intervalstyle": ("postgres", "postgres", "iso_8601", "sql_standard", "postgres_verbose"),
     "bytea_output": ("hex", "hex", "escape"),
@@ -136,7 +136,8 @@ def prepare(mirror: Mirror, random: Random) -> None:
     """Two tables with some values of each type, and some NULLs; and in which form values are written."""
     mirror.run("drop schema public cascade; create schema public")
     for name, values in SETTINGS.items():
-        mirror.run(f"set {name} = {random.choice(values)}")
+        refused = mirror.run(f"set {name} = {random.choice(values)}")
+        assert not refused, name
     columns = ", ".join(f"{name} {NAMES[type_]}" for type_, name in COLUMNS.items())
     for table in TABLES:
         mirror.run(f"create table {table} (id int4 primary key, m numeric(9,2), v varchar(6), {columns})")

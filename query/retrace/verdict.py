@@ -116,7 +116,9 @@ def with_values(query: BoundQuery, inputs: Sequence[Value], context: Context) ->
         return None
 
     def constant(part: object) -> Bound | None:
-        return Constant(part.type, inputs[part.number - 1], part.typmod) if isinstance(part, Input) else None
+        if not isinstance(part, Input) or not part.number:  # 0 is an array's element
+            return None
+        return Constant(part.type, inputs[part.number - 1], part.typmod)
 
     found, failure = simplified(rewritten(query, constant), context)
     if failure is not None:

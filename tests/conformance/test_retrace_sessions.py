@@ -45,6 +45,7 @@ select id from a where 1 / z >= 0 and (id = $1 or id = $2); 1; 2
 select id from a where 1 / z >= 0 and (id = 1 or u = 2 and z > 0)
 select min(id) from a where v::int > 0 and id > 0
 select v::int, 1 / $1 from a where z = 0; 0
+select array[v]::varchar[]::int[], 1 / (z + $1) from a; 1
 select 1 / z from a where $1 <> ''; {"long" * values.VALUE_BYTES_MAX}
 """.strip().splitlines()
 

@@ -190,15 +190,19 @@ async def take_table(transaction: Transaction, table: int, mode: str, *, wait: b
 async def _ask(transaction: Transaction, found: Sequence[Changed], keys: Keys, *, is_last: bool) -> Obtained:
     tools, locked = transaction.tools, transaction.locked
     shared = [each for each in found if transaction.stored.find(each.table.oid) is not None]
+    targets: set[int] = set()
+    if not shared:  # nobody else sees a new table, but what it refers to; and its commit has to know the tenure
+        targets = {key.target for each in found for key in each.table.foreign_keys} & transaction.stored.objects.keys()
+        keys = {KEY_SHARE: {oid: rows for oid, rows in keys.get(KEY_SHARE, {}).items() if oid in targets}}
 
     def wanted() -> list[Want]:
         tables = {each.table.oid for each in shared} | {table for table, _, _ in locked.wanted}
-        wants = [Want(table, WRITING) for table in sorted(tables | locked.parents)]
+        wants = [Want(table, WRITING) for table in sorted(tables.union(targets, locked.parents))]
         for (table, strength, wait), numbers in locked.wanted.items():
             wants += rows_wanted(table, strength, numbers, wait)
         for each in shared:
             wants += rows_wanted(each.table.oid, each.strength, each.numbers)
-        return [*wants, *keys_wanted(keys)] if shared else wants
+        return [*wants, *keys_wanted(keys)]
 
     rows = sum(map(len, locked.wanted.values())) + sum(len(each.numbers) for each in shared)
     if KEY_SHARE in keys:

@@ -180,3 +180,19 @@ async def test_who_has_waited_through_an_election_has_children_wait(tmp_path: Pa
         nodes.elect(1)
     async with waiting(await nodes.at(1), CHILD, "23503"):
         await do(holder, DELETE, "COMMIT")
+
+
+@pytest.mark.parametrize("value", ["2", "NULL"])
+async def test_a_node_whose_first_rows_are_of_a_new_child_fails_nobody(tmp_path: Path, value: str) -> None:
+    nodes = await three(tmp_path)
+    await do(holder := await nodes.at(2), "BEGIN", READ)
+    await do(await nodes.at(1), "BEGIN", *TABLES, f"INSERT INTO c VALUES ({value})", "COMMIT")
+    await do(holder, ADD + "1", "COMMIT")
+
+
+async def test_the_rows_of_a_new_child_wait_for_their_parent(tmp_path: Path) -> None:
+    nodes = await three(tmp_path)
+    await do(holder := await nodes.at(2), "BEGIN", READ)
+    await do(child := await nodes.at(1), "BEGIN", *TABLES)
+    async with waiting(child, CHILD, "23503"):
+        await do(holder, DELETE, "COMMIT")

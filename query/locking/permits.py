@@ -34,6 +34,9 @@ class PermitsHeld:
         self._under_way: dict[Holder, Scope] = {}
         self._inserts = Counter[Scope]()  # since the last tick
 
+    def __bool__(self) -> bool:
+        return bool(self._held or self._returning)
+
     def use(self, holder: Holder, scope: Scope) -> bool:
         """Whether this transaction may insert without asking. Nothing may follow then but its commit."""
         self._inserts[scope] += 1

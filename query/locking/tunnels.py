@@ -36,7 +36,9 @@ class TunnelEnds:
 
     @property
     def keeps_any(self) -> bool:
-        """Whether another node's transaction has locks here: the process has to stay."""
+        """Whether another node's transaction has locks here, or this one a permit: to end would be a lapse."""
+        if self._locks.keeper is not None and self._locks.keeper.permits:
+            return True
         return any(keeper.holders or keeper.permits for keeper in self._keepers.values())
 
     def tick(self) -> None:

@@ -89,12 +89,12 @@ def test_a_permit_goes_back_behind_the_inserts_that_are_under_way() -> None:
     assert said == [WantsPermit((1,), False)]
 
 
-async def test_a_permit_that_is_not_used_goes_back_so_that_the_keeper_may_end(tmp_path: Path) -> None:
+async def test_a_permit_that_is_not_used_goes_back_so_that_both_processes_may_end(tmp_path: Path) -> None:
     nodes, writer = await permitted(tmp_path)
     for is_kept in (True, False):
         nodes.ends[1].tick()
         await do(writer)
-        assert nodes.ends[0].keeps_any == is_kept
+        assert [end.keeps_any for end in nodes.ends] == [is_kept, is_kept, False]
 
 
 async def test_a_permit_lapses_with_its_tunnel(tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from query.bind.scope import Clause, Scope
 from query.bound import Bound, Output, Reread
 from query.catalog import PG_TEMP, Catalog
 from query.defining.draft import Draft
+from query.defining.moments import Moments
 from query.definitions import Table
 from query.errors import SqlError
 from query.parse import tree
@@ -63,7 +64,10 @@ def bind(draft: Draft, expression: tree.Expression, table: Table | None, place: 
     if any(isinstance(node, tree.Parameter) for node in nodes(expression)):
         number = next(node.number for node in nodes(expression) if isinstance(node, tree.Parameter))
         raise SqlError("42P02", f"there is no parameter ${number}")
-    found = binder(draft)
+    return _bound_by(binder(draft), draft, expression, table, place)
+
+
+def _bound_by(found: Binder, draft: Draft, expression: tree.Expression, table: Table | None, place: str) -> Bound:
     scope = Scope(clause=Clause(place))
     if table is not None:
         scope.namespace = found.table_scan(table, None, draft.catalog.schema_of(table).name, 0)[1]
@@ -72,6 +76,10 @@ def bind(draft: Draft, expression: tree.Expression, table: Table | None, place: 
 
 def stored(draft: Draft, expression: tree.Expression, table: Table | None = None) -> str:
     """The expression as the catalog keeps it."""
+    if any(isinstance(node, tree.Literal) and node.kind == "string" for node in nodes(expression)):
+        moments = Moments(binder(draft).context)
+        _bound_by(moments, draft, expression, table, "definitions")
+        expression = rewritten(expression, moments.fixed)
     return written(rewritten(expression, resolver(draft, table)))
 
 

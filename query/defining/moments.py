@@ -1,0 +1,45 @@
+"""Strings that mean a date or a time are kept so that no reader's TimeZone or DateStyle changes them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from query.bind.coercions import TIMES
+from query.bind.context import Context
+from query.bind.queries import Binder
+from query.bind.scope import Scope
+from query.bound import Bound, Constant
+from query.parse import tree
+from query.types import ELEMENT_OF
+from query.values.codecs import codec_of
+
+
+class Moments(Binder):
+    """Notes how the strings of a tree are read. They are known by identity, so whoever asks holds on to the tree."""
+
+    def __init__(self, context: Context) -> None:
+        super().__init__(context)
+        self._strings: dict[int, tuple[Bound, tree.Literal]] = {}  # by what each is before it has a type
+        self._texts: dict[int, set[str]] = {}
+
+    def bind(self, found: tree.Expression, scope: Scope) -> Bound:
+        value = super().bind(found, scope)
+        if isinstance(found, tree.Literal) and found.kind == "string":
+            self._strings[id(value)] = value, found
+        return value
+
+    def _read(self, value: Constant, target: int, typmod: int) -> Bound:
+        read = super()._read(value, target, typmod)
+        if id(value) in self._strings:
+            literal = self._strings[id(value)][1]
+            text = literal.text
+            if ELEMENT_OF.get(target, target) in TIMES and isinstance(read, Constant) and read.value is not None:
+                # Not in UTC: the column beside it may be given a type without zone later.
+                text = codec_of(target).write_text(read.value, -1, replace(self.context.settings, date_style="ISO"))
+            self._texts.setdefault(id(literal), set()).add(text)
+        return read
+
+    def fixed(self, node: object) -> object:
+        """For `rewriting.rewritten`. A string that is read in several ways stays."""
+        texts = self._texts.get(id(node), ())
+        return replace(node, text=min(texts)) if isinstance(node, tree.Literal) and len(texts) == 1 else node

@@ -5,7 +5,7 @@ At READ COMMITTED such a statement begins anew, as PostgreSQL looks at the row a
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import apsw
 
@@ -19,7 +19,7 @@ RACES_MAX = 3
 """So often a statement is computed anew for rows that are changed through other nodes; then its commit is refused."""
 
 DUPLICATES_MAX = 20
-"""For so many of its keys an upsert begins anew; then it is told 23505."""
+"""For so many of its keys an upsert begins anew; then it is told 23505, or its commit is refused."""
 
 
 class Races:
@@ -29,6 +29,11 @@ class Races:
         tools: Of its session.
         tables: That it changes.
     """
+
+    layer_of_keys: int | None = None
+    """Of its holder, with the keys that an upsert has taken in this process after it was computed in a thread."""
+
+    _keys_lost = 0
 
     def __init__(self, tools: Tools, tables: Iterable[int]) -> None:
         self._tools = tools
@@ -45,7 +50,7 @@ class Races:
 
     def begin(self) -> None:
         """The statement is about to look for its rows."""
-        self._entries = self._last_entries()
+        self._entries, self.layer_of_keys = self._last_entries(), None
 
     async def is_lost(self, changes: Sequence[Changed]) -> bool:
         """Whether it has to begin anew, now that it has the locks of what it has found: another session of this
@@ -80,6 +85,23 @@ class Races:
             return False
         self._lost += 1
         return True
+
+    async def has_lost_keys(self, check: Callable[[], None]) -> bool:
+        """Whether somebody has committed one of its keys before it had the lock: `check` raises then.
+
+        Raises:
+            SqlError: 57014, it was cancelled, or has taken too long.
+        """
+        if self._keys_lost == DUPLICATES_MAX or self._entries == self._last_entries():
+            return False
+        try:
+            await self._tools.runner.run(check, is_long=True)
+        except SqlError as error:  # or the table is gone, which the statement is told when it begins anew
+            if error.sqlstate == "57014":
+                raise
+            self._keys_lost += 1
+            return True
+        return False
 
     def may_have_lost_keys(self) -> bool:
         """Whether somebody may have committed one of its keys before it had the lock. Once: keys that are drawn by

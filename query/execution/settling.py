@@ -92,6 +92,12 @@ class Settling:
         """See `Rules.check_put_off`."""
         self._rules.check_put_off()
 
+    def check_upserted(self, changes: Sequence[Changed]) -> None:
+        """Raise 23505 if by now another row has the key of one that was written with ON CONFLICT."""
+        for each in changes:
+            if each.written.conflict is not None:
+                self._rules.check_unique(each.table, each.outcome.rows, None)
+
     def change(self, written: WrittenChange, inputs: Sequence[Value]) -> list[Changed]:
         """One statement that changes rows: what follows from it, and last what it does itself."""
         found, before = self._find(written, inputs)

@@ -50,8 +50,28 @@ async def take_changed(
         if other is None and each.numbers:
             other = locks.take(holder, {each.table.oid: each.numbers}, each.strength)
     if other is None and keys:
+        if transaction.tools.runner.was_aside and not is_last and any(each.written.conflict for each in found):
+            races.layer_of_keys = _new_layer(transaction)
         other = locks.take_keys(holder, keys, is_last=is_last)
     return other
+
+
+async def is_late(transaction: Transaction, found: Sequence[Changed], races: Races) -> bool:
+    """Whether others were quicker than `take_changed`, and the statement begins anew. An upsert does so without the
+    keys that it has just taken here: it may have to wait for who has the row, and wants the key next."""
+    is_lost = await races.is_lost(found)
+    if races.layer_of_keys is None:
+        return is_lost
+    if is_lost or await races.has_lost_keys(partial(transaction.settling().check_upserted, found)):
+        transaction.tools.locks.release(transaction.holder, kept=races.layer_of_keys)
+        return True
+    return False
+
+
+def _new_layer(transaction: Transaction) -> int:
+    """What it gets from now on is a layer of its own, until the next statement that wants one."""
+    transaction.holder.forget(transaction.savepoints[-1].locks if transaction.savepoints else 0)
+    return transaction.holder.save()
 
 
 def _is_permitted(transaction: Transaction, found: Sequence[Changed]) -> bool:
@@ -73,11 +93,10 @@ def _give_back_unwanted(transaction: Transaction, found: Sequence[Changed], keys
     What might be something else each time is kept, or the statement would never have its turn: many rows, and rows
     whose keys are drawn by chance.
     """
-    holder, rows = transaction.holder, [each.numbers for each in found]
+    rows = [each.numbers for each in found]
     wanted = rows, [len(values) if any(rows) else values for each in keys.values() for values in each.values()]
-    if not races.asked_for:  # what it gets is a layer of its own, until the next statement of its kind
-        holder.forget(transaction.savepoints[-1].locks if transaction.savepoints else 0)
-        holder.save()
+    if not races.asked_for:
+        _new_layer(transaction)
     elif wanted != races.asked_for and sum(map(len, rows)) <= FEW_ROWS:
         give_back_keys(transaction, races)
     races.asked_for = wanted

@@ -38,7 +38,7 @@ from query.execution.savepoints import Savepoint, place_of
 from query.execution.sequences import NoValueLeft, Taken
 from query.execution.settling import Changed, Settling, changed
 from query.execution.table_locks import WRITING
-from query.execution.taking import give_back_keys, take_changed, take_referred, take_rows, take_table, wait_for
+from query.execution.taking import give_back_keys, is_late, take_changed, take_referred, take_rows, take_table, wait_for
 from query.execution.timing import Timing
 from query.execution.tools import Tools
 from query.parameters import Parameters
@@ -321,7 +321,7 @@ class Transaction:
     async def _are_old(self, found: Several[Changed], races: Races) -> bool:
         if self.has_snapshot:  # it would find the same again
             self.locked.refuse_old(each for change in found for each in change.rows)
-        return not self.has_snapshot and await races.is_lost(found)
+        return not self.has_snapshot and await is_late(self, found, races)
 
     def _checked(self, job: Callable[[], list[Changed]]) -> list[Changed]:
         found = job()

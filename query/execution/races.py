@@ -12,6 +12,7 @@ import apsw
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.locked_rows import LOOKED_UP_MAX
+from query.execution.locks import Rows
 from query.execution.settling import Changed
 from query.execution.tools import Tools
 
@@ -40,7 +41,7 @@ class Races:
         self._tables = tuple(tables)
         self._entries: list[int] = []
         self._lost = 0
-        self._duplicates: tuple[str, ...] = ()  # one that is met again is none of a race
+        self._duplicates: tuple[object, ...] = ()  # one that is met again, in an unchanged row, is none of a race
         self._outdated: set[tuple[int, int, int]] = set()
         self._has_looked_twice = False
         self.has_asked = False
@@ -111,12 +112,14 @@ class Races:
         self._has_looked_twice = True
         return True
 
-    def may_have_missed_conflict(self, changes: Sequence[WrittenChange], error: SqlError) -> bool:
+    def may_have_missed_conflict(self, changes: Sequence[WrittenChange], error: SqlError, in_the_way: Rows) -> bool:
         """Whether the error may be about a row that was applied when ON CONFLICT had just looked for it."""
         if error.sqlstate != "23505" or all(each.conflict is None for each in changes):
             return False
-        is_new = error.detail not in self._duplicates and len(self._duplicates) < DUPLICATES_MAX
-        self._duplicates += (error.detail,)
+        stamps = [self._tools.short_reads.stamp(oid, min(rows)) for oid, rows in in_the_way.items() if len(rows) == 1]
+        met = error.detail, stamps
+        is_new = (None in stamps or met not in self._duplicates) and len(self._duplicates) < DUPLICATES_MAX
+        self._duplicates += (met,)
         return is_new and self._entries != self._last_entries()
 
     def _last_entries(self) -> list[int]:

@@ -294,7 +294,7 @@ class Transaction:
                     found = await self.tools.runner.run(find, again=partial(self._again, version))
                 except SqlError as raised:
                     in_the_way = settling.keys.get(NO_LOCK) if raised.sqlstate in ("23503", "23505") else None
-                    is_race = races.may_have_missed_conflict(changes, raised)
+                    is_race = races.may_have_missed_conflict(changes, raised, in_the_way or {})
                     if is_race or (in_the_way and not await self.take_rows(in_the_way, NO_LOCK)):
                         self._again(version)
                         continue

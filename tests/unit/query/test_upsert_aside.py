@@ -8,7 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
+from query.execution.changing import Changing, Outcome
 from query.session.session import SqlSession
 from tests.unit.query.clients import refusal, say
 from tests.unit.query.test_mesh_locks import ADD, READ, UPSERT, do, three, waiting
@@ -85,3 +87,24 @@ async def test_it_is_not_computed_anew_for_another_key(tmp_path: Path, monkeypat
     assert len(left) == 1
     async with waiting(other, UPSERT):
         await do(one, "ROLLBACK TO s")
+
+
+async def test_the_same_key_may_come_twice_just_when_it_was_looked_for(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nodes = await three(tmp_path)
+    one, other = await nodes.at(0), await nodes.at(0)
+    find, left = Changing.find, [UPSERT, UPSERT]
+
+    def overtaken(changing: Changing, *given: Any) -> Outcome:
+        if not left or changing._connection is not one.state.tools.connection:
+            return find(changing, *given)
+        trio.from_thread.run(say, other, REMOVE)
+        found = find(changing, *given)
+        trio.from_thread.run(say, other, left.pop())
+        return found
+
+    monkeypatch.setattr(Changing, "find", overtaken)
+    overtake(one, monkeypatch, partial(do, other))
+    await do(one, "BEGIN", UPSERT, "COMMIT")
+    assert await say(one, COUNT) == [(2,)]

@@ -33,7 +33,8 @@ UNSEEN_MAX = 1000
 """Rows of a table that are kept in memory alone."""
 
 IN_VAIN_MAX = 16
-"""Statements that read by a view behind which nothing was changed, before it goes: SQLite plans some of them worse."""
+"""Statements that read by a view behind which nothing was changed, before it goes: SQLite plans some of them worse.
+For one with ORDER BY it goes at once: by the view SQLite may sort all rows, where an index has them in order."""
 
 TEXTS_KEPT = 1000
 
@@ -135,7 +136,7 @@ class Overlay:
             if oid in self._unseen:
                 self._lay(oid)
             elif oid in self._unused and not self.is_query_open:
-                self._unused[oid] += 1
+                self._unused[oid] += IN_VAIN_MAX + 1 if " ORDER BY " in text else 1
                 if self._unused[oid] > IN_VAIN_MAX:
                     self._drop(oid)
 

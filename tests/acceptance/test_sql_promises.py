@@ -6,9 +6,9 @@ Here are 3 (pgbench, psql's `\\watch`), 5, 7, 8, 10 and 11. The others, and more
     2   same answers        tests/conformance
     3   real clients        tests/conformance/clients, test_database.py
     4   nothing lost        test_rows_kept.py, tests/sim
-    5   histories           tests/unit/query/test_isolation.py
+    5   histories           test_sql_sessions.py, tests/unit/query/test_isolation.py
     6   speed               bench.sql; times and memory of 7, 8, 11: bench.sql_harm, bench.sql_schema, bench.idle
-    9   conversations       tests/unit/query/test_conversations.py
+    9   conversations       test_sql_sessions.py, tests/unit/query/test_conversations.py
     10  tokens, apps, SCRAM test_who_may.py, test_app_databases.py, tests/unit/query/pgwire
 """
 

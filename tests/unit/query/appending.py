@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
 from pathlib import Path
 
@@ -28,14 +28,36 @@ LEVELS = ("read committed", "repeatable read", "serializable")
 PREPARED = 0.8
 NODES, CLIENTS, TRANSACTIONS, LISTS = 3, 6, 15, 3
 REFUSED = {"40001", "40P01", "57P03"}
+TABLES = (
+    "CREATE TABLE lists (id int PRIMARY KEY, held text NOT NULL)",
+    f"INSERT INTO lists SELECT n, '' FROM generate_series(0, {LISTS - 1}) n",
+)
+
+Ask = Callable[..., Awaitable[Sequence[Row]]]
+"""Gives the rows of a text with its parameters."""
+
+
+def in_session(session: SqlSession, rng: random.Random) -> Ask:
+    """Some are prepared, and may be answered at once; others come as texts."""
+    prepared: dict[str, Prepared] = {}
+
+    async def answer(text: str, *parameters: Value) -> Sequence[Row]:
+        if text not in prepared:
+            prepared[text] = await session.prepare(text, ())
+        elif rng.random() < PREPARED:
+            return await ask(session, prepared[text], *parameters)
+        for number, value in enumerate(parameters, 1):
+            text = text.replace(f"${number}", f"'{value!s}'")
+        return await say(session, text)
+
+    return answer
 
 
 class Client:
     """Appends to lists through one node, and keeps what it was told."""
 
-    def __init__(self, session: SqlSession, level: str, rng: random.Random) -> None:
-        self._session = session
-        self._prepared: dict[str, Prepared] = {}
+    def __init__(self, asking: Ask, level: str, rng: random.Random) -> None:
+        self._ask = asking
         self._level = level
         self._rng = rng
 
@@ -71,16 +93,6 @@ class Client:
                     await self._ask("UPDATE lists SET held = $1 WHERE id = $2", f"{held}{element} ", key)
         await self._ask("COMMIT")
 
-    async def _ask(self, text: str, *parameters: Value) -> Sequence[Row]:
-        """Some are prepared, and may be answered at once; others come as texts."""
-        if text not in self._prepared:
-            self._prepared[text] = await self._session.prepare(text, ())
-        elif self._rng.random() < PREPARED:
-            return await ask(self._session, self._prepared[text], *parameters)
-        for number, value in enumerate(parameters, 1):
-            text = text.replace(f"${number}", f"'{value}'")
-        return await say(self._session, text)
-
     async def _read(self, one: Appender, key: int, lock: str = "") -> str:
         ((held,),) = await self._ask(f"SELECT held FROM lists WHERE id = $1 {lock}", key)
         assert isinstance(held, str)
@@ -106,17 +118,18 @@ async def history_of(folder: Path, level: str, seed: int) -> tuple[list[Appender
     replicas = [Replica(folder / f"n{number}", log) for number in range(NODES)]
     nodes = [Sessions(replica) for replica in replicas]
     first = await nodes[0].begin("freecloud", "freecloud", {})
-    await say(first, "CREATE TABLE lists (id int PRIMARY KEY, held text NOT NULL)")
-    await say(first, f"INSERT INTO lists SELECT n, '' FROM generate_series(0, {LISTS - 1}) n")
+    for text in TABLES:
+        await say(first, text)
     history: list[Appender] = []
     elements = count(1)
     log.fault = rng.choice((0.0, 0.02))
     async with trio.open_nursery() as nursery:
         for number in range(CLIENTS):
             session = await nodes[number % NODES].begin("freecloud", "freecloud", {})
-            nursery.start_soon(Client(session, level, rng).run, f"c{number}", elements, history)
+            nursery.start_soon(Client(in_session(session, rng), level, rng).run, f"c{number}", elements, history)
     log.fault = 0.0
-    final = {key: [int(each) for each in str(held).split()] for key, held in await say(first, "SELECT * FROM lists")}
+    rows = await say(first, "SELECT * FROM lists")
+    final = {int(str(key)): [int(each) for each in str(held).split()] for key, held in rows}
     for replica in replicas:
         replica.catch_up(len(log.entries))
     assert len({repr(replica.everything()) for replica in replicas}) == 1, "all nodes have the same"

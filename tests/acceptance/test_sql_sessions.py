@@ -1,0 +1,121 @@
+"""Histories of appended lists, and PostgreSQL's conversations, over the wire of three real daemons.
+
+Of the conversations a part fits into the suite; with ALL_CONVERSATIONS=1 in the environment none is left out.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing
+from itertools import count
+
+import psycopg
+import pytest
+import trio
+
+from bench.meshes import scratch
+from daemon.home import SQL_PORT, Home
+from daemon.sql_access import OWNER
+from query.backend import Row
+from query.errors import SqlError
+from query.types import Value
+from tests.acceptance.test_sql_promises import DONE, told
+from tests.e2e.cluster import Cluster, Daemon, cluster
+from tests.e2e.teller import Connection, connect
+from tests.tools.append_histories import Appender, Outcome, anomalies
+from tests.unit.query.appending import CLIENTS, LEVELS, PREPARED, TABLES, Ask, Client
+from tests.unit.query.conversing import Conversation, Server, held
+from tests.unit.query.test_conversations import SCRIPTS
+
+COMMITS_MIN = 5
+"""That append, through each node: a history in which all are refused has no anomaly either."""
+
+ONE_IN = 10
+
+HURRIED = re.compile(r"set (statement|lock)_timeout|pg_sleep\(0\.")
+"""What follows has to be done within milliseconds."""
+
+CHOSEN = [
+    pytest.param(script.setup, conversation, id=f"{name}: {conversation.name}")
+    for name, script in SCRIPTS.items()
+    for number, conversation in enumerate(script.conversations)
+    if os.environ.get("ALL_CONVERSATIONS")
+    or (number % ONE_IN == 0 and not any(HURRIED.search(line.text) for line in conversation.lines))
+]
+
+
+@pytest.fixture(scope="module")
+def mesh() -> Iterator[Cluster]:
+    with scratch() as folder, cluster(folder) as made:
+        made.start(3)
+        made.wait_voters()
+        yield made
+
+
+def over_the_wire(connection: Connection, rng: random.Random) -> Ask:
+    def execute(text: str, parameters: Sequence[Value], prepare: bool) -> Sequence[Row]:
+        try:
+            cursor = psycopg.RawCursor(connection).execute(text.encode(), parameters, prepare=prepare)
+        except psycopg.Error as error:
+            raise SqlError(error.sqlstate or "", str(error)) from error
+        return cursor.fetchall() if cursor.description else []
+
+    async def answer(text: str, *parameters: Value) -> Sequence[Row]:
+        prepare = rng.random() < PREPARED
+        return await trio.to_thread.run_sync(execute, text, parameters, prepare, abandon_on_cancel=True)
+
+    return answer
+
+
+@pytest.mark.parametrize("level", LEVELS)
+async def test_lists_that_are_appended_to_through_all_nodes_show_no_anomaly(mesh: Cluster, level: str) -> None:
+    rng, elements, names = random.Random(level), count(1), count()
+    history: list[Appender] = []
+
+    def commits(node: Daemon) -> int:
+        own = (each for each in history if each.name.startswith(node.name) and each.appended)
+        return sum(each.outcome is Outcome.COMMITTED for each in own)
+
+    with ExitStack() as stack:
+        nodes = mesh.nodes * (CLIENTS // len(mesh.nodes))
+        ways = [over_the_wire(stack.enter_context(closing(connect(node))), rng) for node in nodes]
+        for text in ("DROP TABLE IF EXISTS lists", *TABLES):
+            await ways[0](text)
+        while min(map(commits, nodes)) < COMMITS_MIN:
+            async with trio.open_nursery() as nursery:
+                for node, way in zip(nodes, ways, strict=True):
+                    nursery.start_soon(Client(way, level, rng).run, f"{node.name}/{next(names)}", elements, history)
+        for way in ways[: len(mesh.nodes)]:
+            rows = await way("SELECT * FROM lists")
+            final = {int(str(key)): [int(each) for each in str(listed).split()] for key, listed in rows}
+            assert anomalies(level, history, final) == []
+
+
+def clear(node: Daemon) -> None:
+    """Leave nothing of the last conversation."""
+    with connect(node) as client:
+        client.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid()")
+        schemas = "SELECT nspname FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema)'"
+        for (schema,) in client.execute(schemas.encode()).fetchall():
+            assert told(client, f'DROP SCHEMA "{schema}" CASCADE') == DONE
+        assert told(client, "CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO public") == DONE
+        roles = "SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_' AND rolname <> current_user"
+        for (role,) in client.execute(roles.encode()).fetchall():
+            assert told(client, f'DROP ROLE "{role}"') == DONE
+
+
+@pytest.mark.parametrize(("setup", "conversation"), CHOSEN)
+def test_a_follower_says_what_postgresql_says(mesh: Cluster, setup: list[str], conversation: Conversation) -> None:
+    def converse() -> None:
+        leader = mesh.leader()
+        follower = next(node for node in mesh.nodes if node is not leader)
+        clear(follower)
+        server = Server(Home(follower.home).sql / f".s.PGSQL.{SQL_PORT}", OWNER, OWNER)
+        found = trio.run(held, server, setup, conversation)
+        for ours, right in zip(found.lines, conversation.lines, strict=True):
+            assert ours.heard == (right.instead or right.heard), right.text
+
+    mesh.in_one_term(converse)

@@ -131,6 +131,7 @@ class Select:
             yield self._finished({}, self._taken(found, values), values)
         elif body.groups is None and not self._problem.sources(tuple(keys)):
             for first in found:
+                rows.key(keys, first)  # nothing is sorted, but it may fail
                 yield self._finished(first, self._taken(chain([first], found), values), values)
         elif self._is_sorted():
             for members in rows.by_key(keys, found).values():

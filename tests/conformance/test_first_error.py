@@ -141,6 +141,7 @@ select float8larger(1 / zero, ln(zero)) from t
 select id from t where id + 0 in (k, zero, nothing) and v::int + 1 > 0
 select v::int = 1 and to_char(1, '9') = 'x' from t
 select id from t where v::int = 1 and to_char(1, '9') = 'x'
+select to_date('x', 'YYYY'), sum(1 / zero) from t group by 1
 select max(v::int) from t having max(id) not in (count(*), null)
 """.strip().splitlines()
 

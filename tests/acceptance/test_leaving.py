@@ -71,8 +71,9 @@ def test_the_only_voter_is_removed_and_who_has_just_started_takes_its_place(two:
     assert first.run("nodes", "label", "n1", "left=alone").status == 0
 
 
-def test_of_two_that_are_removed_at_the_same_moment_one_stays_and_the_mesh_decides() -> None:
-    """Each removal alone leaves a majority of three; both together would leave one voter that waits for two."""
+def test_two_that_are_removed_at_the_same_moment_leave_a_mesh_that_decides() -> None:
+    """Each removal alone leaves a majority of three; both together would leave one voter that waits for two. So the
+    second is refused; or it comes when the first is done, and its node gives up its vote before it goes."""
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as mesh:
         mesh.start(3)
         leader = mesh.leader()
@@ -89,7 +90,9 @@ def test_of_two_that_are_removed_at_the_same_moment_one_stays_and_the_mesh_decid
             return True
 
         with ThreadPoolExecutor(2) as both:
-            assert sorted(both.map(remove, [node.name for node in others])) == [False, True]
+            removed = sum(both.map(remove, [node.name for node in others]))
+        assert removed >= 1
+        wait_until("those vote who have stayed", lambda: len(voters_of(leader)) == 3 - removed)
         assert leader.run("nodes", "label", leader.name, "still=deciding").status == 0
 
 

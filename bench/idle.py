@@ -53,6 +53,12 @@ class Usage:
 
 
 def measure(run: Run) -> None:
+    for together in MESHES:
+        if parts := [part for part in together if part in run.parts]:
+            _in_one_mesh(run, parts)
+
+
+def _in_one_mesh(run: Run, parts: list[str]) -> None:
     missing = missing_etcd()
     with ExitStack() as stack:
         folder = stack.enter_context(scratch())
@@ -67,9 +73,8 @@ def measure(run: Run) -> None:
             etcd = stack.enter_context(EtcdCluster(folder / "etcd"))
         for node in ours.nodes:
             use_every_port(node)
-        for part, stage in STAGES.items():
-            if part in run.parts:
-                stage(run, ours, etcd, missing)
+        for part in parts:
+            STAGES[part](run, ours, etcd, missing)
 
 
 def _fresh(run: Run, ours: Cluster, etcd: EtcdCluster | None, missing: str) -> None:
@@ -105,7 +110,9 @@ def _after_a_load(run: Run, ours: Cluster, etcd: EtcdCluster | None, missing: st
 
 
 STAGES = {"fresh": _fresh, "tables": _with_tables, "app": _with_an_app, "load": _after_a_load}
-"""One after the other, in the same mesh."""
+
+MESHES = (("fresh", "app", "load"), ("tables",))
+"""The stages that follow each other in one. Once SQL was used another target holds."""
 
 
 def use_every_port(node: Daemon) -> None:

@@ -473,7 +473,11 @@ class Seated(ABC):
             if isinstance(response, Copy):
                 received = part.receive()
                 received.write(response.read(0, response.size_bytes))
-                part.prepare(received)()
+                try:
+                    part.prepare(received)()
+                except NoSpace:
+                    answered(None)
+                    return
                 self._world.note(self._label, "part", f"a copy up to {part.applied}", index=self.state.applied)
                 self._fetch_copy()
             elif response == FOREIGN:

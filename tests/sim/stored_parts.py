@@ -177,6 +177,7 @@ class Stored:
         assert isinstance(received, Received)
 
         def take() -> None:
+            replace_file(self._disk, self.name, received.content)  # as the product's: durable before it is used
             self._become(received.content)
             if self.wanted is not None and self.has(*self.wanted):
                 self._awaited = {known for known in self._answers if known > self.wanted[0]}

@@ -155,8 +155,8 @@ class Replica:
     def snapshot_saved(self, meta: SnapshotMeta, *, is_install: bool) -> None:
         """Durable; if it was to be installed, the state machine has been restored from it."""
         if is_install:
-            self.raft.snapshot_installed(self._core.now, meta)
             self.raft.hold(self._core.now, is_held=not self._core.machine.is_complete)
+            self.raft.snapshot_installed(self._core.now, meta)
             self._tell_facts()
         else:
             core = self._core

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from consensus.raft.config import RaftConfig
 from consensus.raft.log_view import LogView
 from consensus.raft.membership import Membership
+from consensus.raft.messages import Appended
 from consensus.raft.messages import Body, EntryKind, Envelope, HardState, LogEntry, ReplicaMark
 from consensus.raft.outputs import (
     ConfigurationChanged,
@@ -134,6 +135,10 @@ class Core:
         """Say something that is true once the present term, vote and log are durable (pitfalls 1 and 2)."""
         assert len(self.after_persist) < SEND_MAX, "the driver does not take the output"
         self.after_persist.append(Outgoing(to, self.envelope(body)))
+
+    def acknowledge(self, leader: NodeId, match: int) -> None:
+        """Say `Appended`, once it is true."""
+        self.send_after_persist(leader, Appended(-match if self.is_held else match))
 
     def envelope(self, body: Body) -> Envelope:
         return Envelope(self.group, self.epoch, self.term, self.mark, body)

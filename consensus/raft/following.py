@@ -19,7 +19,7 @@ def receive_append(core: Core, leader: NodeId, append: Append) -> None:
     log = core.log
     if append.prev_index < log.commit:
         # Late or doubled. All that is committed agrees with the leader; the rest will be told when it comes.
-        core.send_after_persist(leader, Appended(log.commit))
+        core.acknowledge(leader, log.commit)
         return
     if log.term_at(append.prev_index) != append.prev_term:
         hint_index, hint_term = log.agreement_hint(append.prev_index, append.prev_term)
@@ -37,7 +37,7 @@ def receive_append(core: Core, leader: NodeId, append: Append) -> None:
     # (pitfall 20).
     core.verified = max(core.verified, verified)
     log.commit_to(min(append.commit, verified))
-    core.send_after_persist(leader, Appended(verified))
+    core.acknowledge(leader, verified)
 
 
 def receive_heartbeat(core: Core, leader: NodeId, heartbeat: Heartbeat) -> None:

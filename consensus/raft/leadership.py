@@ -151,7 +151,7 @@ class Leadership:
         able = [peer for peer in voters if self.replication.is_alive(peer.node_id)]
         if not able:
             return NotAllowed(self._core.me, "no other voter can take over")
-        best = max(able, key=lambda peer: (peer.match, peer.node_id))
+        best = max(able, key=lambda peer: (peer.counted, peer.node_id))
         self.transfer.start(best.node_id)
         self.transfer.check(best)
         return best.node_id

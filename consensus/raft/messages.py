@@ -211,7 +211,11 @@ class Append:
 @RAFT.message("raft.appended")
 @dataclass(frozen=True, slots=True)
 class Appended:
-    """The sender's log is the leader's up to `match`, and durable."""
+    """The sender's log is the leader's up to `match`, and durable.
+
+    It is negated by one who is held: that log goes on from a state which it still has to fetch, and is no copy of
+    anything by itself. A leader of an older program passes over that as over a late answer (rule T6).
+    """
 
     match: int
 

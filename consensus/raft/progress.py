@@ -78,7 +78,7 @@ class SnapshotTransfer:
 
 
 class Progress:
-    """Invariant: 0 ≤ match < next_index. Only the leader of a term has these; they die with its leadership."""
+    """Invariant: 0 ≤ counted ≤ match < next_index. Only the leader of a term has these; they die with that."""
 
     def __init__(self, node_id: NodeId, *, next_index: int, window: Window, now: float) -> None:
         self.node_id = node_id
@@ -86,6 +86,7 @@ class Progress:
         self.boot_nonce: bytes | None = None  # of the start that it spoke in
         self.is_proven = True  # this start of it has not yet shown that `match` outlived the last one, if False
         self.match = 0
+        self.counted = 0  # what of that it has acknowledged while it was not held: this alone would outlive the leader
         self.next_index = next_index
         self.state = ProgressState.PROBE
         self.window = window
@@ -123,8 +124,7 @@ class Progress:
     def forget(self) -> None:
         """The follower's log is another one now: nothing that it acknowledged is there (rule T3)."""
         self.store_id = None
-        self.match = 0
-        self.commit_sent = 0
+        self.match = self.counted = self.commit_sent = 0
         self.probe()
 
     def acknowledge(self, match: int) -> bool:
@@ -149,7 +149,7 @@ class Progress:
             lost what it had called durable (faults D3, D4): then a new start is sent it again, and not left behind.
         """
         if not self.is_proven and rejected <= self.match:
-            self.match = self.commit_sent = 0
+            self.match = self.counted = self.commit_sent = 0
             self.is_proven = True
         if self.state is ProgressState.REPLICATE:
             if rejected <= self.match:

@@ -255,7 +255,7 @@ class Raft:
         core.emit(ConfigurationChanged(core.members.current_index, core.members.current))
         self._reads.applied_to(core.log.applied)
         if core.leader is not None:
-            core.send_after_persist(core.leader, Appended(meta.index))
+            core.acknowledge(core.leader, meta.index)
 
     def snapshot_failed(self, now: float, meta: SnapshotMeta) -> None:
         """Its bytes were damaged: the leader begins anew; the log is untouched (pitfall 22)."""
@@ -305,7 +305,7 @@ class Raft:
 
     def hold(self, now: float, *, is_held: bool) -> None:
         """The state machine can apply nothing for now, or again: until then what is committed is kept back, and this
-        replica does not stand."""
+        replica neither stands nor counts for a commit."""
         self._at(now)
         self._core.is_held = is_held
 

@@ -201,7 +201,7 @@ class Replication:
         return not self._has_all(peer) or core.now - peer.heard_at > core.asked_after_s
 
     def _has_all(self, peer: Progress) -> bool:
-        return peer.state is ProgressState.REPLICATE and peer.match == self._core.log.last_index
+        return peer.state is ProgressState.REPLICATE and peer.counted == self._core.log.last_index
 
     def has_enough(self, peer: Progress) -> bool:
         """Whether an answer of this follower leaves nothing to say before the next entries come, or `tell_at`."""
@@ -257,15 +257,18 @@ class Replication:
 
     def receive_appended(self, peer: Progress, reply: Appended) -> bool:
         """Returns whether the commit index rose."""
-        log = self._core.log
-        if reply.match > log.last_index:
+        log, match = self._core.log, abs(reply.match)
+        if match > log.last_index:
             return False  # not of this leader's log: nothing that it sent could be answered so
-        news = peer.acknowledge(reply.match)
+        news = peer.acknowledge(match)
+        counts = reply.match > peer.counted
+        if counts:
+            peer.counted = match
         if not self._thrift.first:
             self._thrift.acknowledged(peer)
         if peer.state is not ProgressState.REPLICATE:
-            self._feed_again(peer, is_news=news, is_all=reply.match == peer.match)
-        return news and peer.match > log.commit and self.advance_commit()
+            self._feed_again(peer, is_news=news, is_all=match == peer.match)
+        return counts and match > log.commit and self.advance_commit()
 
     def _feed_again(self, peer: Progress, *, is_news: bool, is_all: bool) -> None:
         """One that is probed, or sent a snapshot, has acknowledged something; `is_all`: and never more than that."""
@@ -283,10 +286,10 @@ class Replication:
         peer.refuse(reply.rejected, agreement)
 
     def receive_heartbeat_reply(self, peer: Progress) -> None:
-        """It lives: what was sent and not acknowledged may have been lost, so ask where it stands."""
+        """It lives: what was sent and not acknowledged may have been lost, or it is held no more: so ask."""
         if peer.state is ProgressState.PROBE:
             peer.probe_sent = False
-        elif peer.state is ProgressState.REPLICATE and peer.next_index > peer.match + 1:
+        elif peer.state is ProgressState.REPLICATE and peer.next_index > peer.counted + 1:
             self._ask_where(peer)
 
     def _ask_where(self, peer: Progress) -> None:
@@ -328,7 +331,7 @@ class Replication:
         if node_id == self._core.me:
             return self._core.log.stable
         peer = self.peers.get(node_id)
-        return peer.match if peer else 0
+        return peer.counted if peer else 0
 
     def advance_commit(self) -> bool:
         """Commit what a quorum has, if it is of this term; all before it is then committed, too (pitfall 3)."""
@@ -374,13 +377,14 @@ class Replication:
 
     def is_caught_up(self, node_id: NodeId, behind_max: int) -> bool:
         peer = self.peers[node_id]
-        return peer.state is ProgressState.REPLICATE and peer.match + behind_max >= self._core.log.last_index
+        is_near = peer.match + behind_max >= self._core.log.last_index
+        return peer.state is ProgressState.REPLICATE and is_near and peer.counted == peer.match
 
     def best_successor(self) -> NodeId | None:
         """A living voter that has the whole log, for an election that it will win."""
         core = self._core
         for node_id in core.members.current.all_voters():
             peer = self.peers.get(node_id)
-            if peer and peer.match == core.log.last_index and self.is_alive(node_id):
+            if peer and peer.counted == core.log.last_index and self.is_alive(node_id):
                 return node_id
         return None

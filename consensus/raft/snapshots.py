@@ -105,7 +105,7 @@ class SnapshotReceiver:
             log.commit_to(meta.index)  # the log holds all of it: a snapshot is of committed entries
         if meta.index <= log.commit:
             self._from = None
-            core.send_after_persist(sender, Appended(log.commit))
+            core.acknowledge(sender, log.commit)
             return
         if self._from != (sender, boot_nonce, meta):
             if chunk.offset > 0:

@@ -71,7 +71,7 @@ class Thrift:
 
     def acknowledged(self, peer: Progress) -> None:
         """During a race: it has something new on its disk."""
-        is_there = peer.match >= self._race_from and peer not in self._arrived
+        is_there = peer.counted >= self._race_from and peer not in self._arrived
         if is_there and self._core.members.current.is_voter(peer.node_id):
             self._arrived.append(peer)
             if len(self._arrived) == self._needed:
@@ -79,7 +79,8 @@ class Thrift:
 
     def prefer(self, peer: Progress) -> None:
         """It will not wait anyway: another one can."""
-        if self.first and peer not in self.first and self._core.members.current.is_voter(peer.node_id):
+        counts = peer.counted == peer.match
+        if counts and self.first and peer not in self.first and self._core.members.current.is_voter(peer.node_id):
             self.first = (peer, *self.first[:-1])
 
     def can_wait(self, peer: Progress, uncommitted_bytes: int) -> bool:

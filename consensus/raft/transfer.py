@@ -34,7 +34,7 @@ class Transfer:
 
     def check(self, peer: Progress) -> None:
         """Tell the target as soon as it has everything; once, as a second election would unseat it again."""
-        if peer.match == self._core.log.last_index and not self._told:
+        if peer.counted == self._core.log.last_index and not self._told:
             self._told = self.gives_leave = True
             self._core.send(peer.node_id, TimeoutNow())
 

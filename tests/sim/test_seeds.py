@@ -55,6 +55,8 @@ FINDINGS = {
     2_002_003: "a check of tables that were still being fetched",
     2_006_209: "a start that was applied, and not yet noted as committed",
     2_010_346: "one call that the network gave to both of two copies",
+    2_010_869: "commits by voters who had yet to fetch the tables",
+    2_012_811: "a fetched file that the model had not synced",
     2_015_225: "a voter that asks in the name of an epoch that it has left",
 }
 

@@ -15,6 +15,7 @@ from consensus.disk import NoSpace, disk_failure, is_disk_failure
 from daemon.api.problems import problem
 from daemon.config import SETTINGS, Config, load_config
 from daemon.ready import say
+from mesh.dataclass import write_when_asked
 from mesh.descriptors import raise_limit
 from mesh.errors import EXIT_STATUS, FreecloudError, UsageError
 
@@ -89,4 +90,5 @@ if __name__ == "__main__":
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         # Ctrl-C before the node watches signals, in a join that nobody answers, say: it ends as SIGTERM would end it.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
+    write_when_asked()
     sys.exit(main(sys.argv[1:]))

@@ -19,6 +19,18 @@ T = TypeVar("T")
 
 FROZEN = {"frozen": True, "slots": True}
 
+_is_lazy = False
+
+
+def write_when_asked() -> None:
+    """The classes that are made from now on get each of their own functions at its first use.
+
+    A quiet daemon never uses most of them. It is not for the sessions' process, where the time to write them would
+    count against a statement's turn.
+    """
+    global _is_lazy
+    _is_lazy = True
+
 
 def frozen(cls: type[T]) -> type[T]:
     """What `dataclass(frozen=True, slots=True)` makes of a class, made here."""
@@ -26,13 +38,36 @@ def frozen(cls: type[T]) -> type[T]:
     cls.__doc__ = text or "without one the library would work out the signature, and write it there"
     made: type[T] = dataclasses.dataclass(init=False, repr=False, eq=False, slots=True)(cls)
     made.__doc__ = text
-    fields = dataclasses.fields(made)  # type: ignore[arg-type]  # it is one now
-    functions = _SHARED | _comparison([field.name for field in fields if field.compare])
-    functions["__init__"] = _init(made, fields)
+    if "__weakref__" in vars(made):
+        # The first releases of Python 3.11 leave it there (gh-102069), and it keeps the class without slots alive.
+        delattr(made, "__weakref__")
+    write = _Unwritten if _is_lazy else _written
+    functions = _SHARED | {name: write(made, name) for name in ("__init__", "__eq__", "__hash__")}
     for name, function in functions.items():
         if name not in vars(cls):
             setattr(made, name, function)
     return made
+
+
+class _Unwritten:
+    """Stands where a function of a class will be once somebody has asked for it."""
+
+    __slots__ = ("_cls", "_name")
+
+    def __init__(self, cls: type, name: str) -> None:
+        self._cls, self._name = cls, name
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        function = _written(self._cls, self._name)
+        setattr(self._cls, self._name, function)
+        return function.__get__(instance, owner)
+
+
+def _written(cls: type, name: str) -> Callable[..., Any]:
+    fields = dataclasses.fields(cls)
+    if name == "__init__":
+        return _init(cls, fields)
+    return _comparison([field.name for field in fields if field.compare])[name]
 
 
 def _init(cls: type, fields: Sequence[Field[Any]]) -> Callable[..., None]:

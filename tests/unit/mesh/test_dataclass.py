@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import copy
 import dataclasses
+import gc
+import inspect
 import pickle
+import weakref
 from dataclasses import field
 
 import pytest
@@ -106,3 +109,34 @@ def test_any_other_is_the_librarys() -> None:
     one = Open(1)
     one.size = 2
     assert repr(one).endswith("Open(size=2)")
+
+
+def test_the_class_that_it_was_made_of_is_not_kept() -> None:
+    class Plain:
+        size: int
+
+    made, first = dataclass(frozen=True, slots=True)(Plain), weakref.ref(Plain)
+    del Plain
+    gc.collect()
+    assert made.__name__ == "Plain"
+    assert first() is None
+
+
+def test_functions_are_written_at_their_first_use_be_it_by_an_heir(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesh.dataclass._is_lazy", True)
+
+    @dataclass(frozen=True, slots=True)
+    class Late:
+        size: int
+
+    class Heir(Late):
+        pass
+
+    def written() -> list[str]:
+        return [name for name in ("__init__", "__eq__", "__hash__") if inspect.isfunction(vars(Late)[name])]
+
+    assert written() == []
+    assert Heir(1).size == 1
+    assert written() == ["__init__"]
+    assert len({Heir(1), Heir(1), Late(1)}) == 2
+    assert written() == ["__init__", "__eq__", "__hash__"]

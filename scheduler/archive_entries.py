@@ -13,13 +13,16 @@ import io
 import os
 import stat
 import tarfile
-import zipfile
 import zlib
 from collections.abc import Iterator
-from typing import IO
+from contextlib import contextmanager
+from typing import IO, TYPE_CHECKING
 
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, UsageError
+
+if TYPE_CHECKING:
+    import zipfile
 
 PIECE_BYTES = 256 * 1024
 PACKED_BYTES = 16 * 1024
@@ -42,11 +45,10 @@ END_BYTES, LOCATOR_BYTES = 22, 20
 
 DAMAGED = (
     tarfile.TarError,
-    zipfile.BadZipFile,
     zlib.error,
     EOFError,
     NotImplementedError,
-    ValueError,  # of names that are no text, and numbers that are none
+    ValueError,  # of names that are no text, and numbers that are none; and see `_reading_zip`
 )
 """What the libraries raise here."""
 
@@ -175,9 +177,22 @@ def _text(raw: bytes) -> str:
     return raw.decode("utf-8", "surrogateescape")
 
 
+@contextmanager
+def _reading_zip() -> Iterator[None]:
+    """Makes one of `DAMAGED` of zipfile's own error, so that a node which is never given a zip need not load it."""
+    import zipfile
+
+    try:
+        yield
+    except zipfile.BadZipFile as error:
+        raise ValueError(str(error)) from error
+
+
 def _zip_entries(archive: IO[bytes], entries_max: int) -> Iterator[Entry]:
+    import zipfile
+
     _check_directory(archive, entries_max)
-    with zipfile.ZipFile(archive) as whole:
+    with _reading_zip(), zipfile.ZipFile(archive) as whole:
         for member in whole.infolist():
             mode = member.external_attr >> 16
             kind = stat.S_IFMT(mode)
@@ -190,7 +205,7 @@ def _zip_entries(archive: IO[bytes], entries_max: int) -> Iterator[Entry]:
 
 
 def _zip_pieces(whole: zipfile.ZipFile, member: zipfile.ZipInfo) -> Iterator[bytes]:
-    with whole.open(member) as content:
+    with _reading_zip(), whole.open(member) as content:
         while piece := content.read(PIECE_BYTES):
             yield piece
 

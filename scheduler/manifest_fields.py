@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Callable, Collection
 
@@ -81,6 +80,8 @@ class Section:
 
 def nearest(word: str, known: Collection[str]) -> str:
     """A hint that names the key which was probably meant."""
+    import difflib  # of no use while nobody mistypes
+
     found = difflib.get_close_matches(word.lower(), known, n=1, cutoff=0.6)
     return f"did you mean {found[0]!r}?" if found else f"known are {', '.join(known)}"
 

@@ -20,12 +20,15 @@ from typing import Any
 import trio
 
 from mesh.errors import FailedError, ProtocolError, UnavailableError
-from scheduler.runtimes import confine, procfs, shim
+from scheduler.runtimes import confine, procfs
 from scheduler.runtimes.cgroups import MEMORY_BYTES_MIN, NO_CONTROL_GROUPS, ControlGroups
 from scheduler.runtimes.logs import LOG_BURST_BYTES, LOG_BYTES_PER_S, LOG_FILES
 from scheduler.runtimes.runtime import Launch, RunExit, RunFacts
 from scheduler.runtimes.sandbox import Sandbox
 from scheduler.runtimes.shim_wire import PROTOCOL_VERSION
+
+SHIM = str(Path(__file__).with_name("shim.py"))
+"""It is run, and not imported: the daemon has no use for its code."""
 
 RECORD_NAME = "status.json"
 SOCKET_NAME = "control.sock"
@@ -71,7 +74,7 @@ class ProcessRuntime:
     async def _start(self, launch: Launch, deadline: float) -> ProcessRun:
         spec = await trio.to_thread.run_sync(self._prepare, launch)
         stages = [self._python, "-I", "-S", confine.__file__, json.dumps({"daemonise": True, "umask": 0o077})]
-        command = [*stages, self._python, "-I", "-S", shim.__file__, str(launch.run_folder)]
+        command = [*stages, self._python, "-I", "-S", SHIM, str(launch.run_folder)]
         try:
             with trio.fail_at(deadline):
                 done = await trio.run_process(
@@ -216,7 +219,7 @@ def _kill_run(folder: Path, facts: RunFacts | None, run_id: str) -> None:
 
     A shim that was still starting has left no record: it is known by the folder on its command line.
     """
-    pids = procfs.processes_with_arguments(shim.__file__, str(folder))
+    pids = procfs.processes_with_arguments(SHIM, str(folder))
     if facts is not None and facts.boot_id == procfs.boot_id():
         pairs = ((facts.shim_pid, facts.shim_start), (facts.pid, facts.start_time))
         pids += [pid for pid, start in pairs if procfs.is_running(pid, start)]

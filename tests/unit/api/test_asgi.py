@@ -30,3 +30,9 @@ assert asyncio is stand_in
 print(run(asyncio.sleep(0, "slept")), sys.modules["asyncio"] is stand_in)
 """
     assert told_by(asked_meanwhile) == "slept False"
+
+
+@pytest.mark.parametrize("modules", ["daemon.api.asgi", "http.client, daemon.api.asgi", "daemon.api.asgi, http.client"])
+def test_whoever_asks_for_the_http_client_gets_the_real_one(modules: str) -> None:
+    script = f"import {modules}, http, starlette.exceptions as s; print(s.HTTPException(404), type(http.client))"
+    assert told_by(script) == "404: Not Found <class 'module'>"

@@ -1,0 +1,30 @@
+"""What a daemon has loaded while nobody uses SQL. Most of a quiet node's memory is code (`bench.idle`)."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+AT_START = "daemon.__main__, daemon.lives, daemon.serving"
+FOR_APPS = "scheduler.manifest_reader, scheduler.archive_entries"
+
+OF_NO_USE = {"difflib", "email.message", "http.client", "pyarrow", "scheduler.runtimes.shim_run", "zipfile"}
+
+TO_KEEP_TABLES = {"definitions", "errors", "limits", "pgwire", "pgwire.limits", "settings", "surroundings", "types"}
+"""Of `query`, beside its store and the channel to the sessions' process."""
+
+
+def loaded_by(modules: str) -> set[str]:
+    command = [sys.executable, "-c", f"import sys, {modules}; print(*sys.modules)"]
+    return set(subprocess.run(command, capture_output=True, text=True, check=True).stdout.split())
+
+
+def test_a_fresh_node_has_nothing_to_read_apps_with() -> None:
+    assert not loaded_by(AT_START) & {"yaml", "tarfile"}
+
+
+def test_a_node_with_an_app_has_loaded_what_it_needs_and_no_more() -> None:
+    loaded = loaded_by(f"{AT_START}, {FOR_APPS}")
+    assert not loaded & OF_NO_USE
+    of_sql = {name.removeprefix("query.") for name in loaded if name.startswith("query.")}
+    assert {name for name in of_sql if not name.startswith(("store", "channel"))} <= TO_KEEP_TABLES

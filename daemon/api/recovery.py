@@ -43,7 +43,25 @@ async def look(call: Call) -> RecoveryPlan:
         plan["leaderless"], plan["text"] = True, f"{_absent(services, survivors)}. The ledger works, but {what}: {then}"
     elif lost:
         plan["text"] += f". So would {_groups(lost)} of the index of files, each from its own best copy"
+    if lacking := _lacking(services, survivors, lost):
+        plan["text"] += (
+            f". COMMITTED DATA WOULD BE LOST: {lacking}. If an absent member can be started at all, do that instead"
+        )
     return plan
+
+
+def _lacking(services: Services, survivors: tuple[Survivor, ...], lost: dict[int, list[Remains]]) -> str:
+    """Which files even the best survivors have yet to fetch, and what it means to go on without; "" for none."""
+    found = []
+    if not survivors[0].is_complete and all(survivor.leader is None for survivor in survivors):
+        found.append(
+            f"{_name(services, survivors[0].node_id)} has not fetched the SQL database or the index of files. It goes "
+            "on with an old or empty one, and applies the last changes over the gap: transactions are missing, later "
+            "ones may change the wrong rows, and a member that returns answers otherwise. Only a backup mends that"
+        )
+    if groups := [number for number, remains in lost.items() if not remains[0].is_complete]:
+        found.append(f"the best copy of {_groups(groups)} lacks its index, and so names of files")
+    return "; ".join(found)
 
 
 async def _look_around(services: Services) -> tuple[tuple[Survivor, ...], dict[int, list[Remains]]]:
@@ -100,6 +118,8 @@ def _row(services: Services, survivor: Survivor, best: Survivor) -> SurvivorDocu
     notes = []
     if survivor.node_id == best.node_id:
         notes.append("the best log")
+    if not survivor.is_complete:
+        notes.append("lacks data that it has yet to fetch")
     if survivor.node_id == services.identity.node_id:
         notes.append("this node")
     if survivor.leader is not None:
@@ -150,18 +170,20 @@ async def recover(call: Call) -> Recovered:
     shown = named if wanted["epoch"] == epoch_number(survivors[0].epoch) + 1 else ()
     lost = {number: remains for number, remains in lost.items() if _slot_of(number) in shown}
     leader = next((survivor.leader for survivor in survivors if survivor.leader is not None), None)
+    lacking = _lacking(services, survivors, lost)
+    loss = f". COMMITTED DATA WAS LOST: {lacking}" if lacking else ""
     stays = survivors[0].node_id if leader is None else None
     for remains in lost.values():  # first: a copied home takes part in them again as soon as the ledger has named it
         await services.group_recovery.recover(remains, stays=stays, deadline=deadline)
     if lost and leader is not None:
         await services.group_recovery.see_through(lost, deadline=deadline)
-        text = f"{_groups(lost)} of the index of files went on; the ledger is as it was"
+        text = f"{_groups(lost)} of the index of files went on; the ledger is as it was{loss}"
         return {"epoch": epoch_number(mesh.epoch), "leader": _name(services, leader), "text": text}
     best = await services.ledger.recover(wanted["epoch"], deadline=deadline)
     await services.group_recovery.see_through(lost, deadline=deadline)
     opened = services.ledger.state.mesh
     epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
-    text = f"epoch {epoch} is open, from the log of {_name(services, best)}"
+    text = f"epoch {epoch} is open, from the log of {_name(services, best)}{loss}"
     return {"epoch": epoch, "leader": _name(services, best), "text": text}
 
 

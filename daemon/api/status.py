@@ -19,6 +19,7 @@ from daemon.filing import LIED
 from daemon.services import Services
 from daemon.version import VERSION
 from mesh.names import NodeId
+from query.store.entries import PART as SQL_PART
 from scheduler.runtimes.sandbox import OPEN_NETWORK
 
 
@@ -185,7 +186,8 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
         found.append(f"the SQL database answers nobody on this node now: its process ended ({trouble})")
     found.extend(services.headroom.warnings())
     if why := services.ledger.lacking():
-        found.append(f"this node fetches the index of files from another one, and takes no part until it has it: {why}")
+        what = "the SQL database" if state.stored_parts[SQL_PART].wanted else "the index of files"
+        found.append(f"this node fetches {what} from another one, and takes no part until it has it: {why}")
     found.extend(_of_groups(services))
     if lost := services.census.lost:
         found.append(f"{lost} objects could not be read when copies were last counted; see `freecloud storage check`")

@@ -1,0 +1,69 @@
+"""A voter whose SQL file is gone, or older than its snapshot, with real daemons (decisions/parts-on-disk.md)."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+from daemon.home import Home
+from query.store.entries import PART
+from tests.acceptance.test_damaged_memory import folder as folder
+from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
+from tests.e2e.sql import ask
+
+ROOT = Path(__file__).parents[2]
+SNAPSHOTS = """
+import sys
+if "daemon" in sys.orig_argv:
+    from tests.e2e.impatient import hurry
+    hurry()
+"""
+
+
+def two_voters(mesh: Cluster) -> list[Daemon]:
+    (mesh.folder / "sitecustomize.py").write_text(SNAPSHOTS)
+    mesh.environment = {"PYTHONPATH": f"{mesh.folder}:{ROOT}"}
+    mesh.start(2)
+    mesh.wait_voters()
+    return mesh.nodes
+
+
+def lose_tables(node: Daemon) -> None:
+    """Behind a snapshot: its log does not bring them back."""
+    ask(node, "CREATE TABLE t AS SELECT 'kept' AS word")
+    snapshots = Home(node.home).snapshots
+    seen = {path.name for path in snapshots.rglob("*")}
+    enough = len(seen) + 4  # one may have been under way, and each has another name until it is whole
+
+    def is_behind_one() -> bool:
+        ask(node, "UPDATE t SET word = word")
+        seen.update(path.name for path in snapshots.rglob("*"))
+        return len(seen) >= enough
+
+    wait_until("snapshots were taken", is_behind_one, limit_s=120)
+    node.destroy()
+    shutil.rmtree(Home(node.home).parts / PART)
+
+
+def test_it_fetches_them_though_nothing_can_be_committed_without_it(folder: Path) -> None:
+    with cluster(folder) as mesh:
+        other, victim = two_voters(mesh)
+        lose_tables(victim)
+        other.kill_daemon()
+        assert victim.up().status == 0
+        assert "fetches the SQL database" in " ".join(victim.status()["warnings"])
+        assert other.up().status == 0
+        assert "kept" in ask(victim, "UPDATE t SET word = word RETURNING word")
+
+
+def test_recover_says_before_and_after_that_they_are_given_up(folder: Path) -> None:
+    with cluster(folder) as mesh:
+        other, victim = two_voters(mesh)
+        lose_tables(victim)
+        other.destroy()
+        assert victim.up().status == 0
+        asking = victim.run("recover")
+        assert "lacks data" in asking.out and "COMMITTED DATA WOULD BE LOST" in asking.err
+        done = victim.run("recover", "--yes", victim.status()["mesh"]["id"])
+        assert "COMMITTED DATA WAS LOST" in done.out, done
+        ask(victim, "CREATE TABLE t AS SELECT 'anew' AS word")

@@ -13,8 +13,7 @@ from collections.abc import Sequence
 from consensus.raft.config import RaftConfig
 from consensus.raft.log_view import LogView
 from consensus.raft.membership import Membership
-from consensus.raft.messages import Appended
-from consensus.raft.messages import Body, EntryKind, Envelope, HardState, LogEntry, ReplicaMark
+from consensus.raft.messages import Appended, Body, EntryKind, Envelope, HardState, LogEntry, ReplicaMark
 from consensus.raft.outputs import (
     ConfigurationChanged,
     Event,

@@ -6,7 +6,7 @@ Source: thesis §3.5, figure 3.1 "AppendEntries RPC".
 from __future__ import annotations
 
 from consensus.raft.core import Core
-from consensus.raft.messages import UNASKED, Append, Appended, AppendRefused, Heartbeat, HeartbeatReply
+from consensus.raft.messages import UNASKED, Append, AppendRefused, Heartbeat, HeartbeatReply
 from mesh.names import NodeId
 
 

@@ -17,7 +17,6 @@ from consensus.raft.config import RaftConfig
 from consensus.raft.core import Core
 from consensus.raft.log_view import LogView
 from consensus.raft.messages import (
-    Appended,
     Configuration,
     Envelope,
     HardState,

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from math import inf
 
 from consensus.raft.core import Core
-from consensus.raft.messages import Appended, SnapshotChunk, SnapshotMeta, SnapshotReply
+from consensus.raft.messages import SnapshotChunk, SnapshotMeta, SnapshotReply
 from consensus.raft.outputs import InstallSnapshot, NeedSnapshot, ReceivedChunk
 from consensus.raft.progress import Progress, SnapshotTransfer
 from mesh.names import NodeId

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from consensus.raft.config import RaftConfig
-
 import pytest
 
 from consensus.group import Group
 from consensus.group_effects import GroupConfig
+from consensus.raft.config import RaftConfig
 from consensus.raft.outputs import Refusal
 from mesh.names import NodeId
 from tests.unit.consensus.cluster import Cluster, Tape, founded

@@ -13,7 +13,7 @@ import os
 import socket
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import field
 from math import inf
 from pathlib import Path
@@ -67,6 +67,7 @@ class DatabaseSecrets:
     key: bytes = field(repr=False)  # of the tables
     password: str = field(repr=False)  # of this node's owner, for clients that come by TCP
     salt: Callable[[], bytes] = field(repr=False)  # for `query.pgwire.scram.stand_in`
+    keep_salt: Callable[[], Awaitable[None]]  # runs beside the process: what was told once has to stay
     pem: str = field(default="", repr=False)  # for TLS with clients from other machines
 
 
@@ -248,6 +249,7 @@ class Database:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(line.run)
             nursery.start_soon(watch)
+            nursery.start_soon(self._secrets.keep_salt)
             nursery.start_soon(self._locks.run, pass_on)
             try:
                 await self._listen(line, nursery, is_current)

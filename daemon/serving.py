@@ -6,7 +6,6 @@ program, so it is loaded while the others hear of this node already.
 
 from __future__ import annotations
 
-import hmac
 import random
 from collections.abc import Callable
 from functools import partial
@@ -27,7 +26,7 @@ from daemon.events import EventLog
 from daemon.filing import Filing
 from daemon.headroom import Headroom, disk_in_use
 from daemon.home import Home
-from daemon.keys import DATA, KeyHolder
+from daemon.keys import KeyHolder
 from daemon.leaders_clock import LeadersClock
 from daemon.listeners import Listeners, trio_listener
 from daemon.lock_tunnels import LockTunnels
@@ -40,6 +39,7 @@ from daemon.services import Services
 from daemon.serving_limits import FOR_OWNER, for_api, for_archives, for_ingress, for_replicas, hit_in_ingress
 from daemon.sponsoring import Sponsoring
 from daemon.sql_access import SQL_TLS, here, owners_password
+from daemon.sql_salt import SqlSalt
 from daemon.succession import Succession
 from daemon.tls import api_tls
 from gossip.service import Gossip
@@ -264,15 +264,10 @@ class Serving:
         mesh = self._mesh
         listeners = (mesh.listeners.sql_unix, mesh.listeners.sql)
         pem = "" if is_loopback(mesh.listeners.addresses["sql"]) else mesh.identity.derive_pem(SQL_TLS)
-        secrets = DatabaseSecrets(mesh.store_key, owners_password(mesh.identity), self._sql_salt, pem)
+        salt = SqlSalt(mesh.ledger, mesh.keys, mesh.secrets, mesh.identity.derive_key("sql-salt"))
+        secrets = DatabaseSecrets(mesh.store_key, owners_password(mesh.identity), salt.value, salt.keep, pem)
         locks = LockTunnels(self._me, mesh.ledger, mesh.peers, mesh.server)
         return Database(listeners, mesh.ledger, mesh.store, locks, secrets, mesh.config.limits, mesh.events.add)
-
-    def _sql_salt(self) -> bytes:
-        """The same at all nodes, as a role's salt is: else two of them would give away which names are nobody's."""
-        mesh = self._mesh
-        ring = mesh.keys.ring(mesh.ledger.state.keys, DATA)  # empty until a joiner has the ledger
-        return hmac.digest(ring[0][1], b"sql-salt", "sha256") if ring else mesh.identity.derive_key("sql-salt")
 
     # --- what others are told -------------------------------------------------------------------------------
 

@@ -324,6 +324,16 @@ def test_a_name_that_is_nobodys_has_one_salt_at_all_nodes_as_a_role_has(mesh: Cl
     assert len({salt_told(node, role) for node in mesh.nodes for role in ("one", "another")}) == 2
 
 
+def test_and_keeps_it_when_the_keys_of_the_mesh_change() -> None:
+    with scratch() as folder, cluster(folder) as mesh:
+        stays, goes = mesh.start(2)
+        mesh.wait_voters()
+        before = salt_told(stays, "one")
+        assert stays.run("nodes", "remove", goes.name).status == 0
+        newcomer = mesh.add()
+        assert salt_told(newcomer, "one") == before
+
+
 def test_a_role_has_what_it_is_granted_by_wire_api_and_command(mesh: Cluster, clients: list[Connection]) -> None:
     owner, node = clients[0], mesh.nodes[1]
     owner.execute("ALTER ROLE web PASSWORD 'right'")

@@ -97,7 +97,7 @@ async def served(
             store = ledger.state.part("sql")
             assert isinstance(store, SqlitePart)
             events: list[str] = []
-            secrets = DatabaseSecrets(KEY, "word of the owner", lambda: b"of the mesh", pem)
+            secrets = DatabaseSecrets(KEY, "word of the owner", lambda: b"of the mesh", trio.lowlevel.checkpoint, pem)
             tell = partial(_tell, events)
             locks = LockTunnels(me, ledger, mesh.members[0].node.peers, mesh.members[0].node.server)
             made = Database([unix, tcp], ledger, store, locks, secrets, limits or NodeLimits(), tell, program)

@@ -239,15 +239,15 @@ class PartCopies:
     # --- giving -----------------------------------------------------------------------------------------------
 
     async def _serve(self, caller: Caller, ask: AskCopy) -> CopyPiece:
-        number = ask.copy or await self._begin(ask)
+        number = ask.copy or await self._begin(caller.node_id, ask)
         given = self._given.get(number)
         if given is None or given.part != ask.part:
             raise MissingError("that copy was let go")
         given.used.set()
-        payload = await trio.to_thread.run_sync(given.copy.read, ask.offset, PIECE_BYTES, limiter=self._threads)
+        payload = await given.read(caller.node_id, ask.offset, self._threads)
         return CopyPiece(number, given.copy.size_bytes, payload)
 
-    async def _begin(self, ask: AskCopy) -> int:
+    async def _begin(self, asker: NodeId, ask: AskCopy) -> int:
         """A copy that goes far enough: one that somebody else fetches, or a new one."""
         part = self._parts.get(ask.part)
         if part is None or self._nursery is None:
@@ -259,26 +259,37 @@ class PartCopies:
             if not part.has(ask.index, ask.term):
                 raise RefusedError(f"this node has no entry {ask.index} of term {ask.term}", code=FOREIGN)
             for number, given in self._given.items():
-                if given.part == ask.part and given.has >= ask.index:
+                if given.part == ask.part and given.has >= ask.index and asker not in given.through:
                     return number
+            self._make_room(asker, ask.part)
             if len(self._given) >= COPIES_MAX:
                 raise ExhaustedError("others are fetching copies", hint="ask another node, or later")
             copy = await trio.to_thread.run_sync(part.give(), limiter=self._threads)
             number = next(self._numbers)
             self._given[number] = _Given(ask.part, ask.index, copy)
-            self._nursery.start_soon(self._hold, number)
+            self._nursery.start_soon(self._hold, number, self._given[number])
             return number
 
-    async def _hold(self, number: int) -> None:
-        given = self._given[number]
-        while True:
+    def _make_room(self, asker: NodeId, part: str) -> None:
+        """For a new copy: those that nobody reads give way, if they are of the same part or too many."""
+        for number, given in list(self._given.items()):
+            given.readers.pop(asker, None)  # he fetches one at a time
+            if given.is_idle and (given.part == part or len(self._given) >= COPIES_MAX):
+                self._let_go(number)
+
+    def _let_go(self, number: int) -> None:
+        if (given := self._given.pop(number, None)) is not None:
+            given.used.set()
+            given.copy.close()
+
+    async def _hold(self, number: int, given: _Given) -> None:
+        while number in self._given:
             with trio.move_on_after(KEEP_S) as silence:
                 await given.used.wait()
             if silence.cancelled_caught:
                 break
             given.used = trio.Event()
-        del self._given[number]
-        given.copy.close()
+        self._let_go(number)
 
 
 @dataclass(slots=True)
@@ -287,6 +298,29 @@ class _Given:
     has: int  # this entry at least
     copy: PartCopy
     used: trio.Event = field(default_factory=trio.Event)
+    readers: dict[NodeId, float] = field(default_factory=dict)  # who is amid it, and when he was last given a piece
+    through: set[NodeId] = field(default_factory=set)  # who had all that it gives: if he begins again, it was no good
+    reading: int = 0  # threads
+
+    @property
+    def is_idle(self) -> bool:
+        return not self.reading and all(at + PIECE_S <= trio.current_time() for at in self.readers.values())
+
+    async def read(self, asker: NodeId, offset: int, threads: trio.CapacityLimiter) -> bytes:
+        """One piece; none if the disk does not give it."""
+        self.reading += 1
+        try:
+            payload = await trio.to_thread.run_sync(self.copy.read, offset, PIECE_BYTES, limiter=threads)
+        except OSError:
+            payload = b""
+        finally:
+            self.reading -= 1
+        if payload and offset + len(payload) < self.copy.size_bytes:
+            self.readers[asker] = trio.current_time()
+        else:
+            self.readers.pop(asker, None)
+            self.through.add(asker)
+        return payload
 
 
 class _NotThere(Exception):

@@ -14,9 +14,9 @@ import trio.testing
 
 from consensus.ledger_entries import Done, Result
 from consensus.ledger_facts import Context
-from consensus.part_copies import PIECE_BYTES, PartCopies
+from consensus.part_copies import COPY, PIECE_BYTES, AskCopy, CopyPiece, PartCopies
 from consensus.parts import PartCopy, ReceivedPart, StoredPart
-from mesh.errors import DamagedError, FencedError
+from mesh.errors import DamagedError, ExhaustedError, FencedError
 from mesh.transports.stream import Stream
 from mesh.transports.tcp import dial_tcp, split_address
 from tests.unit.mesh.nodes import Node, make_nodes, running
@@ -308,3 +308,35 @@ async def test_nobody_is_woken_for_a_file_that_was_settled_a_moment_ago(tmp_path
         await trio.testing.wait_all_tasks_blocked()
         alone.copies.look()
         assert trio.lowlevel.current_statistics().tasks_runnable == 0
+
+
+async def test_older_copies_give_way_to_a_new_one_unless_they_are_read(tmp_path: Path) -> None:
+    async with sides(tmp_path, Tin(9, PAYLOAD), Tin(0), Tin(0), Tin(0)) as (giver, slow, quick, late):
+
+        async def ask(side: Side, index: int, copy: int = 0, piece: int = 0) -> CopyPiece:
+            asked = AskCopy("tin", index, TERM, copy, piece * PIECE_BYTES)
+            return await side.node.peers.call(giver.node.id, COPY, asked, deadline=trio.current_time() + 60)
+
+        first, second = await ask(slow, 7), await ask(quick, 8)
+        with pytest.raises(ExhaustedError):
+            await ask(late, 9)
+        await ask(quick, 8, second.copy, 5)
+        await ask(late, 9)
+        assert [copy.closed.is_set() for copy in giver.tin.given] == [False, True, False]
+        assert (await ask(slow, 7, first.copy, 1)).payload
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+async def test_a_damaged_copy_is_not_given_again(tmp_path: Path, is_readable: bool) -> None:
+    giver = Tin(9, b"rot!" + PAYLOAD)
+
+    def on_read(number: int) -> None:
+        giver.content = PAYLOAD
+        if not is_readable and len(giver.given) == 1:
+            raise OSError("a bad sector")
+
+    giver.on_read = on_read
+    async with sides(tmp_path, Tin(0, wanted=(9, TERM)), giver) as (asker, _):
+        await asker.completed()
+        assert asker.tin.content == PAYLOAD
+        assert [copy.closed.is_set() for copy in giver.given] == [True, False]

@@ -15,7 +15,6 @@ from math import inf
 from consensus.beginnings import epoch_number
 from consensus.group_core import GroupCore
 from consensus.group_effects import (
-    Fenced,
     GroupConfig,
     GroupOutput,
     GroupStatus,
@@ -259,9 +258,7 @@ class Group:
     def pull_failed(self, now: float, number: int, code: str) -> None:
         """It did not answer, or refused with this code."""
         self._core.now = now
-        if code == "fenced.diverged":
-            self._core.events.append(Fenced("it belongs to a history that was given up"))
-        self._observer.puller.failed(now, number)
+        self._observer.failed(number, code)
         self._left_behind_at = -1
 
     # --- what others ask --------------------------------------------------------------------------------------

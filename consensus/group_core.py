@@ -120,9 +120,14 @@ class GroupCore:
         in a few minutes can be copied; and no more than a few if the snapshot is sooner sent."""
         if snapshot is not None:
             self.machine.restore(snapshot[1])
+        self._apply_again(recovered.commit)
+
+    def _apply_again(self, commit: int) -> None:
         mirror = self.log.mirror
+        if not self.machine.is_complete:
+            self.machine.recall_gap({entry.term for entry in mirror.entries(mirror.snapshot.index + 1, mirror.last)})
         if self.machine.is_complete:
-            self.apply(mirror.entries(mirror.snapshot.index + 1, min(recovered.commit, mirror.last)))
+            self.apply(mirror.entries(mirror.snapshot.index + 1, min(commit, mirror.last)))
 
     # --- applying ---------------------------------------------------------------------------------------------
 
@@ -249,8 +254,13 @@ class GroupCore:
             age_s >= config.cheap_s and self._grown_bytes >= self._saved_bytes and not self.machine.has_files
         ):
             enough = min(enough, config.calm_entries)
-        if self.log.wants_snapshot(self.machine.applied, enough, self.now):
+        if self.log.wants_snapshot(self.machine.applied, enough, self.now) and not self._is_in_gap():
             self.log.save(*self.take_snapshot())
+
+    def _is_in_gap(self) -> bool:
+        """Whether a snapshot would name an entry of an old epoch, with a state that this epoch never had."""
+        gap_term = self.machine.gap_term
+        return gap_term > 0 and self.position()[1] < gap_term
 
     def _can_shed(self) -> bool:
         """Not while what is to go is kept for somebody who fetches a snapshot: the wish stands until that is over."""
@@ -384,13 +394,15 @@ class GroupCore:
             leader=leader,
             term=self.term_seen,
             age_s=self.age(self.now),
+            gap_term=self.machine.gap_term,
         )
 
     def serve_piece(self, request: PieceRequest) -> Piece:
         """See `Group.serve_piece`."""
         check_asker(request, self.mesh_id, self.log.epoch)
-        if not self.machine.is_complete:
+        if not self.machine.is_complete or self._is_in_gap():
             return Piece(self._applied_meta(), 0, b"", done=True)
+        self.outgoing.drop_before(self.machine.gap_term)
         return self.outgoing.piece(request.index, request.offset, at_least=self.log.mirror.base, now=self.now)
 
     # --- the way out ------------------------------------------------------------------------------------------

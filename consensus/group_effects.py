@@ -6,7 +6,7 @@ committed log from any peer. It changes by itself when the configuration does.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import field
 from enum import Enum
@@ -50,6 +50,13 @@ class StateMachine(Protocol):
     def go_without(self, term: int) -> None:
         """What is lacking is lost for good, by an operator's decision: be complete with what there is, from this term
         on."""
+
+    @property
+    def gap_term(self) -> int:
+        """The entries before this term do not lead to this state (see `parts.GaplessPart`); 0: all do."""
+
+    def recall_gap(self, terms: Container[int]) -> None:
+        """See `parts.GaplessPart`."""
 
     def batch(self) -> AbstractContextManager[None]:
         """What is applied within is written to files together."""

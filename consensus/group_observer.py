@@ -8,7 +8,7 @@ from consensus.beginnings import LEDGER_GROUP, epoch_number, new_epoch, opening_
 from consensus.group_core import GroupCore
 from consensus.group_effects import Fenced
 from consensus.log_records import GroupWrite
-from consensus.pull import Piece, PullAnswer, PulledSnapshot, Puller
+from consensus.pull import GAP, Piece, PullAnswer, PulledSnapshot, Puller
 from consensus.raft.messages import FROM_LEADER, Envelope, Heartbeat, PreVoteRequest, SnapshotMeta, VoteRequest
 from mesh.machine import ASLEEP
 
@@ -39,6 +39,16 @@ class Observer:
         if isinstance(taken, PulledSnapshot):
             self._take_snapshot(taken, observing=observing)
         return False
+
+    def failed(self, number: int, code: str) -> None:
+        """A peer did not answer, or refused with this code."""
+        core = self._core
+        if code == GAP and not core.machine.is_complete:
+            self.puller.ask_for_all(core.now, number)  # it lacks the data, too; and a fence costs all groups here
+            return
+        if code in (GAP, "fenced.diverged"):
+            core.events.append(Fenced("it belongs to a history that was given up"))
+        self.puller.failed(core.now, number)
 
     def take(self, answer: PullAnswer) -> None:
         """Take what was news for a replica that has become an observer, and ask on without a pause."""

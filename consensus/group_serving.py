@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.beginnings import epoch_number
+from consensus.beginnings import epoch_number, epoch_of
 from consensus.log_mirror import LogMirror
-from consensus.pull import Piece, PieceRequest, PullAnswer, PullRequest
+from consensus.pull import GAP, Piece, PieceRequest, PullAnswer, PullRequest
 from consensus.raft.messages import LogEntry, SnapshotMeta
 from mesh.errors import RefusedError
 from mesh.machine import ASLEEP
@@ -63,6 +63,11 @@ class OutgoingSnapshot:
         end = offset + self._piece_bytes
         return Piece(meta, offset, payload[offset:end], end >= len(payload))
 
+    def drop_before(self, term: int) -> None:
+        """One of an older term is of no use to anybody."""
+        if self._kept is not None and self._kept[0].term < term:
+            self._kept, self.drop_at = None, ASLEEP
+
     def tick(self, now: float) -> None:
         if now >= self.drop_at:
             self._kept, self.drop_at = None, ASLEEP
@@ -89,8 +94,12 @@ def pull_answer(
     leader: NodeId | None,
     term: int,
     age_s: float,
+    gap_term: int = 0,
 ) -> PullAnswer:
     """What follows on the asker's last entry, as far as it is committed here.
+
+    Nobody is led past `gap_term` by entries: he would have the data that the mesh has gone on without. Who has applied
+    some in an older epoch is refused with `GAP`, and keeps that data in lost+found; who begins is given a snapshot.
 
     Raises:
         RefusedError: `fenced.diverged`: the asker holds another entry there. Both cannot be the mesh's history.
@@ -98,7 +107,10 @@ def pull_answer(
     after = request.after_index
     if after > applied and request.epoch < epoch:
         raise _diverged(f"entry {after} was never agreed on in epoch {epoch_number(epoch)}")
-    use_snapshot = after < log.base or not log.reaches_snapshot
+    is_before_gap = request.after_term < gap_term and epoch_of(gap_term) <= epoch  # else that is not durable yet
+    if is_before_gap and after and request.epoch < epoch_of(gap_term):
+        raise _diverged(f"epoch {epoch_number(epoch_of(gap_term))} was opened without data of the one before", GAP)
+    use_snapshot = is_before_gap or after < log.base or not log.reaches_snapshot
     entries: tuple[LogEntry, ...] = ()
     if not use_snapshot and after <= applied:
         ours = log.term_at(after)
@@ -120,10 +132,10 @@ def pull_answer(
     )
 
 
-def _diverged(why: str) -> RefusedError:
+def _diverged(why: str, code: str = "fenced.diverged") -> RefusedError:
     return RefusedError(
         "the asker's history is not this mesh's",
         why=why,
         hint="it has to begin with an empty log",
-        code="fenced.diverged",
+        code=code,
     )

@@ -8,7 +8,7 @@ program cannot read: that stops the node, which never skips (rule T6).
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from contextlib import AbstractContextManager
 from types import MappingProxyType
 from typing import Any
@@ -69,7 +69,7 @@ from consensus.ledger_facts import (
     to_snapshot,
 )
 from consensus.part_batch import PartBatch
-from consensus.parts import CHECK, MovedPart, Part, StoredPart
+from consensus.parts import CHECK, GaplessPart, MovedPart, Part, StoredPart
 from consensus.raft.messages import EntryKind, LogEntry, ReplicaMark
 from consensus.records import (
     ApiToken,
@@ -158,6 +158,7 @@ class LedgerState:
         self._read: dict[bytes, Proposal] = {}  # entries that may come, and what stands in them
         self.stored_parts = {name: part for name, part in self._parts.items() if isinstance(part, StoredPart)}
         """Those that lie in files of their own."""
+        self._gapless = [part for part in self._parts.values() if isinstance(part, GaplessPart)]
         self._batch = PartBatch()
         self._ahead: list[StoredPart] = list(self.stored_parts.values())  # their files may be
 
@@ -237,6 +238,14 @@ class LedgerState:
         for part in self.stored_parts.values():
             if part.wanted is not None:
                 part.go_without(term)
+
+    @property
+    def gap_term(self) -> int:
+        return max([part.gap_term for part in self._gapless], default=0)
+
+    def recall_gap(self, terms: Container[int]) -> None:
+        for part in self._gapless:
+            part.recall_gap(terms)
 
     @property
     def wants_care(self) -> bool:

@@ -18,7 +18,7 @@ from consensus.beginnings import epoch_of
 from consensus.boot import fenced_error
 from consensus.disk import NoSpace
 from consensus.group_effects import Fenced
-from consensus.parts import PartCopy, ReceivedPart, StoredPart
+from consensus.parts import GaplessPart, PartCopy, ReceivedPart, StoredPart
 from mesh.dataclass import dataclass
 from mesh.errors import (
     DamagedError,
@@ -118,6 +118,7 @@ class PartCopies:
         self._epoch = epoch
         self._complete = complete
         self._given: dict[int, _Given] = {}
+        self._before_gap: dict[tuple[NodeId, int], float] = {}  # since when who has asked for an entry before which
         self._numbers = itertools.count(1)
         self._making = trio.Lock()
         self._threads = trio.CapacityLimiter(2)  # one gives, one takes: both take long
@@ -253,6 +254,8 @@ class PartCopies:
         if part is None or self._nursery is None:
             raise MissingError(f"this node has no part {ask.part!r}")
         async with self._making:
+            if isinstance(part, GaplessPart) and ask.term < part.gap_term:
+                raise self._given_up(asker, part.gap_term)
             is_newer = epoch_of(ask.term) > self._epoch()
             if is_newer or part.wanted is not None or part.applied < ask.index:
                 raise MissingError(f"this node has not applied entry {ask.index}")
@@ -269,6 +272,12 @@ class PartCopies:
             self._given[number] = _Given(ask.part, ask.index, copy)
             self._nursery.start_soon(self._hold, number, self._given[number])
             return number
+
+    def _given_up(self, asker: NodeId, gap_term: int) -> FreecloudError:
+        """He has some time to come by a snapshot of the new epoch: a fence would cost all groups there."""
+        what, now = "the mesh has gone on without that file", trio.current_time()
+        since = self._before_gap.setdefault((asker, gap_term), now)
+        return MissingError(what) if now < since + STALL_S else RefusedError(what, code=FOREIGN)
 
     def _make_room(self, asker: NodeId, part: str) -> None:
         """For a new copy: those that nobody reads give way, if they are of the same part or too many."""

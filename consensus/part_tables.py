@@ -28,3 +28,11 @@ class PatientTables(PartTables, Protocol):
 
     def refuse(self, payload: bytes) -> None:
         """It was refused, and nothing of it is there; this is what it changes all the same, within another batch."""
+
+
+@runtime_checkable
+class GaplessTables(PartTables, Protocol):
+    """Tables whose entries mean something else if earlier ones are missing; see `parts.GaplessPart`."""
+
+    def break_off(self) -> None:
+        """Entries are lost: forget what they would have gone on with, within a batch."""

@@ -16,7 +16,7 @@ alone. The file is another clock than the ledger's snapshots:
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import AbstractContextManager
 from typing import Protocol, runtime_checkable
 
@@ -144,6 +144,24 @@ class MovedPart(Protocol):
 
     def move_in(self, payload: bytes, at: int) -> bytes:
         """If a snapshot at this entry holds all of it, have its file be that. Returns the mark for `restore`."""
+
+
+@runtime_checkable
+class GaplessPart(Protocol):
+    """A stored one that may apply nothing over a gap: after `go_without`, entries of older terms are refused.
+
+    The log up to that term does not lead to its state then, so nobody must go on from there (`group_serving`).
+    """
+
+    @property
+    def gap_term(self) -> int:
+        """With which its file, here or where it was copied from, last went on so; 0: never, or a file is wanted."""
+
+    def recall_gap(self, terms: Container[int]) -> None:
+        """At a start: want no more what was given up since the snapshot, if that was with one of the log's terms.
+
+        If not, the node had ended before its epoch was open, and the old one may go on.
+        """
 
 
 class RestingPart(StoredPart, Protocol):

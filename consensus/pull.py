@@ -38,6 +38,9 @@ STALE_S = 2 * WAIT_S
 """A copy that heard of a leader so long ago is no better than ours: two that copy from each other learn nothing. A
 copy of a copy may be two waiting times old and alive."""
 
+GAP = "fenced.gap"
+"""A refusal: no entries lead from the asker's state to the group's, which has gone on without some of its data."""
+
 BACKOFF_S_MIN, BACKOFF_S_MAX = 0.1, 2.0
 SNAPSHOT_BYTES_MAX = 1024 * 1024 * 1024
 
@@ -245,6 +248,11 @@ class Puller:
         if self._asked is not None and number == self._asked.number:
             self._forget(now)
 
+    def ask_for_all(self, now: float, number: int) -> None:
+        """It was refused for where this log stands: ask the same peer as one who has nothing."""
+        if self._asked is not None and number == self._asked.number:
+            self._ask(now, for_all=True)
+
     def _judge(self, source: NodeId, answer: PullAnswer) -> None:
         """Ask another one next, if this one has nothing and is out of touch itself."""
         has_news = bool(answer.entries) or answer.use_snapshot
@@ -282,13 +290,13 @@ class Puller:
             return None
         return PulledSnapshot(piece.meta, bytes(pieces))
 
-    def _ask(self, now: float) -> None:
+    def _ask(self, now: float, *, for_all: bool = False) -> None:
         if not self._sources:
             self._next_at = now + BACKOFF_S_MAX
             return
         self._number += 1
         self._next_at = ASLEEP
-        index, term = self._position()
+        index, term = (0, 0) if for_all else self._position()
         # One that is out of touch is not worth waiting for before all others were asked.
         is_looking_around = 0 < self._stale_answers < len(self._sources)
         wait_s = WAIT_S if self._patient and not is_looking_around else 0.0

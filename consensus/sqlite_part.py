@@ -12,7 +12,7 @@ from __future__ import annotations
 import shutil
 import struct
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
@@ -22,9 +22,9 @@ from consensus.deferred_commits import DeferredCommits
 from consensus.disk import NoSpace, RealDisk
 from consensus.group_effects import Unfinished
 from consensus.ledger_entries import Done, Result, decode_result, encode_result
-from consensus.ledger_facts import Context
+from consensus.ledger_facts import Context, refused
 from consensus.long_entry import LongEntry
-from consensus.part_tables import PartTables, PatientTables
+from consensus.part_tables import GaplessTables, PartTables, PatientTables
 from consensus.parts import CHECK, ReceivedPart
 from consensus.sqlite_state import SqliteState
 from consensus.state_copies import ReceivedCopy, StateCopy, StateView
@@ -52,6 +52,8 @@ ROOM_BYTES = 64 * 1024 * 1024
 
 _MARK = struct.Struct(">QQ")
 """Of the last entry: index and term name it, and all before it, for ever."""
+
+_GIVEN_UP = refused("recover.given-up", "this change was given up, with those before it, when the mesh was recovered")
 
 _ANSWERED = "INSERT INTO answers VALUES (?, ?, ?)"
 _ANSWER = "SELECT term, result FROM answers WHERE entry = ?"
@@ -181,6 +183,8 @@ class SqlitePart(Generic[TablesT]):
             if self._long is not None:
                 assert self._long.context == context, "nothing else is applied meanwhile"
                 return self._go_on(self._long, payload)
+            if self._state.note and context.term < self.gap_term:
+                return _GIVEN_UP
             if context.index <= self._state.applied:
                 return self._answer_again(context)
             if self._state.is_overdue:
@@ -267,13 +271,32 @@ class SqlitePart(Generic[TablesT]):
     def go_without(self, term: int) -> None:
         assert self._wanted is not None, "nothing is lacking"
         index, _ = self._wanted
-        if self._state.applied >= index:
+        was_tried = self._state.applied == index and self.has(index, self._noted_gap())
+        if self._state.applied >= index and not was_tried:
             self._state.throw_away()  # it is of another history
         with self._state.batch():
+            if isinstance(self._tables, GaplessTables):
+                self._tables.break_off()
+                self._state.note = term.to_bytes(8, "big")
+                self._state.run("DELETE FROM answers WHERE entry = ?", (index,))  # of that try
             self._state.run(_ANSWERED, (index, term, encode_result(Done(""))))
             self._state.advance(index, term)
         self.settle()
         self._wanted, self._awaited = None, 0
+
+    def _noted_gap(self) -> int:
+        return int.from_bytes(self._state.note, "big")
+
+    @property
+    def gap_term(self) -> int:
+        """See `GaplessPart`; only `GaplessTables` get one."""
+        return 0 if self._wanted else self._noted_gap()
+
+    def recall_gap(self, terms: Container[int]) -> None:
+        if self._wanted and self._noted_gap() in terms and self.has(self._wanted[0], self._noted_gap()):
+            with self._minding():
+                self._awaited = self._entry_after(self._wanted[0])
+            self._wanted = None
 
     @property
     def wanted(self) -> tuple[int, int] | None:

@@ -6,7 +6,7 @@ the mesh, its leader writes into its own log: whose memory counts (rule T3), and
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from contextlib import AbstractContextManager
 
 from consensus.apply_credentials import OLD_SEAL
@@ -184,6 +184,13 @@ class GroupState:
     @property
     def has_files(self) -> bool:
         return bool(self.part.applied or self.part.wanted)
+
+    @property
+    def gap_term(self) -> int:
+        return 0
+
+    def recall_gap(self, terms: Container[int]) -> None:
+        """Its entries are applied over a gap."""
 
     def go_without(self, term: int) -> None:
         if self.part.wanted is not None:

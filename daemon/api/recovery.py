@@ -56,8 +56,8 @@ def _lacking(services: Services, survivors: tuple[Survivor, ...], lost: dict[int
     if not survivors[0].is_complete and all(survivor.leader is None for survivor in survivors):
         found.append(
             f"{_name(services, survivors[0].node_id)} has not fetched the SQL database or the index of files. It goes "
-            "on with an old or empty one, and applies the last changes over the gap: transactions are missing, later "
-            "ones may change the wrong rows, and a member that returns answers otherwise. Only a backup mends that"
+            "on with an old or empty one: the database without any later transaction, the index without some names. "
+            "A member that returns does not bring them back (lost rows stay in its lost+found): restore a backup"
         )
     if groups := [number for number, remains in lost.items() if not remains[0].is_complete]:
         found.append(f"the best copy of {_groups(groups)} lacks its index, and so names of files")

@@ -101,5 +101,10 @@ class Staging:
         self._state.run("DELETE FROM staged WHERE transaction_id = ?", (transaction,))
         self._count(-int(size[0]))
 
+    def clear(self) -> None:
+        """Throw away the pieces of all transactions."""
+        self._state.run("DELETE FROM staged")
+        self._state.run("UPDATE staged_bytes SET size = 0")
+
     def _count(self, grown: int) -> None:
         self._state.run("UPDATE staged_bytes SET size = size + ?", (grown,))

@@ -210,6 +210,10 @@ class StoreTables:
         """See `PatientTables`."""
         self._forget(self._entry(payload))
 
+    def break_off(self) -> None:
+        """See `GaplessTables`: a commit does not say how many pieces it has, and would take the first ones for all."""
+        self._staging.clear()
+
     def _entry(self, payload: bytes) -> object:
         """What was read last is asked for again."""
         if self._read[0] is not payload:

@@ -20,10 +20,10 @@ if "daemon" in sys.orig_argv:
 """
 
 
-def two_voters(mesh: Cluster) -> list[Daemon]:
+def voters(mesh: Cluster, count: int = 2) -> list[Daemon]:
     (mesh.folder / "sitecustomize.py").write_text(SNAPSHOTS)
     mesh.environment = {"PYTHONPATH": f"{mesh.folder}:{ROOT}"}
-    mesh.start(2)
+    mesh.start(count)
     mesh.wait_voters()
     return mesh.nodes
 
@@ -47,7 +47,7 @@ def lose_tables(node: Daemon) -> None:
 
 def test_it_fetches_them_though_nothing_can_be_committed_without_it(folder: Path) -> None:
     with cluster(folder) as mesh:
-        other, victim = two_voters(mesh)
+        other, victim = voters(mesh)
         lose_tables(victim)
         other.kill_daemon()
         assert victim.up().status == 0
@@ -58,7 +58,7 @@ def test_it_fetches_them_though_nothing_can_be_committed_without_it(folder: Path
 
 def test_recover_says_before_and_after_that_they_are_given_up(folder: Path) -> None:
     with cluster(folder) as mesh:
-        other, victim = two_voters(mesh)
+        other, victim = voters(mesh)
         lose_tables(victim)
         other.destroy()
         assert victim.up().status == 0
@@ -67,3 +67,36 @@ def test_recover_says_before_and_after_that_they_are_given_up(folder: Path) -> N
         done = victim.run("recover", "--yes", victim.status()["mesh"]["id"])
         assert "COMMITTED DATA WAS LOST" in done.out, done
         ask(victim, "CREATE TABLE t AS SELECT 'anew' AS word")
+
+
+def test_who_returns_with_them_sets_them_aside_and_gets_those_of_the_survivor(folder: Path) -> None:
+    with cluster(folder) as mesh:
+        other, victim = voters(mesh)
+        lose_tables(victim)
+        other.kill_daemon()
+        (mesh.folder / "sitecustomize.py").write_text("")  # no more snapshots: each start comes by the gap
+        assert victim.up().status == 0
+        assert victim.run("recover", "--yes", victim.status()["mesh"]["id"]).status == 0
+        ask(victim, "CREATE TABLE t AS SELECT 'anew' AS word")
+        victim.kill_daemon()
+        assert victim.up().status == 0
+        assert "anew" in ask(victim, "TABLE t")
+        assert other.up().status == 0
+        wait_until("it has the same rows", lambda: "anew" in other.run("db", "query", "TABLE t").out, limit_s=60)
+        assert len(list(Home(other.home).lost_and_found.glob(f"*/parts/{PART}/*.state"))) == 1
+
+
+def test_another_survivor_that_lacks_them_keeps_its_memory(folder: Path) -> None:
+    with cluster(folder) as mesh:
+        lost, first, second = voters(mesh, 3)
+        lose_tables(first)
+        second.destroy()
+        lost.destroy()
+        shutil.rmtree(Home(second.home).parts / PART)
+        assert first.up().status == second.up().status == 0
+        other = second if "this node" in first.run("recover").out.splitlines()[1] else first
+        done = other.run("recover", "--yes", other.status()["mesh"]["id"])
+        assert done.status == 0, done
+        ask(first, "CREATE TABLE u AS SELECT 'anew' AS word")
+        assert "anew" in ask(second, "TABLE u")
+        assert not list(Home(other.home).lost_and_found.glob("*"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 
 from consensus.beginnings import founding_write
@@ -36,6 +36,13 @@ class Tape:
     @property
     def members_at(self) -> int:
         return self.applied
+
+    @property
+    def gap_term(self) -> int:
+        return 0
+
+    def recall_gap(self, terms: Container[int]) -> None:
+        """Its entries are applied over a gap."""
 
     def go_without(self, term: int) -> None:
         pass

@@ -7,6 +7,8 @@ import dataclasses
 import gc
 import inspect
 import pickle
+import subprocess
+import sys
 import weakref
 from dataclasses import field
 
@@ -140,3 +142,13 @@ def test_functions_are_written_at_their_first_use_be_it_by_an_heir(monkeypatch: 
     assert written() == ["__init__"]
     assert len({Heir(1), Heir(1), Late(1)}) == 2
     assert written() == ["__init__", "__eq__", "__hash__"]
+
+
+def test_a_daemon_has_them_written_so() -> None:
+    code = (
+        "import atexit, runpy, mesh.dataclass\n"
+        "atexit.register(lambda: print(mesh.dataclass._is_lazy))\n"
+        "runpy.run_module('daemon', run_name='__main__')"
+    )
+    done = subprocess.run([sys.executable, "-c", code, "--nonsense"], capture_output=True, text=True, timeout=60)
+    assert done.stdout.split()[-1] == "True", done

@@ -64,6 +64,7 @@ def parts(smoke: bool) -> tuple[Part, ...]:
     of_files = ("--first", "1000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.files")))
     of_tables = ("--first", "2000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.tables")))
     schedules = ("--seeds", "20") if smoke else ("--seeds", "100000", "--keep", ".soak/sim.collecting")
+    talks = ("-m", "tests.acceptance.test_sql_sessions", *(("-k", "savepoint") if smoke else ()))
     return (
         sim("run", "Whole nodes under faults, every checker on.", *runs),
         Part("sim.files", ("-m", "tests.sim.run", *of_files), "Five nodes that are asked for files alone, and killed."),
@@ -78,6 +79,7 @@ def parts(smoke: bool) -> tuple[Part, ...]:
         sim("upgrading", "The program from before files beside this one.", "--seeds", "1" if smoke else "60"),
         Part("fuzz", ("-m", "tests.fuzz.run", "--inputs", "9000" if smoke else "10000000"), FUZZ),
         *sql_answers(smoke),
+        Part("sql.conversations", talks, "PostgreSQL's conversations, and appended lists, with three real daemons."),
         *(Part(name, ("-m", f"bench.{name}", *size), claim.text) for name, claim in CLAIMS.items()),
     )
 
@@ -91,6 +93,7 @@ def sql_answers(smoke: bool) -> tuple[Part, ...]:
         "regression_statements": ("select_having",) if smoke else (),
         "function_calls": ("--each", "1" if smoke else "1000"),
         "listed": ("--each", "1" if smoke else "100"),
+        "clients.suites": (".soak/clients", "django/transactions") if smoke else (".soak/clients",),
     }
     about = {
         "sqllogictest": "All queries of SQLite's sqllogictest that PostgreSQL answers, answered as it does.",
@@ -99,6 +102,7 @@ def sql_answers(smoke: bool) -> tuple[Part, ...]:
         "regression_statements": "Every statement of PostgreSQL's own regression files, sent to both servers.",
         "function_calls": "Every function, called with what is interesting for it.",
         "listed": "Each function that sql.md lists, and each operator, in a hundred statements to both servers.",
+        "clients.suites": "SQLAlchemy's and Django's own tests that pass with PostgreSQL, at a follower of three.",
     }
     return tuple(Part(f"sql.{name}", ("-m", f"tests.conformance.{name}", *sizes[name]), about[name]) for name in sizes)
 

@@ -25,7 +25,7 @@ from tests.postgres import postgres as postgres
 TEST_DEADLINE_S = 300
 """A test that hangs fails here, long before the whole run would: tenfold what nearly all of them take."""
 
-MACHINE_WIDE = frozenset({"acceptance", "e2e", "scheduler_runtime", "test_http_ws.py"})
+MACHINE_WIDE = frozenset({"acceptance", "e2e", "scheduler_runtime", "test_http_ws.py", "test_programs.py"})
 
 # `make test` says the same of the same code, on however slow a machine; `make fuzz` explores
 settings.register_profile("suite", derandomize=True, deadline=None)

@@ -1,6 +1,6 @@
 """Histories of appended lists, and PostgreSQL's conversations, over the wire of three real daemons.
 
-Of the conversations a part fits into the suite; with ALL_CONVERSATIONS=1 in the environment none is left out.
+Of the conversations a part fits into the suite; run as a program, or with ALL_CONVERSATIONS=1, it leaves none out.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import random
 import re
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 from itertools import count
@@ -119,3 +120,8 @@ def test_a_follower_says_what_postgresql_says(mesh: Cluster, setup: list[str], c
             assert ours.heard == (right.instead or right.heard), right.text
 
     mesh.in_one_term(converse)
+
+
+if __name__ == "__main__":
+    os.environ["ALL_CONVERSATIONS"] = "1"
+    sys.exit(pytest.main([__file__, "--tb=short", *sys.argv[1:]]))

@@ -1,8 +1,8 @@
 """The test suites of SQLAlchemy and Django, unmodified: what passes with PostgreSQL has to pass with this database.
 
-    python -m tests.conformance.clients.suites FOLDER CONNINFO [--write] [SUITE …]
+    python -m tests.conformance.clients.suites FOLDER [--write] [SUITE …]
 
-asks both a real PostgreSQL and ours. The packages are fetched from the package index into that folder, once.
+asks a real PostgreSQL, and a follower of three daemons. The packages are fetched into that folder, once.
 """
 
 from __future__ import annotations
@@ -21,8 +21,12 @@ from pathlib import Path
 
 import psycopg
 
+from bench.meshes import mesh, scratch
+from daemon.home import SQL_PORT, Home
+from daemon.sql_access import OWNER
 from tests.conformance import counts as counting
 from tests.e2e.uplink import in_the_machines_network
+from tests.postgres import asked_database
 
 ROOT = Path(__file__).parents[3]
 
@@ -179,28 +183,41 @@ def serving(folder: Path) -> Iterator[str]:
             server.terminate()
 
 
-def main() -> None:
+@contextmanager
+def at_a_follower() -> Iterator[str]:
+    """Three real daemons; gives the conninfo of one that does not lead."""
+    with scratch() as folder, mesh(folder, 3) as ours:
+        leader = ours.leader()
+        home = next(Home(node.home) for node in ours.nodes if node is not leader)
+        yield f"host={home.sql_socket.parent} port={SQL_PORT} user={OWNER} dbname=freecloud"
+
+
+def main() -> int:
+    """Fails if a test does without a known cause."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("folder", type=Path, help="keeps the clients' packages")
-    parser.add_argument("conninfo", help="of a real PostgreSQL's database")
+    parser.add_argument("--conninfo", help="of a real PostgreSQL's database; without: one is started")
     parser.add_argument("suites", nargs="*", default=SUITES)
     parser.add_argument("--write", action="store_true", help="keep the counts (tests/conformance/query_counts.tsv)")
     told = parser.parse_intermixed_args()
-    fetch(told.folder)
+    folder, status = told.folder.resolve(), 0
+    fetch(folder)
     counts: dict[str, counting.Count] = {}
-    with tempfile.TemporaryDirectory() as folder, serving(Path(folder)) as ours:
+    with asked_database(told.conninfo) as theirs, at_a_follower() as ours:
         for suite in told.suites:
             began = time.monotonic()
-            right = {name for name, is_right in run(suite, told.folder, told.conninfo).items() if is_right}
-            found = run(suite, told.folder, ours)
+            right = {name for name, is_right in run(suite, folder, theirs).items() if is_right}
+            found = run(suite, folder, ours)
             passed = {name: found.get(name, False) for name in right}
             counts[f"clients/{suite}"] = sum(passed.values()), len(right)
             print(f"{suite}: {sum(passed.values())} of {len(right)} in {time.monotonic() - began:.0f} s", flush=True)
             for name in unexplained(suite, passed):
                 print(f"    without a known cause: {name}")
+                status = 1
     if told.write:
         counting.write(counts)
+    return status
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

@@ -1,4 +1,4 @@
-"""A client's program is told the same by PostgreSQL and by this database."""
+"""A client's program is told the same by PostgreSQL and by a follower of three daemons."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ def packages(uplink: None, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def conninfo(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with suites.serving(tmp_path_factory.mktemp("served")) as found:
+def conninfo() -> Iterator[str]:
+    with suites.at_a_follower() as found:
         yield found
 
 

@@ -2,27 +2,20 @@
 
 PostgreSQL has a few things that RE2 has not: back references, and looking ahead or back. They are refused by name. And
 it decides as a whole whether a match is the longest there is or the shortest (the first quantifier says so), where
-others go from quantifier to quantifier; `Translated.matching` says what does the same, if anything does.
+others go from quantifier to quantifier; so it does for each group. `Translated.whole` has what that takes.
 
 Source: PostgreSQL 15, section 9.7.3 (POSIX regular expressions), and RE2's syntax page.
 """
 
 from __future__ import annotations
 
-from enum import Enum
-
 from mesh.dataclass import dataclass
 from query.errors import SqlError, unsupported
+from query.functions import regex_parts
+from query.functions.regex_parts import LONGER, SHORTER, Part
 
 REPETITIONS_MAX = 255
-
-
-class Matching(Enum):
-    """Which of several matches from the same place is meant."""
-
-    LONGEST = "longest"
-    FIRST = "first"  # as the quantifiers say, one after the other
-    UNLIKE = "unlike"  # neither gives what PostgreSQL would
+QUANTIFIERS = {"*": (0, None), "+": (1, None), "?": (0, 1)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +23,7 @@ class Translated:
     pattern: str
     ignores_case: bool
     groups: int
-    matching: Matching
+    whole: Part
     has_word_edges: bool  # which RE2 knows for the letters of ASCII alone
     is_simple: bool = False  # without repetitions, and choices within groups: no engine can go astray in it
 
@@ -109,9 +102,7 @@ class Reader:
         self.at = 0
         self.groups = 0
         self.depth = 0
-        self.has_greedy = self.has_lazy = False
         self.has_word_edges = False
-        self.ends_at_end = False
         self.is_simple = True
 
     def peek(self, count: int = 1) -> str:
@@ -121,44 +112,35 @@ class Reader:
         self.at += count
         return self.text[self.at - count : self.at]
 
-    def alternatives(self) -> tuple[str, bool | None]:
-        """Up to a closing parenthesis or the end; also whether it is greedy, lazy, or neither (None)."""
-        found = []
-        while True:
-            branch, greedy = self._branch()
-            found.append(branch)
-            if self.peek() != "|":
-                break
+    def alternatives(self) -> tuple[str, Part]:
+        """Up to a closing parenthesis or the end."""
+        found = [self._branch()]
+        while self.peek() == "|":
             self.take()
-        if len(found) > 1:
-            self.is_simple = self.is_simple and not self.depth
-            self.ends_at_end = False
-            return "|".join(found), True
-        return found[0], greedy
+            found.append(self._branch())
+        if len(found) == 1:
+            return found[0]
+        self.is_simple = self.is_simple and not self.depth
+        return "|".join(text for text, _ in found), regex_parts.choice([part for _, part in found])
 
-    def _branch(self) -> tuple[str, bool | None]:
+    def _branch(self) -> tuple[str, Part]:
         found = []
-        greedy: bool | None = None
+        parts = []
         while self.at < len(self.text) and self.peek() not in ("|", ")"):
             if self._skipped():
                 continue
-            self.ends_at_end = False
             start = self.at
-            atom, of_atom, can_repeat = self._atom()
-            quantifier, of_quantifier = self._quantifier()
+            atom, part, can_repeat = self._atom()
+            quantifier, part = self._quantifier(part or regex_parts.single(atom, int(can_repeat)))
             if quantifier and not can_repeat:
                 raise invalid("quantifier operand invalid")
-            if quantifier in ("{1}?", "{1,1}?"):
-                # What PostgreSQL itself writes into the patterns of SIMILAR TO: all within takes as little as it can.
-                atom, quantifier = f"(?U:{atom})", ""
-            of_atom = of_atom if of_quantifier is None else of_quantifier
-            greedy = of_atom if greedy is None else greedy
             found.append(atom + quantifier)
+            parts.append(part)
             if atom == r"\b" and self.text[start : start + 2] == r"\m" and not self._word_follows():
                 raise unsupported(r"\m in a regular expression, but before a letter or digit,")
         if self.peek() == ")" and not self.depth:
             raise invalid("parentheses () not balanced")
-        return "".join(found), greedy
+        return "".join(found), regex_parts.branch(parts)
 
     def _skipped(self) -> bool:
         """Comments, and with the option x white space, mean nothing."""
@@ -175,8 +157,8 @@ class Reader:
             return True
         return False
 
-    def _atom(self) -> tuple[str, bool | None, bool]:
-        """One thing, whether it is greedy, and whether a quantifier may follow."""
+    def _atom(self) -> tuple[str, Part | None, bool]:
+        """One thing, what is in it if it has parentheses, and whether a quantifier may follow."""
         character = self.take()
         match character:
             case "(":
@@ -190,7 +172,6 @@ class Reader:
             case "^":
                 return ("(?m:^)" if self.flags.edges_are_of_lines else r"\A"), None, False
             case "$":
-                self.ends_at_end = self.depth == 0 and not self.flags.edges_are_of_lines
                 return ("(?m:$)" if self.flags.edges_are_of_lines else r"\z"), None, False
             case "*" | "+" | "?":
                 raise invalid("quantifier operand invalid")
@@ -198,7 +179,7 @@ class Reader:
                 raise invalid("quantifier operand invalid")
         return literal(character), None, True
 
-    def _group(self) -> tuple[str, bool | None, bool]:
+    def _group(self) -> tuple[str, Part | None, bool]:
         opening = "("
         if self.peek() == "?":
             if self.peek(2) != "?:":
@@ -210,36 +191,33 @@ class Reader:
         else:
             self.groups += 1
         self.depth += 1
-        inner, greedy = self.alternatives()
+        number = self.groups
+        inner, part = self.alternatives()
         self.depth -= 1
         if self.take() != ")":
             raise invalid("parentheses () not balanced")
-        self.ends_at_end = False
-        return f"{opening}{inner})", greedy, True
+        return f"{opening}{inner})", regex_parts.group(part, number) if opening == "(" else part, True
 
-    def _quantifier(self) -> tuple[str, bool | None]:
-        """What follows an atom: its text, and whether it is greedy; None for a fixed number, which leaves it open."""
+    def _quantifier(self, atom: Part) -> tuple[str, Part]:
+        """What follows an atom, and what it makes of it. A fixed number has no preference of its own."""
         character = self.peek()
-        is_open = True
-        if character and character in "*+?":
+        if character in QUANTIFIERS:
             found = self.take()
+            least, most = QUANTIFIERS[found]
         elif character == "{" and self.text[self.at + 1 : self.at + 2].isdigit():
-            found, is_open = self._bounds()
+            found, least, most = self._bounds()
         else:
-            return "", None
+            return "", atom
         self.is_simple = False
         is_lazy = self.peek() == "?"
         if is_lazy:
             found += self.take()
         if self.peek() and self.peek() in "*+?":
             raise invalid("quantifier operand invalid")
-        if not is_open:
-            return found, None
-        self.has_lazy |= is_lazy
-        self.has_greedy |= not is_lazy
-        return found, not is_lazy
+        prefers = 0 if character == "{" and "," not in found else SHORTER if is_lazy else LONGER
+        return found, regex_parts.repetition(atom, least, most, prefers)
 
-    def _bounds(self) -> tuple[str, bool]:
+    def _bounds(self) -> tuple[str, int, int | None]:
         end = self.text.find("}", self.at)
         low, comma, high = self.text[self.at + 1 : end].partition(",")
         if end < 0:
@@ -249,9 +227,11 @@ class Reader:
         if int(low) > REPETITIONS_MAX or (high and (int(high) > REPETITIONS_MAX or int(high) < int(low))):
             raise invalid("invalid repetition count(s)")
         self.at = end + 1
-        return f"{{{low}{comma}{high}}}", bool(comma)
+        most = int(high) if high else None if comma else int(low)
+        # To RE2 a number with a zero before it is none.
+        return f"{{{int(low)}{comma}{most if high else ''}}}", int(low), most
 
-    def _escape(self) -> tuple[str, bool | None, bool]:
+    def _escape(self) -> tuple[str, Part | None, bool]:
         letter = self.peek()
         if letter and letter in "dswDSW":
             self.take()
@@ -261,7 +241,6 @@ class Reader:
             return r"\A", None, False
         if letter == "Z":
             self.take()
-            self.ends_at_end = self.depth == 0
             return r"\z", None, False
         if letter and letter in "mMyY":
             return self._word_edge(), None, False
@@ -305,7 +284,7 @@ class Reader:
             raise invalid("invalid escape \\ sequence")
         return chr(int(digits, 16))
 
-    def _bracket(self) -> tuple[str, bool | None, bool]:
+    def _bracket(self) -> tuple[str, Part | None, bool]:
         if self.peek(6) in ("[:<:]]", "[:>:]]"):
             raise unsupported("[[:<:]] or [[:>:]] in a regular expression")
         is_negated = self.peek() == "^"
@@ -366,20 +345,13 @@ def translate(text: str, flags: Flags) -> Translated:
     elif text.startswith("***"):
         raise invalid("quantifier operand invalid")
     if flags.is_literal:
-        return Translated("".join(map(literal, text)), flags.ignores_case, 0, Matching.FIRST, False)
+        return Translated("".join(map(literal, text)), flags.ignores_case, 0, regex_parts.NOTHING, False)
     if text.startswith("(?") and text[2:3].isalpha():
         letters, found, text = text[2:].partition(")")
         if not found or not letters.isalpha():
             raise invalid("invalid embedded option")
         flags = with_letters(flags, letters)
     reader = Reader(text, flags)
-    pattern, greedy = reader.alternatives()
-    if not reader.has_lazy:
-        matching = Matching.LONGEST
-    elif reader.ends_at_end or not (reader.has_greedy or greedy):
-        # Where a match ends at the end of the text there is nothing to choose but who gets how much.
-        matching = Matching.FIRST
-    else:
-        matching = Matching.LONGEST if greedy and not reader.groups else Matching.UNLIKE
+    pattern, whole = reader.alternatives()
     is_simple = reader.is_simple and not (reader.has_word_edges or flags.ignores_case)
-    return Translated(pattern, flags.ignores_case, reader.groups, matching, reader.has_word_edges, is_simple)
+    return Translated(pattern, flags.ignores_case, reader.groups, whole, reader.has_word_edges, is_simple)

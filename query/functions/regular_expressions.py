@@ -15,7 +15,9 @@ import re2
 
 from query.errors import SqlError, unsupported
 from query.functions.library import Library, Rows, Scalar
-from query.functions.regex_syntax import Flags, Matching, Translated, translate, with_letters
+from query.functions.regex_groups import Dissection, Span
+from query.functions.regex_parts import SHORTER, has_fixed_groups, is_plain
+from query.functions.regex_syntax import Flags, Translated, translate, with_letters
 from query.functions.texts import RESULT_CHARACTERS_MAX, too_long
 from query.values.array_form import listed
 
@@ -26,25 +28,27 @@ EXPRESSIONS_MAX = 128
 
 MEMORY_BYTES_MAX = 2 * 1024 * 1024
 
-Span = tuple[int, int]
-"""From which byte to which; (-1, -1): a group that took no part."""
-
 
 class Expression:
     """One that is ready to be searched with."""
 
-    def __init__(self, translated: Translated, *, has_groups: bool) -> None:
+    def __init__(self, translated: Translated, *, has_groups: bool, has_end: bool = True) -> None:
+        whole = translated.whole
+        self.groups = translated.groups if has_groups else 0
+        is_shortest = whole.prefers == SHORTER
+        is_open = has_end and (is_shortest or (self.groups > 0 and not has_fixed_groups(whole)))
+        self.to_dissect = whole if is_open and not is_plain(whole) else None  # None: RE2's answer is PostgreSQL's
         options = re2.Options()
         options.log_errors = False
-        options.never_capture = not has_groups
-        options.longest_match = translated.matching is not Matching.FIRST
+        options.never_capture = not has_groups or self.to_dissect is not None
+        options.longest_match = not is_shortest
         options.case_sensitive = not translated.ignores_case
         options.max_mem = MEMORY_BYTES_MAX
         try:
             self.compiled = re2.compile(translated.pattern.encode(), options)
         except re2.error as error:
             raise SqlError("2201B", f"invalid regular expression: {error.args[0].decode()}") from None
-        self.groups = translated.groups if has_groups else 0
+        self.ignores_case = translated.ignores_case
         self.has_word_edges = translated.has_word_edges
 
     def search(self, text: bytes, start: int = 0) -> Sequence[Span] | None:
@@ -52,13 +56,17 @@ class Expression:
         if self.has_word_edges and not text.isascii():
             raise unsupported("the edge of a word in a regular expression, beside letters outside of ASCII,")
         match = self.compiled.search(text, start)
-        return None if match is None else [match.span(group) for group in range(self.groups + 1)]
+        if match is None:
+            return None
+        if self.to_dissect is not None:
+            return Dissection(text, match.span(), ignores_case=self.ignores_case).spans(self.to_dissect, self.groups)
+        return [match.span(group) for group in range(self.groups + 1)]
 
 
 @lru_cache(EXPRESSIONS_MAX)
 def test(pattern: str, letters: str = "") -> Expression:
     """For whether there is a match, which does not depend on how long it is."""
-    return Expression(translate(pattern, with_letters(Flags(), letters)), has_groups=False)
+    return Expression(translate(pattern, with_letters(Flags(), letters)), has_groups=False, has_end=False)
 
 
 _RE2_ONLY = re.compile(r"\\x\{([0-9a-f]+)\}|\\z")
@@ -76,12 +84,9 @@ def quick_test(pattern: str) -> re.Pattern[str] | None:
 
 
 @lru_cache(EXPRESSIONS_MAX)
-def finder(pattern: str, letters: str = "") -> Expression:
+def finder(pattern: str, letters: str = "", *, has_groups: bool = True) -> Expression:
     """For what matches."""
-    translated = translate(pattern, with_letters(Flags(), letters))
-    if translated.matching is Matching.UNLIKE:
-        raise unsupported("a regular expression with both greedy and non-greedy quantifiers")
-    return Expression(translated, has_groups=True)
+    return Expression(translate(pattern, with_letters(Flags(), letters)), has_groups=has_groups)
 
 
 def matches(text: str, pattern: str) -> int:
@@ -175,7 +180,8 @@ def split(text: str, pattern: str, letters: str, function: str) -> Iterator[str]
     """What stands between matches; empty ones at an end, or right behind another, split nothing."""
     payload = text.encode()
     end = 0
-    for (begin, after), *_ in all_matches(finder(pattern, _without_global(letters, function)), payload):
+    expression = finder(pattern, _without_global(letters, function), has_groups=False)
+    for (begin, after), *_ in all_matches(expression, payload):
         if begin == after and (begin in (0, len(payload)) or begin == end):
             continue
         yield payload[end:begin].decode()
@@ -197,6 +203,8 @@ for _name in ("regexp_split_to_table", "regexp_split_to_table_no_flags"):
 
 
 # Replacing.
+
+_GROUP = re.compile(r"\\[1-9]")
 
 
 def _expansion(replacement: str) -> Callable[[bytes, Sequence[Span]], bytes]:
@@ -232,7 +240,8 @@ def replaced(text: str, pattern: str, replacement: str, letters: str, start: int
     expand = _expansion(replacement)
     found = []
     end = size = 0
-    for count, spans in enumerate(all_matches(finder(pattern, letters), payload, _byte_at(text, start)), 1):
+    expression = finder(pattern, letters, has_groups=_GROUP.search(replacement) is not None)
+    for count, spans in enumerate(all_matches(expression, payload, _byte_at(text, start)), 1):
         if number and count < number:
             continue
         found.append(payload[end : spans[0][0]] + expand(payload, spans))
@@ -273,9 +282,11 @@ def replace_from(
 # What came with PostgreSQL 15, for those who know it from Oracle.
 
 
-def _from(text: str, pattern: str, start: int, letters: str, function: str) -> Iterator[tuple[bytes, Sequence[Span]]]:
+def _from(
+    text: str, pattern: str, start: int, letters: str, function: str, group: int = 0
+) -> Iterator[tuple[bytes, Sequence[Span]]]:
     _at_least(start, 1, "start")
-    expression = finder(pattern, _without_global(letters, function))
+    expression = finder(pattern, _without_global(letters, function), has_groups=group > 0)
     payload = text.encode()
     return ((payload, spans) for spans in all_matches(expression, payload, _byte_at(text, start)))
 
@@ -310,7 +321,7 @@ def regexp_instr(
     if after not in (0, 1):
         raise SqlError("22023", f'invalid value for parameter "endoption": {after}')
     _at_least(group, 0, "subexpr")
-    for count, (payload, spans) in enumerate(_from(text, pattern, start, letters, "regexp_instr()"), 1):
+    for count, (payload, spans) in enumerate(_from(text, pattern, start, letters, "regexp_instr()", group), 1):
         if count == number:
             begin, end = _group(spans, group)
             return 0 if begin < 0 else len(payload[: end if after else begin].decode()) + 1
@@ -327,7 +338,7 @@ def regexp_substr(
     _at_least(start, 1, "start")
     _at_least(number, 1, "n")
     _at_least(group, 0, "subexpr")
-    for count, (payload, spans) in enumerate(_from(text, pattern, start, letters, "regexp_substr()"), 1):
+    for count, (payload, spans) in enumerate(_from(text, pattern, start, letters, "regexp_substr()", group), 1):
         if count == number:
             return _piece(payload, _group(spans, group))
     return None

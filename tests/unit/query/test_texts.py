@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from query import types
+from query.functions import regex_groups
 from query.functions.patterns import like
 from query.settings import DEFAULT_SETTINGS
 from query.types import Value
@@ -54,6 +55,13 @@ def test_format_puts_in_names_and_strings_as_a_statement_needs_them() -> None:
         # The longest match as a whole, where others take the first that does.
         ("abcd", "(a|ab)(c|bcd)?", ["a", "bcd"]),
         ("xabcabd", "^(.*?)b(.*)$", ["xa", "cabd"]),
+        # And so each group, from left to right.
+        ("Mrs Smith", "(Mr|Mrs)(.*)", ["Mrs", " Smith"]),
+        ("https://x", "^(http|https)(.*)$", ["https", "://x"]),
+        ("10ms", r"\d+(m|ms).*", ["ms"]),
+        ("ab", "((a)|b)*", ["b", None]),
+        ("aab", "a+?b*", ["a"]),
+        ("aaa", "(a{02})", ["aa"]),
         ("no", "yes", None),
     ],
 )
@@ -63,8 +71,25 @@ def test_a_regular_expression_finds_what_postgresql_finds(text: str, pattern: st
 
 
 def test_what_re2_cannot_do_is_refused_by_name() -> None:
-    for pattern in (r"(a)\1", "a(?=b)", "a+?b*"):
+    for pattern in (r"(a)\1", "a(?=b)", "(?<=a)b"):
         assert refusal("regexp_match_no_flags", "aab", pattern)[0] == "0A000"
+
+
+def test_what_similar_cuts_out_is_as_long_as_can_be() -> None:
+    assert call("substring(text,text,text)", "abc", '#"(a|ab)#"%', "#") == "ab"
+
+
+def test_the_groups_of_a_long_match_are_found() -> None:
+    assert call("textregexsubstr", "x" * 500_000 + "10ms" + "y" * 500_000, r"^.*?\d+(m|ms).*$") == "ms"
+
+
+def test_the_work_for_groups_is_bounded_and_done_only_where_it_is_needed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(regex_groups, "STEPS_MAX", 10_000)
+    assert call("textregexsubstr", "abab", "(a|ab)*") == "ab"
+    assert refusal("textregexsubstr", "ab" * 5_000, "(a|ab)*")[0] == "0A000"
+    monkeypatch.setattr(regex_groups, "STEPS_MAX", 0)
+    assert call("textregexreplace_noopt", "abab", "(a|ab)*", "x") == "x"
+    assert call("textregexsubstr", "me@here.org", r"(\w+)@(\w+)\.(com|org)") == "me"
 
 
 def test_an_evil_expression_takes_no_time() -> None:

@@ -21,7 +21,7 @@ Span = tuple[int, int]
 """From which byte to which; (-1, -1): a group that took no part."""
 
 STEPS_MAX = 4_000_000
-"""For one match: a second or two."""
+"""For one match: a few seconds at most."""
 
 PLACES_OF_A_STEP = 4096
 KEPT_PLACES_OF_A_STEP = 64
@@ -150,9 +150,13 @@ class Dissection:
             places = self._reach(part, places, back=back)
         if most is None and part.width:
             return self._stride(part, part.width, places, back=back)
+        # Most rounds of such as (?:[^']|'')* are single characters, which are passed at once.
+        singles = [inner for inner in part.parts if inner.width == 1] if part.kind is Kind.CHOICE else []
         new, count = places, least
         while new and count != most:
             new = self._reach(part, new, back=back) & ~places
+            if singles and most is None:
+                new = self._stride(singles[0], 1, new, back=back) & ~places
             places |= new
             count += 1
         return places

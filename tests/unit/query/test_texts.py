@@ -80,6 +80,7 @@ def test_what_similar_cuts_out_is_as_long_as_can_be() -> None:
 
 
 def test_the_groups_of_a_long_match_are_found() -> None:
+    assert call("textregexsubstr", f"<{'x' * 100_000}>y", "<((?:[^>]|>>)*)>(.*)") == "x" * 100_000
     assert call("textregexsubstr", "x" * 500_000 + "10ms" + "y" * 500_000, r"^.*?\d+(m|ms).*$") == "ms"
 
 

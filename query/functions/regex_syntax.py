@@ -344,13 +344,13 @@ def translate(text: str, flags: Flags) -> Translated:
         text, flags = text[4:], with_letters(flags, "e")
     elif text.startswith("***"):
         raise invalid("quantifier operand invalid")
-    if flags.is_literal:
-        return Translated("".join(map(literal, text)), flags.ignores_case, 0, regex_parts.NOTHING, False)
-    if text.startswith("(?") and text[2:3].isalpha():
+    if not flags.is_literal and text.startswith("(?") and text[2:3].isalpha():
         letters, found, text = text[2:].partition(")")
         if not found or not letters.isalpha():
             raise invalid("invalid embedded option")
         flags = with_letters(flags, letters)
+    if flags.is_literal:
+        return Translated("".join(map(literal, text)), flags.ignores_case, 0, regex_parts.NOTHING, False)
     reader = Reader(text, flags)
     pattern, whole = reader.alternatives()
     is_simple = reader.is_simple and not (reader.has_word_edges or flags.ignores_case)

@@ -62,6 +62,7 @@ def test_format_puts_in_names_and_strings_as_a_statement_needs_them() -> None:
         ("ab", "((a)|b)*", ["b", None]),
         ("aab", "a+?b*", ["a"]),
         ("aaa", "(a{02})", ["aa"]),
+        ("a.b", "(?q).", ["."]),
         ("no", "yes", None),
     ],
 )

@@ -5,6 +5,7 @@ Source: PostgreSQL 15, section 9.7.3.5 (matching rules), and `regcomp.c` for whi
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from enum import Enum
 from functools import lru_cache
@@ -12,6 +13,9 @@ from typing import NamedTuple
 
 LONGER, SHORTER, BOTH = 1, 2, 3
 """Preferences, as bits; 0 is none."""
+
+OF_WORDS = re.compile(r"\w|\[(?:\\p\{[LN][lu]?\}|[a-z]-[a-z]|[A-Z]-[A-Z]|[0-9]-[0-9]|\w)++\]")
+"""Patterns of a character that match those of words alone."""
 
 
 class Kind(Enum):
@@ -119,3 +123,17 @@ def has_fixed_groups(whole: Part) -> bool:
     """Whether the ends of a match say where its groups are."""
     links = list(_links(whole))
     return not any(link.has_groups for link in links) and sum(link.width is None for link in links) <= 1
+
+
+def ends_in_word(part: Part, step: int, was_in_word: bool) -> bool:
+    """Whether the last character is surely a word's once this part is matched, forwards (1) or backwards (-1)."""
+    match part.kind:
+        case Kind.CHARACTER:
+            return OF_WORDS.fullmatch(part.pattern) is not None
+        case Kind.CHOICE:
+            return all(ends_in_word(inner, step, was_in_word) for inner in part.parts)
+        case Kind.REPETITION if not (part.least or was_in_word):
+            return False
+    for inner in part.parts[::step]:
+        was_in_word = ends_in_word(inner, step, was_in_word)
+    return was_in_word

@@ -93,6 +93,18 @@ def literal(character: str) -> str:
     return character if character.isalnum() or character == "_" else f"\\x{{{ord(character):x}}}"
 
 
+def _check_word_edges(written: list[str], parts: list[Part]) -> None:
+    """RE2 has one sign for both edges of a word: it is the one that was meant if the word is sure to be on its side."""
+    for edge, step, where in ((r"\m", -1, "before"), (r"\M", 1, "behind")):
+        if edge not in written:
+            continue
+        is_word = False
+        for text, part in zip(written[::step], parts[::step], strict=True):
+            if text == edge and not is_word:
+                raise unsupported(f"{edge} in a regular expression, but {where} a letter or digit,")
+            is_word = regex_parts.ends_in_word(part, step, is_word)
+
+
 class Reader:
     """Goes once through an expression, and writes RE2's as it goes."""
 
@@ -126,6 +138,7 @@ class Reader:
     def _branch(self) -> tuple[str, Part]:
         found = []
         parts = []
+        written = []
         while self.at < len(self.text) and self.peek() not in ("|", ")"):
             if self._skipped():
                 continue
@@ -136,10 +149,10 @@ class Reader:
                 raise invalid("quantifier operand invalid")
             found.append(atom + quantifier)
             parts.append(part)
-            if atom == r"\b" and self.text[start : start + 2] == r"\m" and not self._word_follows():
-                raise unsupported(r"\m in a regular expression, but before a letter or digit,")
+            written.append(self.text[start : start + 2])
         if self.peek() == ")" and not self.depth:
             raise invalid("parentheses () not balanced")
+        _check_word_edges(written, parts)
         return "".join(found), regex_parts.branch(parts)
 
     def _skipped(self) -> bool:
@@ -200,6 +213,8 @@ class Reader:
 
     def _quantifier(self, atom: Part) -> tuple[str, Part]:
         """What follows an atom, and what it makes of it. A fixed number has no preference of its own."""
+        while self.peek() != "(" and self._skipped():
+            pass
         character = self.peek()
         if character in QUANTIFIERS:
             found = self.take()
@@ -249,16 +264,9 @@ class Reader:
         return literal(self._escaped_character()), None, True
 
     def _word_edge(self) -> str:
-        before = self.text[self.at - 2 : self.at - 1]
         letter = self.take()
-        if letter == "M" and not (before.isalnum() or before in ("_", "+", "]", ")")):
-            raise unsupported(r"\M in a regular expression, but behind a letter or digit,")
         self.has_word_edges = True
         return r"\B" if letter == "Y" else r"\b"
-
-    def _word_follows(self) -> bool:
-        following = self.text[self.at :].lstrip("(?:")
-        return bool(following) and (following[0].isalnum() or following[0] in "_[" or following[:2] in (r"\w", r"\d"))
 
     def _escaped_character(self) -> str:
         """The character that stands behind a backslash, or is meant by what stands there."""

@@ -6,6 +6,7 @@ import random
 
 import psycopg
 
+from query.errors import SqlError
 from query.functions import regular_expressions
 from query.values.array_form import unpack
 from tests.postgres import Postgres
@@ -60,3 +61,25 @@ def test_matches_and_their_groups_are_postgresqls(postgres: Postgres) -> None:
                 if (found := ours(*asked)) != theirs:
                     wrong.append((len(pattern), asked, found, theirs))
     assert not wrong, "\n".join(map(str, [len(wrong), *sorted(wrong)[:10]]))
+
+
+def test_the_start_of_a_word_is_never_taken_for_its_end(postgres: Postgres) -> None:
+    rng = random.Random(SEED)
+    answered = 0
+    with psycopg.connect(postgres.conninfo(), autocommit=True) as connection:
+        for _ in range(PATTERNS):
+            pattern = rng.choice((r"\m", r"\M")).join(expression(rng, rng.randrange(2), 0) for _ in range(2))
+            asked = ("".join(rng.choices("ab ", k=12)), pattern, "")
+            try:
+                found = ours(*asked)
+            except SqlError as error:
+                assert error.sqlstate == "0A000"
+            else:
+                assert found == connection.execute(QUESTION, (*REPLACEMENTS, *asked)).fetchone(), asked
+                answered += 1
+    assert answered > PATTERNS // 10
+
+
+def test_words_are_found_by_what_is_usual_and_blanks_may_stand_before_a_quantifier() -> None:
+    assert ours("1 cats", r"\m([a-z]\w*|\d\d)s?\M", "")[0] == ["cats"]
+    assert ours("aaa", "a +", "x")[0] == ["aaa"]

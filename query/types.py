@@ -8,7 +8,7 @@
 | float4, float8 | REAL; NaN is the TEXT `NaN`, which sorts behind all numbers, as it does in PostgreSQL |
 | numeric | TEXT as PostgreSQL prints it, with all its digits: `12.50`, `NaN`, `-Infinity` |
 | text, varchar, name, "char", json, jsonpath, xml, aclitem, pg_node_tree, unknown | TEXT |
-| char(n) | TEXT without the blanks at its end |
+| char(n) | TEXT without the blanks at its end; with them if it has no n (`bind/blanks.py`) |
 | jsonb | TEXT as PostgreSQL prints it |
 | bytea | BLOB |
 | uuid | BLOB of 16 bytes |

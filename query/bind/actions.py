@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from query.bind.blanks import PADDED
 from query.bind.changes import ChangeBinder
 from query.bound import Apply, Bound, ColumnOf, Constant, Input, TableScan
 from query.bound_changes import BoundChange
@@ -40,4 +41,5 @@ class ActionBinder(ChangeBinder):
         if action == SET_DEFAULT:
             return self.default(table, column)
         referred = self.context.catalog.table(key.target).columns[key.target_columns[place] - 1]
-        return self.assigned(Input(referred.type, place + 2), column, 0)
+        width = referred.typmod if referred.type in PADDED else -1
+        return self.assigned(Input(referred.type, place + 2, width), column, 0)

@@ -10,7 +10,7 @@ from dataclasses import replace
 from math import isfinite
 from sys import float_info
 
-from query.bind.blanks import as_written, width_of
+from query.bind.blanks import PAD, as_written, evened, fitting, width_of
 from query.bind.coercions import common_typmod, located
 from query.bind.equalities import INTEGERS
 from query.bind.expressions import Expressions
@@ -156,8 +156,9 @@ class Calls(Expressions):
         self._refuse_clauses(name, call)
         if function.returns_set:
             return self._rows(function, given, scope, call.at)
-        called = function.function + VARIADIC * function.spread
-        return folded(Apply(function.result, called, given, width_of(function.result, given)), self.context)
+        width = width_of(function.result, given)
+        called = fitting(function.function, function.result, width) + VARIADIC * function.spread
+        return folded(Apply(function.result, called, given, width), self.context)
 
     def _given(
         self, function: Function, arguments: Sequence[Bound], scope: Scope, at: int, places: Sequence[int]
@@ -170,7 +171,7 @@ class Calls(Expressions):
             )
             place = places[parameter] if isinstance(parameter, int) else at
             found.append(self.wanted(value, type_, place))
-        found = as_written(function.function, found)
+        found = evened(function.result, as_written(function.function, found))
         if not function.packed:
             return tuple(found)
         kept, packed = found[: -function.packed], found[-function.packed :]
@@ -211,6 +212,7 @@ class Calls(Expressions):
         _check_form(function, call)
         order = self.sorting(call.order, scope)
         written = (*arguments, *(each.operand for each in arguments if isinstance(each, Relabel)))  # varchar as text
+        written += tuple(each.arguments[0] for each in arguments if isinstance(each, Apply) and each.function == PAD)
         if call.distinct and any(key.expression not in written for key in order):
             what = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list"
             raise SqlError("42P10", what, position=call.at + 1)
@@ -218,7 +220,8 @@ class Calls(Expressions):
         if call.filter is not None:
             filtered = self.truth(self.bind(call.filter, scope), "FILTER", call.at)
         width = width_of(function.result, (*arguments, *(key.expression for key in order if call.within_group)))
-        found = Aggregated(function.result, function.function, arguments, call.distinct, order, filtered, width)
+        called = fitting(function.function, function.result, width)
+        found = Aggregated(function.result, called, arguments, call.distinct, order, filtered, width)
         if call.over is not None:
             return self._window(found, call, scope)
         clause = _clause_of(found, scope) or clause

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 
 from query.bind.arbiters import arbiters
+from query.bind.blanks import PADDED, storable
 from query.bind.coercions import located
 from query.bind.scope import Clause, Common, Namespace, Scope
 from query.bind.sources import refuse_lateral
@@ -183,7 +184,7 @@ class ChangeBinder(ThroughViews):
             types = f"{format_type(column.type)} but expression is of type {format_type(value.type)}"
             hint = "You will need to rewrite or cast the expression."
             raise SqlError("42804", f'column "{column.name}" is of type {types}', hint=hint, position=at + 1)
-        return found
+        return storable(found, is_shown=not column.hidden) if column.type in PADDED and column.typmod < 0 else found
 
     def default(self, table: Table, column: Column) -> Bound:
         """What a column gets when nothing is said."""

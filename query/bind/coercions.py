@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 
+from query.bind.blanks import PADDED, evened, with_blanks
 from query.bind.context import Context
 from query.bind.folding import folded
 from query.bound import Apply, Bound, Constant, EachElement, Input, Relabel, Reread, RowOf
@@ -66,7 +67,7 @@ class Coercions:
         elif isinstance(value, Constant) and value.type == UNKNOWN:
             found = self._read(value, target, typmod)
         elif value.type == target:
-            found = value
+            found = with_blanks(value) if typmod == -1 and occasion is Occasion.EXPLICIT else value
         else:
             cast = find_cast(value.type, target, occasion)
             if cast is None:
@@ -97,7 +98,7 @@ class Coercions:
         """Several values as one type: those of CASE, UNION, VALUES …; the type, and the values."""
         with located(at):
             target = common_type([value.type for value in values], construct)
-            return target, [self.wanted(value, target, at) for value in values]
+            return target, evened(target, [self.wanted(value, target, at) for value in values])
 
     def known(self, value: Bound) -> Bound:
         """A result whose type nothing has told is a text."""
@@ -132,7 +133,7 @@ class Coercions:
                 return folded(Reread(target, value), self.context)
             case Method.ELEMENTS:
                 assert cast.element is not None, "that is what it says"
-                one = Input(type_of(value.type).element, 0)
+                one = Input(type_of(value.type).element, 0, value.typmod if value.type in PADDED else -1)
                 inner = self._by(cast.element, one, type_of(target).element, typmod, occasion)
                 return EachElement(target, value, inner)
         modifier = (Constant(INT4, typmod), Constant(BOOL, int(occasion is Occasion.EXPLICIT)))
@@ -161,9 +162,5 @@ def common_typmod(values: Iterable[Bound]) -> int:
 
     Where it may be NULL PostgreSQL tells of none, and has the blanks of a char(n) all the same.
     """
-    typmods = {
-        value.typmod
-        for value in values
-        if not (value.type == BPCHAR and isinstance(value, Constant) and value.value is None)
-    }
+    typmods = {value.typmod for value in values if value != Constant(BPCHAR, None)}
     return typmods.pop() if len(typmods) == 1 else -1

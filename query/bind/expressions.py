@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from query.bind.array_casts import each_cast, with_cast_items
-from query.bind.blanks import width_of
+from query.bind.blanks import PADDED, evened, width_of
 from query.bind.coercions import common_typmod, located
 from query.bind.context import refuse_row_type
 from query.bind.equalities import Equalities
@@ -159,7 +159,9 @@ class Expressions(Equalities):
             raise SqlError("42703", what, position=found.at + 1)
         if isinstance(operand, RowOf):
             return operand.items[place]
-        return Apply(known[place][1], "record_field", (operand, Constant(INT4, place)), known[place][2])
+        _, type_, typmod = known[place]
+        function = "record_field_whole" if type_ in PADDED and typmod < 0 else "record_field"
+        return Apply(type_, function, (operand, Constant(INT4, place)), typmod)
 
     def _fields(self, found: tree.Expression, scope: Scope) -> tuple[tuple[str, int, int], ...]:
         """Of the records that a query in FROM has in one of its columns."""
@@ -204,7 +206,8 @@ class Expressions(Equalities):
         if left is not None:
             assert operator.left is not None, "it stands between two"
             operands.insert(0, self.wanted(left, operator.left, at))
-        return folded(Apply(operator.result, operator.function, tuple(operands)), self.context)
+        given = tuple(evened(operator.result, operands))
+        return folded(Apply(operator.result, operator.function, given, width_of(operator.result, given)), self.context)
 
     def as_operand(self, name: str, left: Bound, right: Bound, at: int) -> Bound:
         """The left one of two values as this operator takes it."""
@@ -367,7 +370,8 @@ class Expressions(Equalities):
                 raise SqlError("42601", "subquery must return only one column", position=found.at + 1)
             if type_of(query.outputs[0].type).element:
                 raise unsupported("ARRAY of a query that gives arrays", position=found.at + 1)
-            return ArrayOfRows(array_of(query.outputs[0].type), query)
+            (only,) = query.outputs
+            return ArrayOfRows(array_of(only.type), query, only.typmod if only.type in PADDED else -1)
         if not found.items:
             hint = "Explicitly cast to the desired type, for example ARRAY[]::integer[]."
             raise SqlError("42P18", "cannot determine type of empty array", hint=hint, position=found.at + 1)
@@ -375,7 +379,7 @@ class Expressions(Equalities):
         with located(found.at):
             items = items if cast_to is None else each_cast(self, items, cast_to)
             common = common_type([item.type for item in items], "ARRAY")
-        wanted = tuple(self.wanted(item, common, found.at) for item in items)
+        wanted = tuple(evened(common, [self.wanted(item, common, found.at) for item in items]))
         is_nested = type_of(common).element != 0
         return ArrayOfItems(common if is_nested else array_of(common), wanted, is_nested, width_of(common, wanted))
 

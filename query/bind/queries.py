@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from query.bind.blanks import PADDED, with_blanks
 from query.bind.calls import nulls_first
 from query.bind.coercions import common_typmod, located
 from query.bind.expressions import fields_of
@@ -36,7 +37,7 @@ from query.bound import (
     RowOf,
     Sorting,
 )
-from query.bound_parts import within
+from query.bound_parts import common_uses, within
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.resolution.casts import Context as Occasion
@@ -143,6 +144,11 @@ class Binder(Sources, Grouping):
                 types = f"{format_type(before.type)} in non-recursive term but type {format_type(behind.type)} overall"
                 what = f'recursive query "{each.name}" column {place} has type {types}'
                 raise SqlError("42804", what, hint="Cast the output of the non-recursive term to the correct type.")
+            if before.type in PADDED and common_uses(second)[number]:
+                if before.typmod != behind.typmod:
+                    raise unsupported("a recursive query whose char(n) changes its length", position=each.at + 1)
+                if behind.typmod < 0 and not query.body.all:
+                    raise unsupported("a recursive UNION of a bpchar without a length", position=each.at + 1)
         if query.order or query.limit or query.offset:
             raise SqlError("0A000", "ORDER BY in a recursive query is not implemented", position=each.at + 1)
         return BoundCommon(number, replace(body, common=common), recursive=True, materialized=each.materialized)
@@ -181,29 +187,34 @@ class Binder(Sources, Grouping):
             Output(one.name, type_, one.typmod if one.typmod == other.typmod and one.type == other.type else -1)
             for one, other, type_ in zip(left.outputs, right.outputs, types, strict=True)
         )
-        left, right = self.as_types(left, types), self.as_types(right, types)
+        left, right = self.as_types(left, outputs), self.as_types(right, outputs)
         return BoundQuery(replace(body, left=left, right=right), outputs)
 
-    def as_types(self, query: BoundQuery, types: Sequence[int]) -> BoundQuery:
-        """The same query, whose columns have these types."""
-        if [output.type for output in query.outputs] == list(types):
+    def as_types(self, query: BoundQuery, wanted: Sequence[Output]) -> BoundQuery:
+        """The same query, whose columns have the types of these; a char has their length, too."""
+        outputs = tuple(
+            replace(own, type=to.type, typmod=to.typmod if to.type in PADDED else own.typmod)
+            for own, to in zip(query.outputs, wanted, strict=True)
+        )
+        if outputs == query.outputs:
             return query
-        outputs = tuple(replace(output, type=type_) for output, type_ in zip(query.outputs, types, strict=True))
+
+        def fitted(row: Sequence[Bound]) -> tuple[Bound, ...]:
+            cast = ((self.wanted(item, to.type, 0), to) for item, to in zip(row, wanted, strict=True))
+            return tuple(with_blanks(item) if to.typmod < 0 else item for item, to in cast)
+
+        pads = any(new.type in PADDED and new != own for new, own in zip(outputs, query.outputs, strict=True))
         body = query.body
         match body:
             case BoundSelect() if not query.order and not body.distinct:
-                pairs = zip(body.targets, types, strict=True)
-                body = replace(body, targets=tuple(self.wanted(target, type_, 0) for target, type_ in pairs))
-                return replace(query, body=body, outputs=outputs)
-            case BoundValues():
-                rows = ([self.wanted(item, to, 0) for item, to in zip(row, types, strict=True)] for row in body.rows)
-                return replace(query, body=BoundValues(tuple(tuple(row) for row in rows)), outputs=outputs)
-            case BoundSet() if not query.order:
-                both = replace(body, left=self.as_types(body.left, types), right=self.as_types(body.right, types))
+                return replace(query, body=replace(body, targets=fitted(body.targets)), outputs=outputs)
+            case BoundValues() if not (pads and query.order):
+                return replace(query, body=BoundValues(tuple(map(fitted, body.rows))), outputs=outputs)
+            case BoundSet() if not (pads or query.order):
+                both = replace(body, left=self.as_types(body.left, wanted), right=self.as_types(body.right, wanted))
                 return replace(query, body=both, outputs=outputs)
         source, columns = self.columns_of(query)
-        targets = tuple(self.wanted(column, type_, 0) for column, type_ in zip(columns, types, strict=True))
-        return BoundQuery(BoundSelect(targets, Derived(source, query)), outputs)
+        return BoundQuery(BoundSelect(fitted(columns), Derived(source, query)), outputs)
 
     def _ordered_outputs(self, found: BoundQuery, written: tree.Query) -> BoundQuery:
         """ORDER BY of what is no SELECT: by the result's columns alone."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from query.bind.blanks import PADDED
+from query.bind.blanks import width_of
 from query.bind.coercions import common_typmod, located
 from query.bind.function_sources import FunctionSources
 from query.bind.scope import Clause, Namespace, Relation, Scope, Visible, renamed
@@ -214,9 +214,8 @@ class Sources(FunctionSources):
             is_right = kind == "right" or (kind == "inner" and _only_right_fits(left.value, right.value, type_))
             value = values[1] if is_right else values[0]
             if kind == "full":
-                value = FirstKnown(type_, tuple(values))
-            typmod = value.typmod if type_ in PADDED and kind != "full" else common_typmod(values)
-            merged.append(Visible(name, value, Output(name, type_, typmod)))
+                value = FirstKnown(type_, tuple(values), width_of(type_, values))
+            merged.append(Visible(name, value, Output(name, type_, common_typmod(values))))
         rest = tuple(column for column in (*before.columns, *behind.columns) if column.name not in names)
         condition = conditions[0] if len(conditions) == 1 else Logic("and", tuple(conditions))
         return condition, Namespace(before.relations + behind.relations, (*merged, *rest))

@@ -61,6 +61,8 @@ def _written(writer: IndexWriter, value: Bound, *, is_key: bool) -> str:
         text = writer.key(value) if is_key else writer.text(value)
     except SqlError:  # a function that this database has not: whoever asks for it is told so then
         return ""
+    if "printf('%*s'" in text:  # the blanks of a char(n), which may be millions
+        return ""
     return "" if writer.functions or "SELECT" in text or any(map(_may_multiply, all_parts(value))) else text
 
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 import msgpack
 
 from query import types
+from query.bind.blanks import PADDED, is_whole
 from query.bound import (
     Aggregated,
     Apply,
@@ -35,12 +36,12 @@ from query.emit.failing import may_fail
 from query.emit.functions import Needed, sql_name
 from query.emit.guards import fetched_first
 from query.emit.late_errors import within_frames
-from query.emit.literals import literal
 from query.emit.scaled import COMPUTED, POWER_MAX, SCALED, Whole, combined
 from query.errors import SqlError, unsupported
 from query.functions.aggregates import HIGH, LOW
 from query.functions.all import find
 from query.functions.library import Aggregate, Inline, Rows, Scalar
+from query.resolution.types import type_of
 from query.store.numerics import scaled
 from query.types import Value
 from query.volatile import VOLATILE, is_volatile
@@ -272,6 +273,10 @@ class Aggregates(Expressions):
     def _compared(self, value: ComparedWith) -> str:
         rows = self.query(value.query)
         if not value.all and (wanted := self._looked_for(value)) is not None:
+            wholes = [is_whole(each.type, each.typmod) for each in value.query.outputs]
+            if any(wholes):
+                keys = (f"rtrim(c{place})" if whole else f"c{place}" for place, whole in enumerate(wholes, 1))
+                rows = f"SELECT {', '.join(keys)} FROM ({rows})"
             return f"({wanted} IN ({rows}))"
         _refuse_volatile(value.condition)
         condition = f"SELECT {self.text(value.condition)} AS v FROM ({rows}) AS r{value.source}"
@@ -291,17 +296,19 @@ class Aggregates(Expressions):
             is_column = isinstance(right, ColumnOf) and right.source == value.source and right.column == place
             if not is_column or not isinstance(equality, Inline) or equality.text != NATIVE_EQUALITY:
                 return None
-            found.append(self.text(left))
+            found.append(self.text(self.bare(left)))
         return found[0] if len(found) == 1 else f"({', '.join(found)})"
 
     def _compared_with_items(self, value: ComparedWithItems) -> str:
         _refuse_volatile(value.array)
         if not value.all and (wanted := self._looked_for(value)) is not None:
+            one = "rtrim(c1)" if value.array.type in PADDED else "c1"
             if isinstance(value.array, Constant) and 0 < len(items := _items_or_null(value.array.value)) <= FEW_ITEMS:
-                return f"({wanted} IN ({', '.join(literal(item) for (item,) in items)}))"
+                known = (self.bare(Constant(type_of(value.array.type).element, item)) for (item,) in items)
+                return f"({wanted} IN ({', '.join(map(self.text, known))}))"
             called = sql_name("items or null")  # SQLite finds these by an index
             self.functions.setdefault(called, Needed(called, Rows(_items_or_null, ("c1",), strict=False), arity=1))
-            return f"({wanted} IN (SELECT c1 FROM {called}({self.text(value.array)})))"
+            return f"({wanted} IN (SELECT {one} FROM {called}({self.text(value.array)})))"
         _refuse_volatile(value.condition)
         if (each := _one_by_one(value)) is not None:
             return f"(+{self.text(each)})"  # as one term: of `a = 1 AND a = 2` SQLite would compute no row

@@ -70,6 +70,8 @@ def cost(value: Bound) -> float:
 
 def _own_cost(part: Bound) -> float:
     match part:
+        case Apply(function="bpchar_padded"):
+            return 0
         case Apply() if part.function.startswith(TWO_CALLS):
             return 2
         case Apply() | IsSame() | Extreme():

@@ -9,7 +9,7 @@ from functools import partial
 from hashlib import sha256
 
 from query import types
-from query.bind.blanks import with_blanks
+from query.bind.blanks import CARELESS, is_whole, with_blanks, without_blanks
 from query.bound import (
     Aggregated,
     Among,
@@ -104,7 +104,7 @@ class Expressions:
                 return self._in_order(value)
             case IsWhat():
                 wanted = {"null": "NULL", "true": "1", "false": "0"}[value.what]
-                return f"({self.text(value.operand)} IS {'NOT ' if value.negated else ''}{wanted})"
+                return f"({self.text(self.bare(value.operand))} IS {'NOT ' if value.negated else ''}{wanted})"
         return self._other(value)
 
     def condition(self, value: Bound) -> str:
@@ -219,7 +219,7 @@ class Expressions:
         items = [self.text(item) for item in value.items]
         if len(items) == 1:
             return items[0]
-        key = self.key_of("v", value.type)
+        key = self.key_of("v", value.type, value.typmod)
         if all(map(_is_known, value.items)) and key == "v":
             return f"{'max' if value.greatest else 'min'}({', '.join(items)})"
         # Beside a NULL, SQLite passes over an operand that has a query in it, and so over its errors.
@@ -235,7 +235,7 @@ class Expressions:
 
     def _extreme_in_place(self, value: Extreme, items: Sequence[str]) -> str:
         """The first that no later one beats."""
-        keys, beats = [self.key_of(item, value.type) for item in items], ">" if value.greatest else "<"
+        keys, beats = [self.key_of(item, value.type, value.typmod) for item in items], ">" if value.greatest else "<"
         branches = []
         for place, item in enumerate(items):
             unbeaten = "".join(f" AND ({key} {beats} {keys[place]}) IS NOT 1" for key in keys[place + 1 :])
@@ -289,6 +289,8 @@ class Expressions:
             return self._late(value)
         if (compared := self._compared_as_stored(value)) is not None:
             return compared
+        if value.function in CARELESS:
+            value = replace(value, arguments=tuple(map(self.bare, value.arguments)))
         found = self.implementation(value.function)
         if isinstance(found, Scalar):
             return self.call(value.function, found, value.arguments)
@@ -336,6 +338,10 @@ class Expressions:
         wanted = self.named("bound", columns.BOUND, self.text(right), str(digits), literal(operator))
         return f"({self.raw(left)} {operator} {wanted})"
 
+    def bare(self, value: Bound) -> Bound:
+        """The same, but a char has no blanks at its end."""
+        return without_blanks(value, self._definition)
+
     def key(self, value: Bound) -> str:
         """What is equal, and sorts, as the value does."""
         column = self._definition(value)
@@ -343,12 +349,16 @@ class Expressions:
             if columns.scale(column) is None:
                 return f"rtrim({self.raw(value)}, {literal(SCALE_SIGNS)})"
             return self.named("numeric_key", columns.KEY, self.text(value))
-        return self.key_of(self.text(value), value.type)
+        if value.type == types.BPCHAR:
+            return self.text(self.bare(value))
+        return self.key_of(self.text(value), value.type, value.typmod)
 
-    def key_of(self, text: str, type_: int) -> str:
+    def key_of(self, text: str, type_: int, typmod: int) -> str:
         """The same for a text of which no more than the type is known."""
         if type_ == types.NUMERIC:
             return self.named("numeric_key", columns.KEY, text)
+        if is_whole(type_, typmod):
+            return f"rtrim({text})"
         if type_ == types.INTERVAL:
             return f"substr({text}, 1, 16)"
         if type_ in (types.JSONB, types.RECORD) or type_of(type_).element:

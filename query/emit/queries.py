@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
+from query.bind.blanks import is_whole
 from query.bound import (
     Aggregated,
     Bound,
@@ -154,7 +155,7 @@ class Emitter(RowsBeside):
             return f"{body} ORDER BY {self.sorting(query.order)}"
         keys = []
         for key in query.order:
-            is_plain = key.target and _sorts_as_it_is(key.expression.type)
+            is_plain = key.target and _sorts_as_it_is(key.expression.type, key.expression.typmod)
             keys.append(self.sorting_key(key, str(key.target) if is_plain else self._sorted(key.expression)))
         return f"{body} ORDER BY {', '.join(keys)}"
 
@@ -318,7 +319,9 @@ class Emitter(RowsBeside):
         """The same where equal values may have several forms: what is on which side is counted for each key."""
         outputs = body.left.outputs
         columns = ", ".join(f"c{place}" for place in range(1, len(outputs) + 1))
-        keys = ", ".join(self.key_of(f"c{place}", output.type) for place, output in enumerate(outputs, 1))
+        keys = ", ".join(
+            self.key_of(f"c{place}", output.type, output.typmod) for place, output in enumerate(outputs, 1)
+        )
         number = ""
         if body.all:
             number, keys = f", row_number() OVER (PARTITION BY {keys}) AS n", f"{keys}, n"
@@ -387,7 +390,7 @@ class Emitter(RowsBeside):
 
 def _has_keys(query: BoundQuery) -> bool:
     """Whether a column has a type whose equal values may differ as they are stored: 1.0 and 1.00."""
-    return not all(_sorts_as_it_is(output.type) for output in query.outputs)
+    return not all(_sorts_as_it_is(output.type, output.typmod) for output in query.outputs)
 
 
 def _needs_steps(query: BoundQuery, body: BoundSelect) -> bool:
@@ -418,5 +421,7 @@ def _has_window(value: Bound) -> bool:
     return any(isinstance(part, Windowed) for part in all_parts(value))
 
 
-def _sorts_as_it_is(type_: int) -> bool:
+def _sorts_as_it_is(type_: int, typmod: int) -> bool:
+    if is_whole(type_, typmod):
+        return False
     return type_ not in (NUMERIC, INTERVAL, JSON, JSONB, RECORD) and not type_of(type_).element

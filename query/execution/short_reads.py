@@ -68,7 +68,7 @@ QUICK = LIGHT | frozenset(
         *("pg_i4toi2", "pg_int82", "pg_int84", "pg_gen_random_uuid", "pg_current_user"),
         *("pg_nextval_oid", "pg_nextval_identity"),
         *("pg_now", "pg_timestamptz_timestamp", "pg_timestamptz_date"),
-        *("pg_varchar", "pg_bpchar", "pg_numeric", "pg_scaled", "pg_key_of"),
+        *("pg_varchar", "pg_bpchar", "pg_bpchar_storable", "pg_numeric", "pg_scaled", "pg_key_of"),
     )
 )
 """Others that changes are full of. What they are given has come in one packet, if it is a text."""
@@ -241,4 +241,6 @@ class ShortReads:
 
 def _is_short(step: Sequence[Value]) -> bool:
     """Whether a line of EXPLAIN tells of a short one; of a function it has the name, and how many arguments."""
-    return step[1] in _SHORT or (step[1] in ("Function", "PureFunc") and str(step[5]).partition("(")[0] in QUICK)
+    if step[1] in ("Function", "PureFunc"):  # `rtrim`: a parameter that is compared with a char(n)
+        return step[5] == "rtrim(1)" or str(step[5]).partition("(")[0] in QUICK
+    return step[1] in _SHORT

@@ -19,6 +19,7 @@ FAMILIES = (
     "query.functions.mathematics",
     "query.functions.powers",
     "query.functions.texts",
+    "query.functions.blanks",
     "query.functions.aggregates",
     "query.functions.statistics",
     "query.functions.patterns",

@@ -29,10 +29,8 @@ PREFIXES = (
         "bytea",
         "uuid_",
         "network_",
-        "bpchar",
         "text_",
         "text_pattern_",
-        "bpchar_pattern_",
     ),
 )
 
@@ -48,10 +46,16 @@ def _same(test: Callable[[Value, Value], bool]) -> Callable[[Value, Value], int]
     return compare
 
 
+def _of_chars(test: Callable[[str, str], bool]) -> Callable[[str, str], int]:
+    return lambda first, second: int(test(first.rstrip(" "), second.rstrip(" ")))
+
+
 for ending, operator in OPERATORS.items():
     same = _same(getattr(operators, ending))
     LIBRARY.inline(f"({{0}} {operator} {{1}})", *(prefix + ending for prefix in PREFIXES), same=same)
     LIBRARY.inline(f"({{0}} {operator} {{1}})", f"name{ending}text", f"text{ending}name")
+    of_chars = _of_chars(getattr(operators, ending))
+    LIBRARY.inline(f"({{0}} {operator} {{1}})", f"bpchar{ending}", f"bpchar_pattern_{ending}", same=of_chars)
 
 # Only these two of text are called without the underscore, as well.
 LIBRARY.inline("({0} = {1})", "texteq")

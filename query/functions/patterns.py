@@ -1,7 +1,6 @@
 """LIKE and ILIKE, and SIMILAR TO, whose patterns become regular expressions.
 
-SQLite's own LIKE is the same but for a pattern that ends with a backslash, which is an error. Patterns for char(n) see
-its blanks, which are not stored: they are compared as if there were none.
+SQLite's own LIKE is the same but for a pattern that ends with a backslash, which is an error.
 
 Source: PostgreSQL 15, `like_match.c`, and `similar_escape_internal` in `regexp.c`.
 """

@@ -14,7 +14,7 @@ from query.errors import SqlError
 from query.functions.library import Library, Scalar
 from query.types import Value
 from query.values.keys import key_of
-from query.values.record_form import pack, unpack_bare
+from query.values.record_form import pack, unpack, unpack_bare
 
 LIBRARY = Library()
 
@@ -27,6 +27,11 @@ def construct(kinds: Sequence[int], *values: Value) -> bytes:
 @LIBRARY.scalar("record_field")
 def field(record: bytes, place: int) -> Value:
     return unpack_bare(record)[1][place]
+
+
+@LIBRARY.scalar("record_field_whole")
+def field_with_blanks(record: bytes, place: int) -> Value:
+    return unpack(record)[1][place]
 
 
 def compare(first: bytes, second: bytes) -> int:

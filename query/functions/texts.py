@@ -29,7 +29,8 @@ def _without_blanks(text: str) -> str:
     return text.rstrip(" ")
 
 
-LIBRARY.inline("length({0})", "textlen", "bpcharlen", "byteaoctetlen")
+LIBRARY.inline("length({0})", "textlen", "byteaoctetlen")
+LIBRARY.inline("length({0})", "bpcharlen", same=lambda text: len(_without_blanks(text)))
 LIBRARY.inline("octet_length({0})", "textoctetlen", "bpcharoctetlen")
 LIBRARY.inline("(8 * octet_length({0}))", "bit_length(text)", "bit_length(bytea)")
 LIBRARY.inline("({0} || {1})", "textcat")
@@ -247,14 +248,14 @@ def is_normalized(text: str, form: str) -> int:
 # Casts.
 
 LIBRARY.inline("{0}", "name_text", "char_text", same=str)
-LIBRARY.inline("rtrim({0})", "char_bpchar", "name_bpchar", same=_without_blanks)
+LIBRARY.inline("{0}", "char_bpchar", "name_bpchar", "text_bpchar", same=str)
 LIBRARY.inline(
     "CASE {0} WHEN 1 THEN 'true' WHEN 0 THEN 'false' END",
     "booltext",
     same=lambda truth: "true" if truth else "false",
 )
 LIBRARY.add("text_name", Scalar(clipped))
-LIBRARY.add("bpchar_name", Scalar(clipped))
+LIBRARY.add("bpchar_name", Scalar(lambda text: _without_blanks(clipped(text))))
 LIBRARY.add("text_char", Scalar(single))
 LIBRARY.inline(
     "CASE WHEN {0} = '' THEN 0 ELSE unicode({0}) END", "chartoi4", otherwise=Scalar(lambda text: ord(text or "\0"))

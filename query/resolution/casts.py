@@ -48,10 +48,10 @@ BY_TEXT = Cast(Method.TEXT)
 VECTORS = frozenset({22, 30})
 """int2vector and oidvector: arrays that nothing is cast to element by element."""
 
-TO_BLANKLESS = Cast(Method.FUNCTION, "rtrim1")
+TO_CHAR = Cast(Method.FUNCTION, "text_bpchar")
 TO_OID = Cast(Method.FUNCTION, "int4_as_oid")
 FROM_OID = Cast(Method.FUNCTION, "oid_as_int4")
-RELABELLED = (TO_BLANKLESS, TO_OID, FROM_OID)
+RELABELLED = (TO_CHAR, TO_OID, FROM_OID)
 """What PostgreSQL does without a function; here the stored form is another one."""
 
 
@@ -66,7 +66,7 @@ def _by_line(source: int, target: int, method: str, function: str, arguments: st
     if method == "f" and (source, target) != (INT2, OID):
         return Cast(Method.FUNCTION, function, arguments=max(1, int(arguments)))
     if target == BPCHAR:
-        return TO_BLANKLESS
+        return TO_CHAR
     if source in (INT2, INT4):
         return TO_OID
     return FROM_OID if target == INT4 else RELABEL

@@ -67,7 +67,7 @@ async def execute(session: SqlSession, statement: commands.Execute) -> Execution
 
 
 async def _values(session: SqlSession, arguments: Sequence[tree.Expression], types: Sequence[int]) -> Row:
-    listed = [f"({written(value)})::{format_type(type_)}" for value, type_ in zip(arguments, types, strict=True)]
+    listed = [f"({written(value)})::{format_type(type_, -1)}" for value, type_ in zip(arguments, types, strict=True)]
     try:
         given = await session.execute(await session.prepare(f"SELECT {', '.join(listed)}", ()), ())
     except SqlError as error:
@@ -95,7 +95,7 @@ def _query_with(prepared: Prepared, values: Row, settings: Settings) -> tree.Que
     for value, type_ in zip(values, prepared.parameter_types, strict=True):
         text = "NULL" if value is None else codec_of(type_).write_text(value, -1, settings)
         quoted_text = text if value is None else "'" + text.replace("'", "''") + "'"
-        constants.append(parse_expression(f"{quoted_text}::{format_type(type_)}"))
+        constants.append(parse_expression(f"{quoted_text}::{format_type(type_, -1)}"))
     return rewritten(query, lambda node: constants[node.number - 1] if isinstance(node, tree.Parameter) else node)
 
 

@@ -37,6 +37,10 @@ def text_key(value: Value) -> bytes:
     return str(value).encode() + b"\0"  # no text has a zero
 
 
+def char_key(value: Value) -> bytes:
+    return text_key(str(value).rstrip(" "))
+
+
 def bytes_key(value: Value) -> bytes:
     assert isinstance(value, bytes)
     return value.replace(b"\0", b"\0\xff") + b"\0\0"
@@ -122,6 +126,7 @@ def record_key(value: Value) -> bytes:
 _KEYS: dict[int, Key] = {
     types.RECORD: record_key,
     types.NUMERIC: numeric_key,
+    types.BPCHAR: char_key,
     types.JSONB: json_key,
     types.INTERVAL: interval_key,
     types.TIMETZ: bytes_key,
@@ -132,12 +137,12 @@ _KEYS: dict[int, Key] = {
     types.INT2VECTOR: vector_key,
     types.OIDVECTOR: vector_key,
     **dict.fromkeys((types.FLOAT4, types.FLOAT8), float_key),
-    **dict.fromkeys((types.TEXT, types.VARCHAR, types.BPCHAR, types.NAME, types.CHAR, types.UNKNOWN), text_key),
+    **dict.fromkeys((types.TEXT, types.VARCHAR, types.NAME, types.CHAR, types.UNKNOWN), text_key),
     **dict.fromkeys((types.ACLITEM, types.NODE_TREE), text_key),
 }
 
 
-_SEVERAL_FORMS = {types.NUMERIC, types.FLOAT4, types.FLOAT8, types.JSONB, types.INTERVAL, types.RECORD}
+_SEVERAL_FORMS = {types.NUMERIC, types.FLOAT4, types.FLOAT8, types.JSONB, types.INTERVAL, types.RECORD, types.BPCHAR}
 
 
 def identity_of(type_: int) -> Callable[[Value], Value]:

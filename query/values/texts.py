@@ -73,6 +73,10 @@ def _encoded(value: Value, _typmod: int) -> bytes:
     return value.encode()
 
 
+def _read_char(text: str, typmod: int, _settings: object = None) -> str:
+    return text if typmod < 0 else limited(text, typmod, "character").rstrip(" ")
+
+
 def _padded(value: Value, typmod: int, _settings: object = None) -> str:
     assert isinstance(value, str)
     return value.ljust(typmod - TYPMOD_OFFSET) if typmod > TYPMOD_OFFSET else value
@@ -170,9 +174,9 @@ CODECS = {
         _encoded,
     ),
     types.BPCHAR: Codec(
-        lambda text, typmod, _: limited(text, typmod, "character").rstrip(" "),
+        _read_char,
         _padded,
-        lambda payload, typmod: limited(decoded(payload), typmod, "character").rstrip(" "),
+        lambda payload, typmod: _read_char(decoded(payload), typmod),
         lambda value, typmod: _padded(value, typmod).encode(),
     ),
     types.NAME: Codec(lambda text, *_: clipped(text), _text, lambda payload, _: clipped(decoded(payload)), _encoded),

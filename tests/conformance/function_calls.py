@@ -286,7 +286,7 @@ def differences(
         ).fetchall()
         for call, (theirs,) in zip(batch, rows, strict=True):
             answer = ours.answer(call)
-            if call.function.result == types.BPCHAR:
+            if call.function.name == "bpchar":
                 theirs = theirs.rstrip(" ")  # which our stored form doesn't have
             if answer != theirs:
                 found.append(Difference(call.expression, answer, theirs))

@@ -101,7 +101,7 @@ def test_a_record_has_columns() -> None:
 
 def test_a_cast_goes_by_what_is_stored() -> None:
     assert find_cast(VARCHAR, TEXT) == Cast(Method.RELABEL)
-    assert find_cast(TEXT, BPCHAR) == Cast(Method.FUNCTION, "rtrim1")
+    assert find_cast(TEXT, BPCHAR) == Cast(Method.FUNCTION, "text_bpchar")
     assert find_cast(INT4, OID) == Cast(Method.FUNCTION, "int4_as_oid")
     assert find_cast(INT8, INT4) is None
     assert find_cast(INT8, INT4, Context.ASSIGNMENT) == Cast(Method.FUNCTION, "int84")

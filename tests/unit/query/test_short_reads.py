@@ -81,6 +81,12 @@ async def test_what_is_found_by_a_key_is_there_at_once_and_the_newest(tmp_path: 
     assert query.now(7) == await query.again(7) == [(100,)]
 
 
+async def test_a_char_is_found_at_once_whatever_blanks_it_is_asked_with(tmp_path: Path) -> None:
+    before = ("create table u (c char(4) primary key, n int)", "insert into u values ('a', 1)")
+    query, _, _ = await asked(tmp_path, "select n from u where c = $1", "a", before=before)
+    assert query.now("a  ") == [(1,)]
+
+
 @pytest.mark.parametrize(
     "text",
     ["select price from t order by price", "select upper(name) from t where id = 1", "select count(*) from t"],

@@ -52,6 +52,10 @@ STATEMENTS: Mapping[str, tuple[str, frozenset[str]]] = {
         f"SELECT count(*) FROM {TABLE} WHERE repeat(name, 40) ~ '^(([0-9a-z])+.)+[A-Z]([0-9a-z])+$'",
         frozenset(("57014",)),
     ),
+    "groups": (
+        "SELECT regexp_replace(repeat('a ', 5000), repeat('(', 12) || 'a|b' || repeat(')+', 12), '\\1', 'g')",
+        frozenset(("57014",)),
+    ),
     "product": (f"SELECT count(*) FROM {TABLE} a, {TABLE} b WHERE a.v + b.v < 0", frozenset(("57014",))),
     "sort": (f"SELECT a.name || b.name FROM {TABLE} a, {TABLE} b ORDER BY 1", frozenset(("57014", "53400", "53100"))),
     "gather": (f"SELECT array_agg(a.name || b.name) FROM {TABLE} a, {TABLE} b", frozenset(("57014", "53200"))),

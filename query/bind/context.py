@@ -55,6 +55,9 @@ class Context:
     has_failing: bool = False
     """Whether a constant could not be computed."""
 
+    slow: set[str] = field(default_factory=set)
+    """Functions that have taken long with constants: they are left to the execution, which can be cancelled."""
+
     stable: dict[int, Constant] = field(default_factory=dict)
     """By identity: constants that PostgreSQL computes no sooner than a row wants them (`folding.STABLE`)."""
 

@@ -7,6 +7,7 @@ from dataclasses import fields, is_dataclass, replace
 from typing import Any
 
 from query.bind.blanks import misses_blanks, padded
+from query.bind.brief_calls import NotBrief, call_briefly
 from query.bind.context import Context
 from query.bound import Apply, Bound, Choice, Constant, Failing, FirstKnown, Logic, Relabel, Reread
 from query.errors import SqlError
@@ -97,13 +98,16 @@ def applied(value: Apply, context: Context) -> Bound:
     if isinstance(found, Inline) and found.text == "{0}":
         return result_of(value, constants[0].value, context)
     scalar = found.in_python if isinstance(found, Inline) else found
-    if scalar is None or scalar.momentary or not scalar.constant:
+    if scalar is None or scalar.momentary or not scalar.constant or value.function in context.slow:
         return value
     given: list[object] = [constant.value for constant in constants]
     if scalar.typed:
         given.insert(0, tuple(constant.type for constant in constants))
     try:
-        result: Value = scalar.call(*given)
+        result: Value = call_briefly(scalar.call, given)
+    except NotBrief:
+        context.slow.add(value.function)
+        return value
     except SqlError as error:
         if _is_stable(value, context):
             return value

@@ -82,4 +82,5 @@ def test_no_turn_ends_within_an_import(tmp_path: Path, monkeypatch: pytest.Monke
         assert turns.take(partial(import_module, "slow_to_load"), 3600).WHOLE
     finally:
         signal.signal(signal.SIGALRM, before)
+        signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
         sys.modules.pop("slow_to_load", None)

@@ -16,6 +16,7 @@ import apsw
 import pytest
 import trio
 
+from bench.sql_hostile import STATEMENTS
 from query.errors import SqlError
 from query.execution.runner import Runner, TakesLong
 from query.execution.sqlite_errors import translated
@@ -35,6 +36,7 @@ def alarm() -> Iterator[None]:
     before = signal.getsignal(signal.SIGALRM)
     yield
     signal.signal(signal.SIGALRM, before)
+    signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
 
 
 async def ask(session: SqlSession, text: str) -> object:
@@ -215,3 +217,14 @@ def test_who_computes_for_long_leaves_one_processor_to_others_but_not_the_last()
     count = len(os.sched_getaffinity(0))
     with ThreadPoolExecutor(1) as thread:
         assert [thread.submit(left).result() for _ in range(count)] == [*range(count - 1, 0, -1), 1]
+
+
+@pytest.mark.usefixtures("alarm")
+async def test_a_slow_call_of_constants_is_left_to_the_execution(tmp_path: Path) -> None:
+    sessions = Sessions(Alone(tmp_path))
+    sessions.turns.watch()
+    session = await sessions.begin("freecloud", "freecloud", {})
+    assert await ask(session, r"select length(regexp_replace(repeat('ab', 5000), '(a|ab)(b?)', '\1.', 'g'))") == 15_000
+    await ask_nothing(session, "set statement_timeout = '1ms'")
+    with pytest.raises(SqlError, match="canceling statement due to statement timeout"):
+        await ask(session, STATEMENTS["groups"][0])

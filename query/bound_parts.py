@@ -40,8 +40,14 @@ from query.bound import (
     Windowed,
     Zipped,
 )
+from query.errors import too_deep
 
 T = TypeVar("T")
+
+REPEATED_MAX = 32
+"""How often the parts of an operand stand in it, on average."""
+
+_ENTERED = Bound | BoundQuery | BoundSelect
 
 
 def parts_of(value: Bound) -> Iterator[Bound]:
@@ -130,6 +136,27 @@ def within(value: object, kind: type[T]) -> list[T]:
                 found.append(part)
             waiting += [getattr(part, name) for name in reversed(names)]
     return found
+
+
+def refuse_swollen(*operands: Bound) -> None:
+    """For what is about to stand several times, as the operand of BETWEEN: nested, that doubles with each level.
+
+    Raises:
+        SqlError: 54001, it is mostly repetitions already.
+    """
+    seen: set[int] = set()
+    waiting: list[object] = list(operands)
+    count = 0
+    while waiting:
+        part = waiting.pop()
+        if isinstance(part, tuple):
+            waiting += part
+        elif isinstance(part, _ENTERED):
+            seen.add(id(part))
+            count += 1
+            if count > REPEATED_MAX * len(seen):
+                raise too_deep()
+            waiting += [getattr(part, name) for name in part.__dataclass_fields__]
 
 
 def relations_of(source: BoundSource | None) -> list[BoundSource]:

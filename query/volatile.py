@@ -23,7 +23,7 @@ from query.bound import (
     Derived,
     OnlyValue,
 )
-from query.bound_parts import all_parts, relations_of, rewritten
+from query.bound_parts import all_parts, refuse_swollen, relations_of, rewritten
 from query.types import BOOL, INT4
 
 VOLATILE = frozenset(
@@ -77,6 +77,7 @@ def _columns(query: BoundQuery) -> Iterator[Bound]:
 
 def once(make: Callable[..., Bound], *values: Bound) -> Bound:
     """What `make` makes of these values; it may use each several times, but not within a query or an aggregate."""
+    refuse_swollen(*values)
     names = [Apply(value.type, "value_aside", (), value.typmod) if is_volatile(value) else value for value in values]
     found = make(*names)
     for name, value in zip(reversed(names), reversed(values), strict=True):

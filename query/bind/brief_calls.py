@@ -15,6 +15,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 BRIEF_S = 0.008
+LOOK_EVERY_S = 0.004
 
 TRIES = 2
 """The first one may have had to load something, or met a collection of garbage."""
@@ -24,12 +25,16 @@ class NotBrief(Exception):
     """The call was ended before it had a result."""
 
 
+class _TimeIsUp(BaseException):
+    """With the time that the call had; nobody within may take it for an error."""
+
+
 def watch() -> None:
     """Have the signal from now on; for the main thread, where the loop has to be."""
     signal.signal(signal.SIGVTALRM, _end)
 
 
-def call_briefly(function: Callable[..., T], arguments: Sequence[object]) -> T:
+def call_briefly(function: Callable[..., T], arguments: Sequence[object], seconds: float = BRIEF_S) -> T:
     """The result of a function that can be ended anywhere. In another thread, which can be cancelled, it has no limit.
 
     Raises:
@@ -38,13 +43,18 @@ def call_briefly(function: Callable[..., T], arguments: Sequence[object]) -> T:
     if threading.current_thread() is not threading.main_thread() or signal.getsignal(signal.SIGVTALRM) is not _end:
         return function(*arguments)
     for _ in range(TRIES):
+        until = time.thread_time() + seconds
+        is_outermost = not signal.getitimer(signal.ITIMER_VIRTUAL)[1]
         try:
-            signal.setitimer(signal.ITIMER_VIRTUAL, BRIEF_S, BRIEF_S / 4)
-            return _call(function, arguments, time.thread_time() + BRIEF_S)
-        except NotBrief:
-            continue
+            if is_outermost:
+                signal.setitimer(signal.ITIMER_VIRTUAL, LOOK_EVERY_S, LOOK_EVERY_S)
+            return _call(function, arguments, until)
+        except _TimeIsUp as ended:
+            if ended.args != (until,):  # that of a call around this one
+                raise
         finally:
-            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+            if is_outermost:
+                signal.setitimer(signal.ITIMER_VIRTUAL, 0)
     raise NotBrief
 
 
@@ -57,5 +67,5 @@ def _end(_signal: int, frame: FrameType | None) -> None:
     """Never within an import, which might keep Python's lock for all imports."""
     while frame is not None and frame.f_code.co_filename != "<frozen importlib._bootstrap>":
         if frame.f_code is _call.__code__ and time.thread_time() > frame.f_locals["_until"]:
-            raise NotBrief
+            raise _TimeIsUp(frame.f_locals["_until"])
         frame = frame.f_back

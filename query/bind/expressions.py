@@ -33,6 +33,7 @@ from query.bound import (
     OnlyValue,
     RowOf,
 )
+from query.bound_parts import refuse_swollen
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.resolution.casts import Context as Occasion
@@ -236,6 +237,7 @@ class Expressions(Equalities):
 
     def _between(self, found: tree.Between, scope: Scope) -> Bound:
         operand, low, high = (self.bind(each, scope) for each in (found.operand, found.low, found.high))
+        refuse_swollen(operand, low, high)
 
         def within(least: Bound, most: Bound) -> Bound:
             return Logic(
@@ -251,6 +253,7 @@ class Expressions(Equalities):
         operand = self.bind(found.operand, scope)
         if isinstance(found.among, tree.Query):
             return self._compared_with_query("=", operand, found.among, scope, found.at, all_=False)
+        refuse_swollen(operand)
         items = [self.bind(each, scope) for each in found.among]
         if not isinstance(operand, RowOf):
             return self.among(operand, items, scope, found.at)

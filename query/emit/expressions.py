@@ -42,7 +42,7 @@ from query.emit.elements import each_element, make_array, reread
 from query.emit.failing import is_harmless, may_be_repeated, may_fail
 from query.emit.functions import Functions, Needed, sql_name
 from query.emit.literals import literal
-from query.errors import SqlError, unsupported
+from query.errors import SqlError, too_deep, unsupported
 from query.functions.all import find
 from query.functions.library import Aggregate, Inline, Rows, Scalar
 from query.resolution.types import type_of
@@ -51,6 +51,15 @@ from query.values.keys import key_of
 from query.volatile import VOLATILE, is_volatile, once
 
 NATIVE_EQUALITY = "({0} = {1})"
+
+REPEATED_TEXT_MAX = 1024 * 1024
+
+
+def _repeated(text: str) -> str:
+    """It is about to be written twice: nested, that doubles with each level. Raises 54001."""
+    if len(text) > REPEATED_TEXT_MAX:
+        raise too_deep()
+    return text
 
 
 class Expressions:
@@ -136,7 +145,7 @@ class Expressions:
         found = self.text(value.operands[-1])
         test, result = ("NOT {}", 0) if value.operator == "and" else ("{}", 1)
         for operand in reversed(value.operands[:-1]):
-            decides = self.condition(operand)
+            decides = _repeated(self.condition(operand))
             both = f"{self.text(operand) if isinstance(operand, Logic) else decides} {value.operator.upper()} {found}"
             found = f"(CASE WHEN {test.format(decides)} THEN {result} ELSE ({both}) END)"
         return found
@@ -235,7 +244,8 @@ class Expressions:
 
     def _extreme_in_place(self, value: Extreme, items: Sequence[str]) -> str:
         """The first that no later one beats."""
-        keys, beats = [self.key_of(item, value.type, value.typmod) for item in items], ">" if value.greatest else "<"
+        keys = [self.key_of(_repeated(item), value.type, value.typmod) for item in items]
+        beats = ">" if value.greatest else "<"
         branches = []
         for place, item in enumerate(items):
             unbeaten = "".join(f" AND ({key} {beats} {keys[place]}) IS NOT 1" for key in keys[place + 1 :])
@@ -297,9 +307,11 @@ class Expressions:
         if not isinstance(found, Inline):
             raise unsupported(f"function {value.function} at this place")
         if found.otherwise is None:
-            if found.text.count("{") > len(value.arguments) and is_volatile(value):
+            if found.text.count("{") <= len(value.arguments):
+                return found.text.format(*map(self.text, value.arguments))
+            if is_volatile(value):
                 return self.text(once(lambda *known: replace(value, arguments=known), *value.arguments))
-            return found.text.format(*map(self.text, value.arguments))
+            return found.text.format(*map(_repeated, map(self.text, value.arguments)))
         if not all(map(self._is_plain, value.arguments)):
             return self.call(value.function, found.otherwise, value.arguments)
         otherwise = ""

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
 from mesh.dataclass import dataclass
 from query.backend import Notice, ResultColumn
+from query.bind.brief_calls import NotBrief, call_briefly
 from query.bind.columns_used import by_columns
 from query.bind.context import Context
 from query.bind.simplifying import simplified
@@ -51,6 +53,9 @@ NAME_BYTES = 64
 """Of a name, with the byte that ends it."""
 SHORT_TEXT = 4_000
 """Letters of a statement that is understood on the loop, in some milliseconds; a longer one goes into a thread."""
+
+UNDERSTOOD_S = 0.1
+"""So does a short one that has taken this long, as one of views that each read another one twice."""
 
 PLAN_TEXT_MAX = 20_000
 """Letters of a statement that is remembered: a long one brings its values with it, and never comes again."""
@@ -243,8 +248,11 @@ def _plan_of(text: str, types: Sequence[int], catalog: Catalog, place: Place) ->
 
 
 async def understand(text: str, job: Callable[[], T], runner: Runner) -> T:
-    """What is to be done with a text; others go on meanwhile if it is a long one."""
-    return job() if len(text) <= SHORT_TEXT else await runner.run(job, is_long=True)
+    """What is to be done with a text; others go on meanwhile if it is a long one, or turns out to take long."""
+    if len(text) <= SHORT_TEXT:
+        with suppress(NotBrief):
+            return call_briefly(job, (), UNDERSTOOD_S)
+    return await runner.run(job, is_long=True)
 
 
 def make_plan(

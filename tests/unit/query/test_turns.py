@@ -17,7 +17,9 @@ import pytest
 import trio
 
 from bench.sql_hostile import STATEMENTS
+from query.bind.brief_calls import call_briefly
 from query.errors import SqlError
+from query.execution.plans import understand
 from query.execution.runner import Runner, TakesLong
 from query.execution.sqlite_errors import translated
 from query.execution.turns import PASSES, Aside, Turns, spare_a_processor
@@ -228,3 +230,36 @@ async def test_a_slow_call_of_constants_is_left_to_the_execution(tmp_path: Path)
     await ask_nothing(session, "set statement_timeout = '1ms'")
     with pytest.raises(SqlError, match="canceling statement due to statement timeout"):
         await ask(session, STATEMENTS["groups"][0])
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "nullif({}, 3)",
+        "(select nullif({}, 3))",
+        "({} between 1 and 2)::int",
+        "case {} when 1 then 1 when 2 then 3 end",
+        "(1 / {} = 1 and 1 / x = 1)::int",
+        "btint4cmp({}, 0)",
+    ],
+)
+async def test_what_doubles_with_each_level_is_refused_before_it_is_large(tmp_path: Path, form: str) -> None:
+    def nested(levels: int) -> str:
+        return form.format(nested(levels - 1)) if levels else "x"
+
+    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    assert await ask(session, f"select {nested(6)} from (values (1), (1)) v (x)") == 1
+    with pytest.raises(SqlError, match="stack depth limit exceeded"):
+        await ask(session, f"select {nested(20)} from (values (1), (1)) v (x)")
+
+
+@pytest.mark.usefixtures("alarm")
+async def test_a_short_text_that_takes_long_is_understood_in_a_thread() -> None:
+    def job() -> str:
+        while threading.current_thread() is threading.main_thread():
+            call_briefly(sum, (range(10_000),), 3600)
+        return "aside"
+
+    turns = Turns()
+    turns.watch()
+    assert await understand("", job, Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), turns)) == "aside"

@@ -80,6 +80,11 @@ def _print_csv(options: argparse.Namespace, text: str) -> int:
             raise
         why = "the statement failed at a later row, or the daemon went away"
         raise UnreachableError("the answer broke off", why=why, hint="without --csv the error is told") from error
+    except FreecloudError as error:
+        if error.stable_code == "sql.42601" and "multiple commands" in error.what:
+            hint = "nothing was done; give each to a command of its own, or leave --csv out"
+            raise UsageError("--csv takes one statement", hint=hint) from error
+        raise
     sys.stdout.buffer.flush()
     return 0
 

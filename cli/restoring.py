@@ -25,6 +25,11 @@ OWNS = re.compile(r'^-- (app_[a-z0-9_]+) owns ("(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u
 BLOCK_BYTES = 64 * 1024
 UNCHANGED = "nothing was changed"
 
+TAKEN = ("42P06", "42P07")
+"""The SQLSTATEs of a schema and of a relation that is there already."""
+
+ELSEWHERE = "restore into an empty database: freecloud db query 'CREATE DATABASE fresh', then add --database fresh"
+
 
 def restore_from(file: IO[bytes], session: SqlSession, folder: Path | None = None) -> tuple[int, int]:
     """How many tables and rows it had. `folder` has the files of CSV that it names."""
@@ -129,6 +134,8 @@ class _Script:
                     output.note(mistake_at(text, position, lines_before), as_is=True)
                 elif place := said.fields.get("W"):
                     output.note(place, as_is=True)
+                if said.sqlstate in TAKEN:
+                    said.hint = f"{UNCHANGED}; {ELSEWHERE}"
                 raise said
             tag = getattr(said, "tag", tag)
         return int(tag.removeprefix("COPY ")) if tag.startswith("COPY ") else 0

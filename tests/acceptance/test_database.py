@@ -128,6 +128,7 @@ def test_a_query_tells_of_rows_that_it_does_not_show(mesh: Cluster) -> None:
     assert run("db", "query", "CREATE TEMP TABLE made AS SELECT 1").err == "SELECT 1\n"
     late = "SELECT repeat('x', 100), 1 / (9000 - n) FROM generate_series(1, 9000) n"
     assert "failed at a later row" in run("db", "query", late, "--csv").err
+    assert "leave --csv out" in run("db", "query", "SELECT 1; SELECT 2", "--csv").err
 
 
 def test_psql_copies_a_file_in_through_one_node_and_out_through_another(mesh: Cluster, tmp_path: Path) -> None:
@@ -170,6 +171,7 @@ def test_a_backup_of_one_node_is_restored_through_another(mesh: Cluster, tmp_pat
     restored = second.run("db", "restore", file, "--database", "other")
     assert restored.status == 0, restored.err
     assert ask(second, "SELECT * FROM kept ORDER BY id", "--csv", "--database", "other") == "id,name\n1,Ada\n2,\n"
+    assert "into an empty database" in second.run("db", "restore", file, "--database", "other").err
 
 
 def test_an_app_has_its_tables_back_and_no_others(mesh: Cluster, tmp_path: Path) -> None:

@@ -230,6 +230,9 @@ def _test(value: Bound, context: Context) -> Bound:
         case Among(operand=Constant()) if not _waits_for_an_array(value):
             tests = (_call(Apply(BOOL, value.equal, (value.operand, item)), context) for item in value.items)
             found = _logic(Logic("or", tuple(tests)), context)
+        case Among(operand=Constant(value=None)) if id(value.operand) not in context.stable and not failure_of(value):
+            if len(listed := _listed(value)) < len(value.items):  # the others are compared one by one, so not at all
+                return Logic("or", (replace(value, items=listed), Constant(BOOL, None)))
         case ComparedWithItems(Constant(value=None) as unknown, Constant(value=bytes(packed))):
             return unknown if msgpack.unpackb(packed)[1] else value
         case ComparedWithItems(Apply(arguments=(Constant() as wanted, ColumnOf() as one)) as test, Constant() as array):
@@ -241,5 +244,9 @@ def _test(value: Bound, context: Context) -> Bound:
 
 def _waits_for_an_array(value: Among) -> bool:
     """Several items without a column are one array, and that is searched no sooner than all of them are known."""
-    items = [item for item in value.items if not any(isinstance(part, ColumnOf) for part in all_parts(item))]
+    items = _listed(value)
     return len(items) > 1 and _values(items) is None
+
+
+def _listed(value: Among) -> tuple[Bound, ...]:
+    return tuple(item for item in value.items if not any(isinstance(part, ColumnOf) for part in all_parts(item)))

@@ -129,7 +129,7 @@ class Select:
             raise Unknown
         if not keys:
             yield self._finished({}, self._taken(found, values), values)
-        elif body.groups is None and not self._problem.sources(tuple(keys)):
+        elif not self._problem.sources(tuple(keys)):
             for first in found:
                 rows.key(keys, first)  # nothing is sorted, but it may fail
                 yield self._finished(first, self._taken(chain([first], found), values), values)

@@ -15,6 +15,7 @@ from query.bound import (
     BoundSelect,
     BoundSet,
     ColumnOf,
+    ComparedWithItems,
     Constant,
     FunctionScan,
     Input,
@@ -98,12 +99,20 @@ def _has_other_indexes(table: int, catalog: Catalog) -> bool:
 def _of_one_relation(value: Bound) -> Iterator[tuple[int, Bound]]:
     if is_harmless(value) or isinstance(value, Aggregated):
         return
-    sources = {column.source for column in within(value, ColumnOf)}
+    sources = _sources(value)
     if len(sources) == 1 and not has_query(value):
         yield sources.pop(), value
     else:
         for part in parts_of(value):
             yield from _of_one_relation(part)
+
+
+def _sources(value: Bound) -> set[int]:
+    """The relations that it needs a row of: ANY and ALL bring the items of their array along."""
+    if isinstance(value, ColumnOf):
+        return {value.source}
+    found = {source for part in parts_of(value) for source in _sources(part)}
+    return found - {value.source} if isinstance(value, ComparedWithItems) else found
 
 
 def with_values(query: BoundQuery, inputs: Sequence[Value], context: Context) -> BoundQuery | None:

@@ -143,6 +143,12 @@ select v::int = 1 and to_char(1, '9') = 'x' from t
 select id from t where v::int = 1 and to_char(1, '9') = 'x'
 select to_date('x', 'YYYY'), sum(1 / zero) from t group by 1
 select max(v::int) from t having max(id) not in (count(*), null)
+select max(id) from t having null::int8 in (count(*), count(v::int), count(*))
+select null::int8 not in (count(*), count(v::int), count(*)) from t
+select max(v::int) from t having null::int8 in (count(*), count(id), count(*))
+select max(v::int) from t having null::int8 not in (count(*), count(id), count(*))
+select 'a'::text, count(distinct 1 / zero) from t where v::int > 0 group by cube (1)
+select 'a'::text, 5, count(distinct 1 / zero) from t where v::int > 0 group by rollup (1, 2)
 """.strip().splitlines()
 
 STATEMENTS += (

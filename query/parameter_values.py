@@ -37,6 +37,8 @@ DEFAULTS = {
     "TimeZone": "UTC",
     "client_encoding": "UTF8",
     "server_encoding": "UTF8",
+    "lc_collate": "C.UTF-8",
+    "lc_ctype": "C.UTF-8",
     "lc_messages": "C",
 }
 """Where they are others than those that PostgreSQL is compiled with."""

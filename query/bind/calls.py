@@ -12,6 +12,7 @@ from sys import float_info
 
 from query.bind.blanks import PAD, as_written, evened, fitting, width_of
 from query.bind.coercions import common_typmod, located
+from query.bind.collations import check_collated, collated
 from query.bind.equalities import INTEGERS
 from query.bind.expressions import Expressions
 from query.bind.folding import folded
@@ -155,10 +156,11 @@ class Calls(Expressions):
             return self._window(Apply(function.result, function.function, given, width), call, scope)
         self._refuse_clauses(name, call)
         if function.returns_set:
+            check_collated(function.function, given, call, self.context)
             return self._rows(function, given, scope, call.at)
         width = width_of(function.result, given)
         called = fitting(function.function, function.result, width) + VARIADIC * function.spread
-        return folded(Apply(function.result, called, given, width), self.context)
+        return folded(collated(Apply(function.result, called, given, width), call, self.context), self.context)
 
     def _given(
         self, function: Function, arguments: Sequence[Bound], scope: Scope, at: int, places: Sequence[int]

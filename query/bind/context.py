@@ -61,6 +61,9 @@ class Context:
     stable: dict[int, Constant] = field(default_factory=dict)
     """By identity: constants that PostgreSQL computes no sooner than a row wants them (`folding.STABLE`)."""
 
+    of_ascii: dict[int, object] = field(default_factory=dict)
+    """By identity: expressions, as they were written, that have the collation "C" or its like."""
+
     has_steps: bool = False
     """Whether its WITH changes rows: such a statement is not `simplified`."""
 

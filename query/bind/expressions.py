@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from query.bind.array_casts import each_cast, with_cast_items
 from query.bind.blanks import PADDED, evened, width_of
 from query.bind.coercions import common_typmod, located
+from query.bind.collations import collated, note_collation
 from query.bind.context import refuse_row_type
 from query.bind.equalities import Equalities
 from query.bind.folding import folded
@@ -68,24 +69,28 @@ class Expressions(Equalities):
         """What an expression means here."""
         match found:
             case tree.Name():
-                return self._name(found, scope)
+                value = self._name(found, scope)
             case tree.Literal():
-                return self._literal(found)
+                value = self._literal(found)
             case tree.Parameter():
-                return self.context.parameter(found.number, found.at)
+                value = self.context.parameter(found.number, found.at)
             case tree.Operation():
-                return self._operation(found, scope)
+                value = self._operation(found, scope)
             case tree.Logic():
                 word = found.operator.upper()
                 operands = [self.truth(self.bind(each, scope), word, found.at) for each in found.operands]
-                return Logic(found.operator, tuple(operands))
+                value = Logic(found.operator, tuple(operands))
             case tree.Call():
-                return self.call(found, scope)
+                value = self.call(found, scope)
             case tree.Cast():
-                return self._cast(found, scope)
+                value = self._cast(found, scope)
             case tree.Case():
-                return self._case(found, scope)
-        return self._tested(found, scope)
+                value = self._case(found, scope)
+            case _:
+                value = self._tested(found, scope)
+        if self.context.of_ascii or isinstance(found, tree.Collate):
+            note_collation(found, value, self.context)
+        return value
 
     def _tested(self, found: tree.Expression, scope: Scope) -> Bound:
         match found:
@@ -114,8 +119,6 @@ class Expressions(Equalities):
             case tree.Subscript():
                 return self._subscript(found, scope)
             case tree.Collate():
-                if found.name[-1] not in ("C", "POSIX", "default", "C.UTF-8", "ucs_basic"):
-                    raise unsupported(f'collation "{found.name[-1]}"', position=found.at + 1)
                 return self.bind(found.operand, scope)
             case tree.Default():
                 raise SqlError("42601", "DEFAULT is not allowed in this context", position=found.at + 1)
@@ -197,10 +200,10 @@ class Expressions(Equalities):
             if (left.source or right.source) and found.operator in ("=", "<>"):
                 return self._records_compared(found.operator, left, right, found.at)
             return rows_compared(self.operate, found.operator, left.items, right.items, found.at)
-        return self.operate(found.operator, left, right, found.at)
+        return self.operate(found.operator, left, right, found.at, found)
 
-    def operate(self, name: str, left: Bound | None, right: Bound, at: int) -> Bound:
-        """An operator between two values, or before one."""
+    def operate(self, name: str, left: Bound | None, right: Bound, at: int, of: tree.Expression | None = None) -> Bound:
+        """An operator between two values, or before one; `of` is where it was written, with its collations."""
         with located(at):
             operator = find_operator(name, None if left is None else left.type, right.type)
         operands = [self.wanted(right, operator.right, at)]
@@ -208,7 +211,8 @@ class Expressions(Equalities):
             assert operator.left is not None, "it stands between two"
             operands.insert(0, self.wanted(left, operator.left, at))
         given = tuple(evened(operator.result, operands))
-        return folded(Apply(operator.result, operator.function, given, width_of(operator.result, given)), self.context)
+        call = Apply(operator.result, operator.function, given, width_of(operator.result, given))
+        return folded(collated(call, of, self.context), self.context)
 
     def as_operand(self, name: str, left: Bound, right: Bound, at: int) -> Bound:
         """The left one of two values as this operator takes it."""
@@ -282,11 +286,8 @@ class Expressions(Equalities):
         element = type_of(array.type).element
         if not element:
             raise SqlError("42809", "op ANY/ALL (array) requires array on right side", position=found.at + 1)
-        source = ITEMS
-        condition = self.truth(
-            self.operate(found.operator, left, self.column(element, source, 1), found.at), found.operator, found.at
-        )
-        return ComparedWithItems(condition, array, source, found.all)
+        condition = self.operate(found.operator, left, self.column(element, ITEMS, 1), found.at, found)
+        return ComparedWithItems(self.truth(condition, found.operator, found.at), array, ITEMS, found.all)
 
     def column(self, type_: int, source: int, place: int) -> Bound:
         """A column of rows that are made here."""

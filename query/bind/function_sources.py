@@ -11,6 +11,7 @@ from dataclasses import replace
 from query.bind.blanks import width_of
 from query.bind.calls import Calls
 from query.bind.coercions import located
+from query.bind.collations import check_collated
 from query.bind.scope import Clause, Namespace, Scope
 from query.bound import (
     Apply,
@@ -110,6 +111,7 @@ class FunctionSources(Calls):
     ) -> tuple[FunctionScan, list[Output]]:
         function, arguments = self._found(call, scope)
         given = self._given(function, arguments, scope, call.at, [each.at for each in call.arguments])
+        check_collated(function.function, given, call, self.context)
         name = alias.name if alias is not None and alias.name else call.name[-1]
         defined: tuple[tuple[str, int, int], ...] = ()
         outputs = [Output(column, type_) for column, type_ in function.columns]

@@ -124,8 +124,26 @@ select to_json(array_agg(c)), json_object_agg(c, c), jsonb_object_agg(c, c) from
 select a = b, (select count(distinct x) from (values (a), (b)) v (x)) from (select row('{a}'::char(3)[]) a, row('{a}'::char(5)[]) b) q
 select array[id::char(2)]::text, array[id::char(4)]::text from a
 select id, id, id + 1, grouping(id) from a group by grouping sets ((2), (1))
+select current_setting('lc_ctype'), current_setting('lc_collate')
+select upper('éa' collate "C"), lower('ÉA' collate "POSIX"), upper('é' collate ucs_basic), upper('é') collate "C", upper('é' collate "C" collate "default")
+select 'É' collate "C" ilike 'é', 'Éa' ilike 'ÉA' collate "C", 'É' not ilike 'é' collate "C" escape '#', 'a'::char(2) collate "C" ilike 'A_'
+select upper(t collate "C" || 'é'), upper(coalesce(t collate "C", 'é')::varchar), upper(lower('é' collate "C")), upper((array['é' collate "C"]::text[])[1]) from a
+select upper(left('é', length(t collate "C"))), upper(case when t collate "C" = 'x' then 'é' end), upper(case when id = 1 then t collate "C" else 'é' end) from a
+select 'É' || t collate "C" ilike any (array['éx', 'ÉY']), 'É' ilike all (array['é' collate "C"]) from a
+select upper(t collate "C"), upper(max('é' collate "C")) from a group by upper(t collate "C")
+select t collate "C" ~ '^[a-x]$', t collate "C" similar to 'x%', regexp_replace(t collate "C", 'x', 'i', 'g'), t ~* '\w' collate "default" from a
+create unique index on kv (lower(v collate "C")); insert into kv values (7, '', 'é'), (8, '', 'É'), (9, '', 'BOB') on conflict (lower(v collate "C")) do nothing returning id
+create index on kv (lower(v collate "C")); create view cv as select upper(v collate "C") from kv where lower(v collate "C") = 'bob'; select *, pg_get_viewdef('cv') from cv
+select var_pop(1 / n::float8), stddev(1e9 + 1 / n::float8), var_samp(sqrt(n)::float4 order by n desc) from generate_series(1, 300) n
 
 -- Refused by name
+select initcap('é' collate "C")
+select 'É' collate "C" ~* 'é'
+select 'é' ~ '\w' collate "C"
+select regexp_matches('É' collate "C", 'é', 'i')
+select * from regexp_split_to_table('é' collate "C", '[[:alpha:]]')
+select count(*) over (order by n range 1 preceding) from a
+create view gv as select id from a; grant select (id) on gv to public
 with recursive r(n) as (select g from a union all select distinct n+1 from r where n<3) select * from r
 select array_agg(distinct (random()*0)::int) from a
 update a set (g,f)=(select x,x from (select nextval('s')+a.id x) z) returning g=f

@@ -227,6 +227,8 @@ async def test_a_slow_call_of_constants_is_left_to_the_execution(tmp_path: Path)
     sessions.turns.watch()
     session = await sessions.begin("freecloud", "freecloud", {})
     assert await ask(session, r"select length(regexp_replace(repeat('ab', 5000), '(a|ab)(b?)', '\1.', 'g'))") == 15_000
+    await ask_nothing(session, "set statement_timeout = '10s'")
+    await session.prepare(STATEMENTS["groups"][0], ())  # minutes, if it were computed here
     await ask_nothing(session, "set statement_timeout = '1ms'")
     with pytest.raises(SqlError, match="canceling statement due to statement timeout"):
         await ask(session, STATEMENTS["groups"][0])

@@ -7,9 +7,9 @@ from dataclasses import fields, is_dataclass, replace
 from typing import Any
 
 from query.bind.blanks import misses_blanks, padded
-from query.bind.brief_calls import NotBrief, call_briefly
 from query.bind.context import Context
 from query.bound import Apply, Bound, Choice, Constant, Failing, FirstKnown, Logic, Relabel, Reread
+from query.brief_calls import NotBrief, call_briefly
 from query.errors import SqlError
 from query.functions.all import find
 from query.functions.library import Inline, Scalar

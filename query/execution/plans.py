@@ -16,13 +16,13 @@ from typing import TypeVar
 
 from mesh.dataclass import dataclass
 from query.backend import Notice, ResultColumn
-from query.bind.brief_calls import NotBrief, call_briefly
 from query.bind.columns_used import by_columns
 from query.bind.context import Context
 from query.bind.simplifying import simplified
 from query.bind.together import StatementBinder
 from query.bound import BoundQuery, Output
 from query.bound_changes import BoundChange
+from query.brief_calls import NotBrief, call_briefly
 from query.catalog import Catalog
 from query.definitions import Role, Table
 from query.distribution import groups_of

@@ -19,7 +19,7 @@ from typing import TypeVar
 
 import apsw
 
-from query.bind import brief_calls
+from query import brief_calls
 from query.store import equal_values
 
 T = TypeVar("T")

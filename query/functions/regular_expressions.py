@@ -11,12 +11,11 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 
-import re2
-
 from query.errors import SqlError, unsupported
 from query.functions.library import Library, Rows, Scalar
 from query.functions.regex_groups import Dissection, Span
 from query.functions.regex_parts import SHORTER, has_fixed_groups, is_plain
+from query.functions.regex_programs import BRIEF_STEPS, Program
 from query.functions.regex_syntax import Flags, Translated, translate, with_letters
 from query.functions.texts import RESULT_CHARACTERS_MAX, too_long
 from query.values.array_form import listed
@@ -24,9 +23,7 @@ from query.values.array_form import listed
 LIBRARY = Library()
 
 EXPRESSIONS_MAX = 128
-"""Kept as compiled; each may take `MEMORY_BYTES_MAX`, and takes a few KiB."""
-
-MEMORY_BYTES_MAX = 2 * 1024 * 1024
+"""Kept as compiled; most take a few KiB, and `regex_programs` says how much one may."""
 
 
 class Expression:
@@ -38,29 +35,20 @@ class Expression:
         is_shortest = whole.prefers == SHORTER
         is_open = has_end and (is_shortest or (self.groups > 0 and not has_fixed_groups(whole)))
         self.to_dissect = whole if is_open and not is_plain(whole) else None  # None: RE2's answer is PostgreSQL's
-        options = re2.Options()
-        options.log_errors = False
-        options.never_capture = not has_groups or self.to_dissect is not None
-        options.longest_match = not is_shortest
-        options.case_sensitive = not translated.ignores_case
-        options.max_mem = MEMORY_BYTES_MAX
-        try:
-            self.compiled = re2.compile(translated.pattern.encode(), options)
-        except re2.error as error:
-            raise SqlError("2201B", f"invalid regular expression: {error.args[0].decode()}") from None
+        self.program = Program(translated, captures=has_groups and self.to_dissect is None, is_longest=not is_shortest)
         self.ignores_case = translated.ignores_case
         self.has_word_edges = translated.has_word_edges
 
-    def search(self, text: bytes, start: int = 0) -> Sequence[Span] | None:
-        """The first match from a byte on: its span, and those of its groups."""
-        if self.has_word_edges and not text.isascii():
+    def search(self, text: bytes, start: int = 0, *, is_ascii: bool | None = None) -> Sequence[Span] | None:
+        """The first match from a byte on: its span, and those of its groups. Who searches often says `is_ascii`."""
+        if is_ascii is None:
+            is_ascii = text.isascii()
+        if self.has_word_edges and not is_ascii:
             raise unsupported("the edge of a word in a regular expression, beside letters outside of ASCII,")
-        match = self.compiled.search(text, start)
-        if match is None:
-            return None
-        if self.to_dissect is not None:
-            return Dissection(text, match.span(), ignores_case=self.ignores_case).spans(self.to_dissect, self.groups)
-        return [match.span(group) for group in range(self.groups + 1)]
+        spans = self.program.search(text, start, is_ascii=is_ascii)
+        if spans is None or self.to_dissect is None:
+            return spans
+        return Dissection(text, spans[0], ignores_case=self.ignores_case).spans(self.to_dissect, self.groups)
 
 
 @lru_cache(EXPRESSIONS_MAX)
@@ -90,7 +78,7 @@ def finder(pattern: str, letters: str = "", *, has_groups: bool = True) -> Expre
 
 
 def matches(text: str, pattern: str) -> int:
-    if (quick := quick_test(pattern)) is not None:
+    if len(text) * len(pattern) <= BRIEF_STEPS and (quick := quick_test(pattern)) is not None:
         return int(quick.search(text) is not None)
     return int(test(pattern).search(text.encode()) is not None)
 
@@ -108,7 +96,8 @@ for _kind in ("text", "name"):
 
 def all_matches(expression: Expression, text: bytes, start: int = 0) -> Iterator[Sequence[Span]]:
     """One after the other; an empty one is followed by the next character's."""
-    while start <= len(text) and (spans := expression.search(text, start)) is not None:
+    is_ascii = text.isascii()
+    while start <= len(text) and (spans := expression.search(text, start, is_ascii=is_ascii)) is not None:
         yield spans
         begin, end = spans[0]
         start = end if end > begin else _next_character(text, end)

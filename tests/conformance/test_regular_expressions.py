@@ -8,6 +8,8 @@ import psycopg
 
 from query.errors import SqlError
 from query.functions import regular_expressions
+from query.functions.regex_groups import ASCII
+from query.functions.regex_syntax import CLASSES
 from query.values.array_form import unpack
 from tests.postgres import Postgres
 
@@ -83,3 +85,16 @@ def test_the_start_of_a_word_is_never_taken_for_its_end(postgres: Postgres) -> N
 def test_words_are_found_by_what_is_usual_and_blanks_may_stand_before_a_quantifier() -> None:
     assert ours("1 cats", r"\m([a-z]\w*|\d\d)s?\M", "")[0] == ["cats"]
     assert ours("aaa", "a +", "x")[0] == ["aaa"]
+
+
+def test_classes_have_postgresqls_members_however_often_they_are_repeated(postgres: Postgres) -> None:
+    cases = [
+        (ASCII[1:], f"[{sign}[:{name}:]]{{1,255}}", letters)
+        for name in CLASSES
+        for sign in ("", "^")
+        for letters in ("", "i")
+    ]
+    cases += [(text, r"^(\w{1,64})@([\w.]{1,255})$", "") for text in ("jo@a.org", "josé@a.org", "josé@€.org")]
+    with psycopg.connect(postgres.conninfo(), autocommit=True) as connection:
+        for asked in cases:
+            assert ours(*asked) == connection.execute(QUESTION, (*REPLACEMENTS, *asked)).fetchone(), asked

@@ -17,12 +17,13 @@ import pytest
 import trio
 
 from bench.sql_hostile import STATEMENTS
-from query.bind.brief_calls import call_briefly
+from query.brief_calls import NotBrief, call_briefly
 from query.errors import SqlError
 from query.execution.plans import understand
 from query.execution.runner import Runner, TakesLong
 from query.execution.sqlite_errors import translated
 from query.execution.turns import PASSES, Aside, Turns, spare_a_processor
+from query.functions.regular_expressions import matches
 from query.session.session import SqlSession
 from query.sessions import Sessions
 from query.store.alone import Alone
@@ -265,3 +266,31 @@ async def test_a_short_text_that_takes_long_is_understood_in_a_thread() -> None:
     turns = Turns()
     turns.watch()
     assert await understand("", job, Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), turns)) == "aside"
+
+
+@pytest.mark.usefixtures("alarm")
+@pytest.mark.parametrize(
+    ("text", "pattern"),
+    [("a" * 10_000, "(a*){100}"), ("a" * 10_000, "." * 100), ("é", r"\w{1,41}"), ("a", "a{0,200}" * 21)],
+    ids=["search", "simple search", "classes", "states"],
+)
+def test_much_work_of_re2_is_not_begun_on_the_loop_for_nothing_would_end_it(text: str, pattern: str) -> None:
+    turns = Turns()
+    turns.watch()
+    assert turns.take(lambda: call_briefly(matches, ("é", r"\w+"), 3600), 3600) == 1
+    with pytest.raises(NotBrief):
+        call_briefly(matches, (text, pattern), 3600)
+    with pytest.raises(apsw.InterruptError):
+        turns.take(lambda: matches(text, pattern), 3600)
+    with ThreadPoolExecutor(1) as thread:
+        assert turns.take(lambda: thread.submit(matches, text, pattern).result(), 3600) == 1
+
+
+@pytest.mark.parametrize(
+    ("text", "pattern"),
+    [("a", "(a{100}){100}"), ("é", r"\w{0}" * 1000), ("a" * 2_000_000, "." * 600)],
+    ids=["repetitions", "classes", "search"],
+)
+def test_too_much_work_of_re2_is_refused(text: str, pattern: str) -> None:
+    with pytest.raises(SqlError, match=r"a regular expression.* not supported"):
+        matches(text, pattern)

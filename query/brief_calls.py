@@ -5,6 +5,7 @@ What counts is the thread's time on a processor, not the clock: a plan must not 
 
 from __future__ import annotations
 
+import inspect
 import signal
 import threading
 import time
@@ -56,6 +57,19 @@ def call_briefly(function: Callable[..., T], arguments: Sequence[object], second
             if is_outermost:
                 signal.setitimer(signal.ITIMER_VIRTUAL, 0)
     raise NotBrief
+
+
+def give_way() -> None:
+    """What follows takes long, and no signal would end it: a brief call, or a turn on the loop, is over at once."""
+    if threading.current_thread() is not threading.main_thread():
+        return
+    frame = inspect.currentframe()
+    while frame is not None:
+        if frame.f_code is _call.__code__:
+            raise NotBrief
+        frame = frame.f_back
+    if signal.getitimer(signal.ITIMER_REAL)[1]:  # see `execution.turns`
+        signal.raise_signal(signal.SIGALRM)
 
 
 def _call(function: Callable[..., T], arguments: Sequence[object], _until: float) -> T:

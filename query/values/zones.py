@@ -117,7 +117,13 @@ def zone_named(name: str) -> Zone | None:
     return found or _by_rule(name.upper())
 
 
+_DATABASE_NAME = re.compile(r"[A-Za-z][\w+-]*(/[A-Za-z][\w+-]*){0,3}", re.ASCII)
+"""The shape of a tz database name. `zoneinfo` imports the folders of a name as modules of `tzdata`."""
+
+
 def _in_database(name: str) -> Zone | None:
+    if not _DATABASE_NAME.fullmatch(name):
+        return None
     try:
         rules = ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):  # not there; no name at all; a folder's

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
 from datetime import date
 
 import pytest
@@ -110,3 +113,19 @@ def test_a_zone_that_nobody_knows_is_told_by_name() -> None:
     with pytest.raises(SqlError, match='time zone "Nowhere" not recognized') as refusal:
         zone_asked_for("Nowhere")
     assert refusal.value.sqlstate == "22023"
+
+
+@pytest.mark.parametrize("name", ["__init__/x", "Europe.__init__/x", "Europe", "a/" * 2000 + "b"], ids=range(4))
+def test_a_path_into_the_tzdata_package_is_not_a_zone(name: str) -> None:
+    assert zone_named(name) is None
+
+
+def test_zones_work_without_a_system_time_zone_database() -> None:
+    script = """
+from query.values.zones import abbreviation, zone_named, zone_names
+print(zone_named("Etc/UTC").offset_at(0), zone_named("europe/berlin").offset_at(0), abbreviation("msk").offset_at(0))
+print("Asia/Tokyo" in zone_names(), all(map(zone_named, zone_names())))
+"""
+    environment = {**os.environ, "PYTHONTZPATH": ""}
+    done = subprocess.run([sys.executable, "-c", script], env=environment, capture_output=True, text=True, timeout=60)
+    assert done.stdout.split() == ["0", "3600", "10800", "True", "True"], done.stderr

@@ -30,6 +30,9 @@ ADDRESSES_MAX = 4  # a pin: one by name, one each for IPv4 and IPv6, one for the
 SECRET_BYTES = 16
 
 _PREFIX = "fc1_"
+_BYTE_ORDER_MARKS = ("\ufeff", "\udcff\udcfe", "\udcfe\udcff")
+"""The mark of a UTF-8 file, and those of UTF-16 files as they appear in an argument such as "$(cat FILE)"."""
+
 _CHECKSUM_BYTES = 6
 _HINT = "ask for a new one: freecloud invite"
 
@@ -83,11 +86,13 @@ def encode_token(token: InviteToken) -> str:
 
 
 def decode_token(text: str) -> InviteToken:
-    """What `encode_token` wrote; blanks around it are forgiven.
+    """Decode a token, ignoring surrounding whitespace and a byte order mark.
 
     Raises:
         InviteRefused: `invite.truncated`, `invite.damaged` or `invite.version`. Nothing was contacted.
     """
+    for mark in _BYTE_ORDER_MARKS:
+        text = text.strip().removeprefix(mark)
     text = text.strip()
     _check_prefix(text)
     if len(text) > TOKEN_BYTES_MAX:

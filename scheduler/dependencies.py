@@ -21,6 +21,7 @@ from pathlib import Path
 import trio
 
 from mesh.errors import FailedError
+from mesh.text_files import decode_text
 from scheduler.closed_folders import remove_tree
 from scheduler.replica_files import ReplicaFolder
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
@@ -171,7 +172,11 @@ def venv_key(requirements: bytes, bundle: str, interpreter: str) -> str:
 
 def refers_to_files(requirements: bytes) -> bool:
     """Whether what is installed depends on more than these words."""
-    return _REFERS_TO_FILES.search(requirements.decode(errors="replace")) is not None
+    try:
+        text = decode_text(requirements)
+    except ValueError:  # pip also honours a `# coding:` line, and reports a file that it cannot read
+        text = requirements.decode(errors="replace")
+    return _REFERS_TO_FILES.search(text) is not None
 
 
 def venvs_in_use(apps: Path, records: Iterable[ReplicaRecord | None], interpreter: Path) -> frozenset[str]:

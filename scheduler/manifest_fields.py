@@ -5,22 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection
 
+from mesh.sizes import parse_size
 from scheduler.manifest import show_size
 from scheduler.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, describe, mistake
 
 _DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h)")
 _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
-_SIZE = re.compile(r"(\d{1,12}(?:\.\d{1,3})?)(K|M|G|T|Ki|Mi|Gi|Ti)")
-_BYTES = {
-    "K": 1000,
-    "M": 1000**2,
-    "G": 1000**3,
-    "T": 1000**4,
-    "Ki": 1024,
-    "Mi": 1024**2,
-    "Gi": 1024**3,
-    "Ti": 1024**4,
-}
 
 
 class Section:
@@ -130,11 +120,13 @@ def duration_range_of(node: Node, path: str, low: float, high: float) -> tuple[f
 
 def size_of(node: Node, path: str, low: int, high: int) -> int:
     text = text_of(node, path)
-    found = _SIZE.fullmatch(text)
-    if found is None:
-        hint = f"write {text}Mi" if text.isdecimal() else "such as 256Mi or 1Gi"
-        raise mistake(node, f"{path} is a size with its unit", why=f"this is {describe(node)}", hint=hint)
-    return int(_bounded(node, path, int(float(found[1]) * _BYTES[found[2]]), low, high, show_size))
+    if text.isdecimal():
+        raise mistake(node, f"{path} needs a unit", why=f"got {describe(node)}", hint=f"write {text}Mi")
+    try:
+        size = parse_size(text)
+    except ValueError as error:
+        raise mistake(node, f"invalid size {describe(node)} for {path}", why=str(error)) from error
+    return int(_bounded(node, path, size, low, high, show_size))
 
 
 def choice_of(node: Node, path: str, known: Collection[str]) -> str:

@@ -107,6 +107,7 @@ def read_tree(text: str) -> Node:
     Raises:
         ManifestError: It is no YAML, or uses what is refused; the error says where.
     """
+    text = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")  # so that positions match libyaml's
     if found := yaml.reader.Reader.NON_PRINTABLE.search(text):
         line, column = _position(text, found.start())
         raise ManifestError("a control character stands here", line=line, column=column)

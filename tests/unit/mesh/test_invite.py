@@ -85,3 +85,10 @@ def test_the_secret_seeds_a_key_and_is_not_shown() -> None:
     assert public == bytes(invite_signing_key(TOKEN.secret).verify_key)
     assert public != bytes(invite_signing_key(bytes(16)).verify_key)
     assert repr(TOKEN.secret) not in repr(TOKEN) and TOKEN.secret.hex() not in repr(TOKEN)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_a_token_taken_from_a_file_with_a_byte_order_mark_is_accepted(encoding: str) -> None:
+    saved = f"\ufeff{encode_token(TOKEN)}\r\n".encode(encoding)
+    argument = saved.replace(b"\0", b"").decode(errors="surrogateescape")  # the result of "$(cat FILE)"
+    assert decode_token(argument) == TOKEN

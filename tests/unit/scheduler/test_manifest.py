@@ -112,7 +112,8 @@ MISTAKES = [
     (MINIMAL + "replicas: -1", 3, 11, "it has to be 0 to 1000"),
     (MINIMAL + "replicas: 010", 3, 11, "replicas is a whole number"),
     (MINIMAL + "resources: 1Gi", 3, 12, "resources has to be a mapping: this is '1Gi'"),
-    (MINIMAL + "resources: {memory: 256}", 3, 21, "a size with its unit: this is '256' (write 256Mi)"),
+    (MINIMAL + "resources: {memory: 256}", 3, 21, "resources.memory needs a unit: got '256' (write 256Mi)"),
+    (MINIMAL + "resources: {memory: 5 megs}", 3, 21, "invalid size '5 megs' for resources.memory: unknown unit"),
     (MINIMAL + "resources: {memory: 1Ki}", 3, 21, "it has to be 4Mi to 1Ti"),
     (MINIMAL + "resources: {cpu: 500m}", 3, 18, "write 0.5"),
     (MINIMAL + "resources: {cpu: 0}", 3, 18, "it has to be 0.01 to 256"),
@@ -195,3 +196,26 @@ def test_a_manifest_of_endless_small_words_is_refused_early() -> None:
     with pytest.raises(ManifestError, match="says too much") as caught:
         read_tree("command: [" + "a," * 30_000 + "]")
     assert caught.value.column < 2 * TOKENS_MAX
+
+
+@pytest.mark.parametrize(
+    ("written", "size"),
+    [("512MB", 512_000_000), ("512 mb", 512_000_000), ("512M", 512_000_000), ("512MiB", 512 << 20), ("2g", 2 * 10**9)],
+)
+def test_sizes_take_the_common_spellings(written: str, size: int) -> None:
+    resources = parse(MINIMAL + f"resources: {{memory: {written}, disk: {written}}}").resources
+    assert (resources.memory_bytes, resources.disk_bytes) == (size, size)
+
+
+@pytest.mark.parametrize("mark", ["", "\ufeff"])
+@pytest.mark.parametrize("newline", ["\r\n", "\r", "\n"])
+def test_a_byte_order_mark_and_line_endings_change_no_value_and_no_error(mark: str, newline: str) -> None:
+    def outcome(text: str) -> object:
+        try:
+            return parse(text)
+        except ManifestError as error:
+            return str(error), error.line, error.column
+
+    block = "name: web\ncommand: |\n  cd app\n  python app.py\n"
+    for text in (WHOLE, block, "name: \a", MINIMAL + "env: \a", MINIMAL + "env: [a", MINIMAL + "\tenv: {}"):
+        assert outcome(mark + text.replace("\n", newline)) == outcome(text)

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from gossip.record import ReplicaHealth
-from scheduler.dependencies import MARK, VENVS_KEPT, prune_venvs, venv_key
+from scheduler.dependencies import MARK, VENVS_KEPT, prune_venvs, refers_to_files, venv_key
 from scheduler.runtimes.logs import log_path, read_tail
 from scheduler.runtimes.sandbox import Rung
 from scheduler.runtimes.sandbox_probe import probe_rung
@@ -128,6 +128,17 @@ def test_the_same_requirements_share_an_environment_unless_they_refer_to_files()
     assert venv_key(plain, "a", "/usr/bin/python3") != venv_key(plain, "a", "/usr/local/bin/python3")
     for refers in (b"-r more.txt\n", b"./vendor/x.whl\n", b"x\n-e .\n", b"x @ file:///srv/x\n", b"--find-links v\n"):
         assert venv_key(refers, "bundle-a", "python") != venv_key(refers, "bundle-b", "python")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_references_to_files_are_found_after_a_byte_order_mark(encoding: str) -> None:
+    assert refers_to_files("\ufeff-r more.txt\r\n".encode(encoding))
+    assert refers_to_files("\ufeffflask\r\n./vendor/x.whl\r\n".encode(encoding))
+    assert not refers_to_files("\ufeffflask==3.0\r\n".encode(encoding))
+
+
+def test_references_to_files_are_found_in_an_encoding_that_only_pip_reads() -> None:
+    assert refers_to_files("# coding: latin-1\n# café\n-r more.txt\n".encode("latin-1"))
 
 
 async def test_an_environment_in_use_outlives_a_restart_however_many_newer_ones_there_are(

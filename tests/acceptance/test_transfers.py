@@ -164,7 +164,7 @@ def test_what_is_over_a_quota_is_refused_before_it_is_sent(nodes: list[Daemon], 
 def test_a_file_that_grows_is_not_kept_and_one_that_lies_is(nodes: list[Daemon], tmp_path: Path) -> None:
     client, path = nodes[0].client, tmp_path / "growing"
     path.write_bytes(LARGE[:MIB])
-    with path.open("rb") as file, pytest.raises(FreecloudError, match="changed its size"):
+    with path.open("rb") as file, pytest.raises(FreecloudError, match="changed while"):
         client.send_file("PUT", path_of("files", "growing"), file, on_sent=lambda sent: os.truncate(path, MIB + 1))
     assert nodes[0].run("storage", "upload", "/proc/version").status == 0
     assert b"".join(client.content("GET", path_of("files", "version"))) == Path("/proc/version").read_bytes()

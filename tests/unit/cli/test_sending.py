@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import mmap
 import os
 import socket
 import ssl
@@ -75,8 +76,10 @@ def test_a_file_that_lies_about_its_size_is_sent_as_it_reads(
     """As those of /proc and /sys do."""
     (tmp_path / "a").write_bytes(bytes(says))
 
+    held = io.BytesIO(b"x" * has)
+
     class Liar(io.FileIO):
-        read = io.BytesIO(b"x" * has).read
+        read, seek, tell = held.read, held.seek, held.tell
 
     with Liar(tmp_path / "a") as file:
         assert told(file) == (announced, b"x" * has)
@@ -87,11 +90,69 @@ def test_a_file_that_changes_its_size_never_arrives_as_a_whole(size: int, tmp_pa
     path = tmp_path / "a"
     path.write_bytes(bytes(SIZE))
     with served(tmp_path, lambda each: b"".join(iter(lambda: each.recv(65536), b""))) as (client, heard):
-        with path.open("rb") as file, pytest.raises(FailedError, match="/a changed its size"):
+        with path.open("rb") as file, pytest.raises(FailedError, match="/a changed while"):
             client.send_file("PUT", "/a", file, on_sent=lambda sent: os.truncate(path, size), timeout=WAIT_S)
         head, _, body = heard.result().partition(b"\r\n\r\n")
     assert b"Content-Length: %d" % SIZE in head and b"chunked" not in head
     assert len(body) < SIZE
+
+
+def rewrite(path: Path) -> None:
+    with path.open("r+b") as file:
+        file.write(b"x" * path.stat().st_size)
+
+
+def rewrite_and_restore_mtime(path: Path) -> None:
+    before = path.stat()
+    rewrite(path)
+    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
+@pytest.mark.parametrize("change", [rewrite, rewrite_and_restore_mtime])
+def test_a_file_rewritten_in_place_never_arrives_as_a_whole(change: Callable[[Path], None], tmp_path: Path) -> None:
+    path = tmp_path / "a"
+    path.write_bytes(bytes(SIZE))
+    with served(tmp_path, lambda each: b"".join(iter(lambda: each.recv(65536), b""))) as (client, heard):
+        with path.open("rb") as file, pytest.raises(FailedError, match="/a changed while"):
+            client.send_file("PUT", "/a", file, on_sent=lambda sent: change(path), timeout=WAIT_S)
+        assert len(heard.result().partition(b"\r\n\r\n")[2]) < SIZE
+
+
+@pytest.mark.parametrize("change", [rewrite, rewrite_and_restore_mtime])
+@pytest.mark.parametrize("size", [10, PIECE_BYTES, PIECE_BYTES + 1])
+def test_a_small_file_rewritten_after_it_was_read_fails(
+    size: int, change: Callable[[Path], None], tmp_path: Path
+) -> None:
+    path = tmp_path / "a"
+    path.write_bytes(bytes(size))
+    os.utime(path, (1, 1))
+    with path.open("rb") as file:
+        _, pieces = body_of(file, lambda sent: None)
+        first_ctime = path.stat().st_ctime_ns
+        while path.stat().st_ctime_ns == first_ctime:  # the file system's clock may be coarse
+            change(path)
+        with pytest.raises(FailedError, match="changed while"):
+            list(pieces)
+
+
+def test_a_write_through_a_memory_map_is_noticed(tmp_path: Path) -> None:
+    """A write to a page that is already dirty changes none of the file's times."""
+    path = tmp_path / "a"
+    path.write_bytes(bytes(SIZE))
+    with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+        mapped[:] = b"a" * SIZE
+        _, pieces = body_of(file, lambda sent: None)
+        mapped[:] = b"b" * SIZE
+        with pytest.raises(FailedError, match="changed while"):
+            list(pieces)
+
+
+@pytest.mark.parametrize("change", [lambda path: path.chmod(0o600), lambda path: path.unlink(missing_ok=True)])
+def test_a_change_that_leaves_the_content_alone_is_no_error(change: Callable[[Path], None], tmp_path: Path) -> None:
+    path, content = tmp_path / "a", os.urandom(SIZE)
+    path.write_bytes(content)
+    with path.open("rb") as file:
+        assert b"".join(body_of(file, lambda sent: change(path))[1]) == content
 
 
 def test_a_file_that_is_cut_at_its_first_read_is_not_taken_for_a_short_one(tmp_path: Path) -> None:
@@ -103,7 +164,7 @@ def test_a_file_that_is_cut_at_its_first_read_is_not_taken_for_a_short_one(tmp_p
             self.truncate(0)
             return piece
 
-    with Cut(tmp_path / "a", "r+") as file, pytest.raises(FailedError, match="changed its size"):
+    with Cut(tmp_path / "a", "r+") as file, pytest.raises(FailedError, match="changed while"):
         told(file)
 
 

@@ -138,7 +138,7 @@ def play(nodes: list[Node], data: demo_database.DataSet | None) -> Demo:
 
 def start(node: Node, zone: str, via: Node | None) -> None:
     """Start one daemon, the first as a mesh of its own, the others with a fresh token each."""
-    command = [sys.executable, "-m", "cli.main"]
+    command = [sys.executable, "-P", "-m", "cli.main"]
     node.home.mkdir(mode=0o700)
     (node.home / "freecloud.toml").write_text(demo_files.SETTINGS)
     flags = ["--home", str(node.home), "--name", node.name, "--zone", zone, "--detach", "--json"]
@@ -253,7 +253,17 @@ def remove_groups(node_id: str) -> None:
 
 def _deploy(nodes: list[Node]) -> None:
     manifest = Path(__file__).resolve().parent.parent / "examples" / APP / "app.yaml"
-    command = [sys.executable, "-m", "cli.main", "deploy", "--manifest", str(manifest), "--home", str(nodes[0].home)]
+    command = [
+        sys.executable,
+        "-P",
+        "-m",
+        "cli.main",
+        "deploy",
+        "--manifest",
+        str(manifest),
+        "--home",
+        str(nodes[0].home),
+    ]
     began = time.monotonic()
     done = subprocess.run(command, capture_output=True, text=True, timeout=STEP_TIMEOUT_S * 2)
     if done.returncode != 0:

@@ -206,7 +206,7 @@ def _tell(session: SqlSession, script: str, rows: str = "") -> None:
 
 
 def _query(node: Node, text: str) -> list[list[str]]:
-    command = [sys.executable, "-m", "cli.main", "db", "query", text, "--csv", "--home", str(node.home)]
+    command = [sys.executable, "-P", "-m", "cli.main", "db", "query", text, "--csv", "--home", str(node.home)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=COMMAND_S)
     if done.returncode != 0:
         raise FailedError(f"`db query` failed through {node.name}", why=done.stderr.strip())

@@ -82,7 +82,7 @@ def _held(node: Node) -> int:
 
 
 def _storage(node: Node, *words: str) -> str:
-    command = [sys.executable, "-m", "cli.main", "storage", *words, "--home", str(node.home)]
+    command = [sys.executable, "-P", "-m", "cli.main", "storage", *words, "--home", str(node.home)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=COMMAND_S)
     if done.returncode != 0:
         raise FailedError(f"`storage {words[0]}` failed through {node.name}", why=done.stderr.strip())

@@ -13,6 +13,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import home_of
+from daemon.child_env import child_env
 from mesh.errors import FailedError, UsageError
 
 if TYPE_CHECKING:
@@ -81,7 +82,7 @@ def _daemon_arguments(options: argparse.Namespace) -> list[str]:
 
 
 def _command(arguments: list[str]) -> list[str]:
-    return [sys.executable, "-m", "daemon", *arguments]
+    return [sys.executable, "-P", "-m", "daemon", *arguments]
 
 
 def _in_the_foreground(arguments: list[str], token: str) -> int:
@@ -93,7 +94,7 @@ def _in_the_foreground(arguments: list[str], token: str) -> int:
         os.set_inheritable(reader, True)
         arguments = [*arguments, f"--join-descriptor={reader}"]
     command = _command(arguments)
-    os.execv(command[0], command)
+    os.execve(command[0], command, child_env(os.environ))
 
 
 def _detached(options: argparse.Namespace, arguments: list[str], token: str) -> int:
@@ -122,6 +123,7 @@ def _detached(options: argparse.Namespace, arguments: list[str], token: str) -> 
             stderr=log,
             pass_fds=inherited,
             start_new_session=True,
+            env=child_env(os.environ),
         )
     os.close(ready_writer)
     os.close(token_reader)

@@ -7,6 +7,7 @@ What the two say to each other stands in `daemon.arrow_writer`.
 from __future__ import annotations
 
 import json
+import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -16,13 +17,14 @@ from subprocess import PIPE
 
 import trio
 
+from daemon.child_env import child_env
 from daemon.documents.database import QueryResult
 from daemon.queries import Query, carry_out
 from mesh.errors import ExhaustedError, FailedError, UsageError
 from query.backend import ResultColumn
 from query.errors import SqlError
 
-PROGRAM = (sys.executable, "-m", "daemon.arrow_writer")
+PROGRAM = (sys.executable, "-P", "-m", "daemon.arrow_writer")
 WRITERS_MAX = 4
 TURN_S = 30.0
 
@@ -63,7 +65,9 @@ async def _writer() -> AsyncIterator[trio.Process]:
         raise ExhaustedError(f"{WRITERS_MAX} answers in Arrow are under way", hint="ask again later")
     try:
         try:
-            process = await trio.lowlevel.open_process(PROGRAM, stdin=PIPE, stdout=PIPE, cwd=Path(__file__).parents[1])
+            process = await trio.lowlevel.open_process(
+                PROGRAM, stdin=PIPE, stdout=PIPE, cwd="/", env=child_env(os.environ)
+            )
         except OSError as error:
             raise FailedError("the writer of Arrow could not be started", why=str(error)) from error
         try:

@@ -25,6 +25,7 @@ from consensus.disk import NoSpace
 from consensus.ledger import Ledger
 from consensus.read_indexes import PROMISING
 from consensus.sqlite_part import SqlitePart
+from daemon.child_env import child_env
 from daemon.headroom import spared_bytes
 from daemon.limits import NodeLimits
 from daemon.lock_tunnels import LockTunnels
@@ -37,9 +38,6 @@ from query.channel.line import Line
 from query.channel.messages import AboutLocks, Age, Awake, Begin, Closed, Message, Passed, Ping, Propose, ReadBarrier
 from query.pgwire.limits import WireLimits
 from query.store.tables import StoreTables
-
-PACKAGES = Path(__file__).resolve().parents[1]
-"""The folder that the program's packages lie in."""
 
 FIRST_WAIT_S, LAST_WAIT_S = 0.5, 30.0
 """Before a process is started again that did not end by itself."""
@@ -105,7 +103,7 @@ class Database:
         secrets: DatabaseSecrets,
         limits: NodeLimits,
         note: Callable[[str, str], None],
-        program: Sequence[str] = (sys.executable, "-m", "query.process"),
+        program: Sequence[str] = (sys.executable, "-P", "-m", "query.process"),
     ) -> None:
         self._listeners = tuple(listeners)
         self._ledger = ledger
@@ -184,8 +182,8 @@ class Database:
                 stdin=DEVNULL,
                 stdout=DEVNULL,
                 pass_fds=inherited,
-                cwd=PACKAGES,
-                env=_environment(os.environ),
+                cwd="/",
+                env=_environment(child_env(os.environ)),
             )
         except OSError as error:
             mine.close()

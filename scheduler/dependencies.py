@@ -50,18 +50,21 @@ _REFERS_TO_FILES = re.compile(
 SCRIPT = """
 set -e
 cd "$3"
-if "$1" -c 'import pip; raise SystemExit(int(pip.__version__.split(".")[0]) < 23)' 2>/dev/null; then
-    "$1" -m venv --clear --without-pip "$2"
-    set -- "$1" "$4" "$1" -m pip --python "$2/bin/python"
+if "$1" -I -c 'import pip; raise SystemExit(int(pip.__version__.split(".")[0]) < 23)' 2>/dev/null; then
+    "$1" -I -m venv --clear --without-pip "$2"
+    set -- "$1" "$4" "$1" -I -m pip --python "$2/bin/python"
 else
-    "$1" -m venv --clear "$2"
-    set -- "$1" "$4" "$2/bin/python" -m pip
+    "$1" -I -m venv --clear "$2"
+    set -- "$1" "$4" "$2/bin/python" -I -m pip
 fi
 requirements=$2
 shift 2
 exec "$@" install --no-input --disable-pip-version-check --no-cache-dir -q -r "$requirements"
 """
-"""An interpreter's own pip installs into an environment without one: that spares the four seconds of unpacking pip."""
+"""An interpreter's own pip installs into an environment without one: that spares the four seconds of unpacking pip.
+
+-I keeps the app's files from shadowing venv, pip or the standard library. The apps' Python may be too old for -P.
+"""
 
 
 @dataclass(slots=True)

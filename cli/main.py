@@ -64,7 +64,7 @@ def _guarded(arguments: list[str]) -> int:
 
     try:
         status = run(arguments)
-        sys.stdout.flush()
+        output.finish()
         return status
     except SystemExit:  # argparse, after --help
         sys.stdout.flush()
@@ -88,7 +88,7 @@ def _silence(*streams: TextIO) -> None:
 
 def _open_streams() -> None:
     """Make the three streams usable, whatever was handed over: closed ones, or an encoding without our characters."""
-    from cli import output  # noqa: F401 (registers the error handler "freecloud")
+    from cli import output
 
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
@@ -96,6 +96,7 @@ def _open_streams() -> None:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors="freecloud")
+    output.guard_terminals()
 
 
 def run(arguments: list[str]) -> int:

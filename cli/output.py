@@ -1,14 +1,20 @@
-"""What a command prints: results on stdout, all else on stderr; tables and colours for people, JSON for programs."""
+"""Command output: results on stdout, everything else on stderr; tables and colours for people, JSON for programs.
+
+`guard_terminals` makes stdout and stderr escape control characters when they are terminals, so a command cannot send
+an escape sequence by mistake, whether it writes text or bytes. Only `write` (colours) and `Progress` bypass the guard.
+Data written to a pipe or a file stays exact. Tables and messages are escaped there too: they usually end on a screen.
+"""
 
 from __future__ import annotations
 
 import codecs
+import io
 import json
 import os
 import sys
 import unicodedata
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import IO, Any, TextIO
 
 from cli.layout import GAP, columns, fitted, wrapped
 from mesh.errors import EXIT_STATUS, FreecloudError
@@ -46,6 +52,92 @@ def _in_plain(error: UnicodeError) -> tuple[str, int]:
 codecs.register_error("freecloud", _in_plain)
 
 
+class _Terminal(io.BufferedIOBase):
+    """A terminal's byte stream that escapes control characters and bytes that are not valid in its encoding."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self.stream = stream  # kept alive: collecting it would close the descriptor
+        self.unguarded: IO[bytes] = stream.buffer
+        self._decoder = codecs.getincrementaldecoder(stream.encoding)(errors="backslashreplace")
+        self._held = ""
+
+    def write(self, data: Any) -> int:
+        text = self._held + self._decoder.decode(bytes(data))
+        self._held = "\r" if text.endswith("\r") else ""  # the next write may complete a CRLF
+        self._show(text.removesuffix(self._held).replace("\r\n", "\n"))
+        return len(data)
+
+    def finish(self) -> None:
+        """Show a trailing carriage return or an incomplete character that is still held back."""
+        text, self._held = self._held + self._decoder.decode(b"", final=True), ""
+        self._show(text)
+
+    def _show(self, text: str) -> None:
+        self.unguarded.write(clean(text).encode(self.stream.encoding, "freecloud"))
+        self.unguarded.flush()
+
+    def writable(self) -> bool:
+        return True
+
+    def isatty(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return self.unguarded.fileno()
+
+    @property
+    def name(self) -> str:
+        return self.stream.name
+
+
+def guard_terminals() -> None:
+    """Replace stdout and stderr, where they are terminals, with streams that escape control characters."""
+    for name in ("stdout", "stderr"):
+        stream = getattr(sys, name)
+        if isinstance(stream, io.TextIOWrapper) and stream.isatty() and _terminal_of(stream) is None:
+            stream.flush()
+            terminal: Any = _Terminal(stream)
+            setattr(sys, name, io.TextIOWrapper(terminal, stream.encoding, "freecloud", "\n", write_through=True))
+
+
+def finish() -> None:
+    """Flush stdout at the end of a command."""
+    sys.stdout.flush()
+    if terminal := _terminal_of(sys.stdout):
+        terminal.finish()
+
+
+def _terminal_of(stream: TextIO) -> _Terminal | None:
+    buffer = getattr(stream, "buffer", None)
+    return buffer if isinstance(buffer, _Terminal) else None
+
+
+def _control(stream: TextIO, sequence: str) -> None:
+    """Send one of our own escape sequences past the guard."""
+    if terminal := _terminal_of(stream):
+        terminal.unguarded.write(sequence.encode())
+        terminal.unguarded.flush()
+    else:
+        stream.write(sequence)
+
+
+def _takes_escapes(stream: TextIO) -> bool:
+    """Return whether the stream understands ANSI sequences. The classic Windows console would print them."""
+    if sys.platform == "win32" and not (os.environ.get("WT_SESSION") or os.environ.get("TERM")):
+        return False
+    return stream.isatty() and os.environ.get("TERM") != "dumb"
+
+
+def write(text: str, colour: str = "") -> None:
+    """Write to stdout without a newline, in a colour if stdout is a terminal that shows colours."""
+    if not colour or not _takes_escapes(sys.stdout) or os.environ.get("NO_COLOR"):
+        sys.stdout.write(text)
+        return
+    _control(sys.stdout, f"\x1b[{COLOURS[colour]}m")
+    sys.stdout.write(text)
+    _control(sys.stdout, "\x1b[0m")
+
+
 def result(document: Any) -> None:
     """Print one document for a program; control characters are escaped, for it may be a terminal that reads it."""
     # An encoding without some character must not put another in its place: JSON has escapes for that.
@@ -59,20 +151,22 @@ def result(document: Any) -> None:
 
 def line(text: str, *, mark: str = "", colour: str = "dim") -> None:
     """Print one line of result as it is, perhaps with something before it in a colour."""
-    before = paint(clean(mark), colour) + " " if mark else ""
-    sys.stdout.write(before + clean(text) + "\n")
+    if mark:
+        write(one_line(mark), colour)
+    write(" " * bool(mark) + clean(text) + "\n")
     sys.stdout.flush()
 
 
 def sentence(text: str, *, mark: str = "", colour: str = "dim") -> None:
     """Print a line that a person reads: on a terminal it is broken between words, what follows stands indented."""
-    mark = clean(mark)
-    lines = [clean(text)]
+    mark = one_line(mark)
+    lines = [one_line(text)]
     if sys.stdout.isatty():
         lines = wrapped(lines[0], columns(sys.stdout) - (len(mark) + 1 if mark else 0), rest="  ")
-    before = paint(mark, colour) + " " if mark else ""
+    if mark:
+        write(mark, colour)
     after = " " * (len(mark) + 1 if mark else 0)
-    sys.stdout.write(before + f"\n{after}".join(lines) + "\n")
+    write(" " * bool(mark) + f"\n{after}".join(lines) + "\n")
     sys.stdout.flush()
 
 
@@ -103,8 +197,13 @@ def clean(text: str) -> str:
     return "".join(char if char in "\n\t" or _is_harmless(char) else _visible(char) for char in text)
 
 
+def one_line(text: str) -> str:
+    """Escape control characters and line breaks, so that a name cannot pass for another line of output."""
+    return clean(text).replace("\n", "\\n")
+
+
 def _is_harmless(char: str) -> bool:
-    return not unicodedata.category(char).startswith("C")
+    return not unicodedata.category(char).startswith(("C", "Zl", "Zp"))
 
 
 def _in_json(char: str) -> str:
@@ -129,32 +228,25 @@ def table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, empty: str 
     room = columns(sys.stdout) if sys.stdout.isatty() else 1_000_000
     lines = fitted(names, cleaned, room)
     heading, _ = next(lines)
-    sys.stdout.write(paint(GAP.join(heading).rstrip(), "dim") + "\n")
+    write(GAP.join(heading).rstrip(), "dim")
+    write("\n")
     for cells, below in lines:
-        shown = [_coloured(cell) for cell in cells[:-1]] + [_coloured(cells[-1].rstrip())]
-        sys.stdout.write("\n".join([GAP.join(shown).rstrip(), *below]) + "\n")
+        rest = GAP.join(cells).rstrip()
+        for cell in cells:
+            shown, rest = rest[: len(cell + GAP)], rest[len(cell + GAP) :]
+            write(shown, STATE_COLOURS.get(cell.rstrip(), ""))
+        write("\n".join(["", *below]) + "\n")
     sys.stdout.flush()
-
-
-def _coloured(cell: str) -> str:
-    name = STATE_COLOURS.get(cell.rstrip())
-    return paint(cell, name) if name else cell
-
-
-def paint(text: str, colour: str) -> str:
-    """The text in a colour, on a terminal that wants any."""
-    if not sys.stdout.isatty() or os.environ.get("NO_COLOR") or os.environ.get("TERM") == "dumb":
-        return text
-    return f"\x1b[{COLOURS[colour]}m{text}\x1b[0m"
 
 
 def fields(pairs: Mapping[str, str]) -> None:
     """Print `name  value` lines; on a terminal a long value goes on below itself."""
+    pairs = {one_line(name): value for name, value in pairs.items()}
     size = max((len(name) for name in pairs), default=0)
     terminal = sys.stdout.isatty()
     for name, value in pairs.items():
         first = f"{name.ljust(size)}{GAP}"
-        text = clean(value)
+        text = one_line(value)
         lines = wrapped(text, columns(sys.stdout), first=first, rest=" " * len(first)) if terminal else [first + text]
         sys.stdout.write("\n".join(lines) + "\n")
     sys.stdout.flush()
@@ -176,16 +268,17 @@ class Progress:
     """One line that is rewritten on a terminal; into a pipe, one line a change. Always on stderr."""
 
     def __init__(self) -> None:
-        self._live = sys.stderr.isatty()
+        self._live = _takes_escapes(sys.stderr)
         self._last = ""
 
     def show(self, text: str) -> None:
-        text = clean(text)
+        text = one_line(text).expandtabs(1)
         if text == self._last:
             return
         self._last = text
         if self._live:
-            sys.stderr.write("\r\x1b[K" + text[: columns(sys.stderr) - 1])
+            _control(sys.stderr, "\r\x1b[K")
+            sys.stderr.write(text[: columns(sys.stderr) - 1])
         else:
             sys.stderr.write(text + "\n")
         sys.stderr.flush()
@@ -193,5 +286,5 @@ class Progress:
     def end(self) -> None:
         if self._live and self._last:
             self._last = ""
-            sys.stderr.write("\r\x1b[K")
+            _control(sys.stderr, "\r\x1b[K")
             sys.stderr.flush()

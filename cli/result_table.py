@@ -63,7 +63,8 @@ class ResultTable:
 
     def _print_line(self, cells: Sequence[str], colour: str = "") -> None:
         line = GAP.join(padded(cell, size) for cell, size in zip(cells, self._widths, strict=True)).rstrip()
-        sys.stdout.write((output.paint(line, colour) if colour else line) + "\n")
+        output.write(line, colour)
+        output.write("\n")
 
     def _print_fitted(self, rows: Sequence[Sequence[str]]) -> None:
         """What is wider than the terminal: the last columns go below their row."""

@@ -27,7 +27,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 def set_secret(options: argparse.Namespace) -> int:
     if sys.stdin.isatty():
-        value = getpass.getpass(f"value of {options.name}: ")
+        value = getpass.getpass(f"value of {output.one_line(options.name)}: ")
     else:
         value = sys.stdin.read().removesuffix("\n")
     if not value:

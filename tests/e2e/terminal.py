@@ -12,7 +12,7 @@ import subprocess
 import sys
 import termios
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -40,6 +40,7 @@ def in_terminal(
     prompt: str = "",
     typed: str = "",
     timeout: float = 60.0,
+    program: Sequence[str] = ("-m", "cli.main"),
 ) -> Shown:
     """Run the command with all three of its streams on a terminal; somebody types once the prompt is there."""
     ours, theirs = pty.openpty()
@@ -50,7 +51,7 @@ def in_terminal(
     if home is not None:
         given["FREECLOUD_HOME"] = str(home)
     process = subprocess.Popen(
-        [sys.executable, "-m", "cli.main", *words],
+        [sys.executable, *program, *words],
         stdin=theirs,
         stdout=theirs,
         stderr=theirs,

@@ -35,7 +35,7 @@ def run(options: argparse.Namespace) -> int:
         raise _placed(text, error, path) from error
     if options.plan:
         return _plan(options, client, text)
-    bundle = _upload(client, path.parent / checked["source"])
+    bundle = _upload(client, path.parent / checked["source"], path.parent)
     return _follow(options, client, {"manifest": text, "bundle": bundle["bundle"]})
 
 
@@ -78,7 +78,7 @@ def _plan(options: argparse.Namespace, client: Client, text: str) -> int:
     return 0
 
 
-def _upload(client: Client, source: Path) -> Bundle:
+def _upload(client: Client, source: Path, project: Path) -> Bundle:
     bundle: Bundle
     if source.is_file():
         with source.open("rb") as content:
@@ -87,7 +87,7 @@ def _upload(client: Client, source: Path) -> Bundle:
     from cli.pack import pack
 
     with tempfile.TemporaryFile() as content:
-        pack(source, content)
+        pack(source, content, project)
         content.seek(0)
         bundle = client.send_file("POST", "/v1/bundles", content)
     return bundle

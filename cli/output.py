@@ -179,6 +179,16 @@ def note(text: str, *, as_is: bool = False) -> None:
     sys.stderr.flush()
 
 
+def warn(text: str) -> None:
+    """Print a warning on stderr."""
+    note(f"warning: {text}")
+
+
+def count(number: int, noun: str) -> str:
+    """Format a number with a regular noun: "1 file", "2 files"."""
+    return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
 def fail(error: FreecloudError) -> int:
     """Say what failed, why, and what to do; returns the exit status of its kind."""
     text = f"freecloud: {error.what}"

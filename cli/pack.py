@@ -1,40 +1,56 @@
-"""Packing an app's source folder into one .tar.gz, the same bytes for the same files (release addresses hang on it).
+"""Packing of an app's source folder into one .tar.gz. The same files give the same bytes, and so the same release.
 
-Regular files and folders only; `.gitignore` files are respected, as is what nobody means to ship (`.git`, virtual
-environments' markers, byte code). Links are refused by name: the other end would refuse them too (attack 36).
+Files that git ignores are left out, and so are `.git`, `.venv`, `node_modules` and byte code. Symbolic links are
+refused by name, because the daemon would refuse them too.
 """
 
 from __future__ import annotations
 
 import gzip
 import os
+import re
 import tarfile
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
+from cli import output
+from cli.git_patterns import parse_rules
+from cli.gitignore import Ignores
 from mesh.errors import UsageError
-
-if TYPE_CHECKING:
-    from pathspec import GitIgnoreSpec
 
 ENTRIES_MAX = 20_000
 BYTES_MAX = 1024 * 1024 * 1024
-ALWAYS_IGNORED = [".git/", ".venv/", "__pycache__/", "*.pyc", "node_modules/", ".DS_Store"]
+ALWAYS_IGNORED = parse_rules(b".git\n.venv/\n__pycache__/\n*.pyc\nnode_modules/\n.DS_Store")
+PLACEHOLDERS = (".gitignore", ".gitkeep", ".keep")
+"""Files that only keep an otherwise ignored folder in the repository."""
+
+ENV_FILE = re.compile(r"\.env(rc|[._-].*)?|.*\.env", re.IGNORECASE | re.DOTALL)
+ENV_TEMPLATE = re.compile(r"(^|[._-])(example|sample|template|tmpl|tpl|dist)(\.env)?$", re.IGNORECASE)
+TOO_MUCH = "add the files that the app does not need to .gitignore"
 
 
-def pack(source: Path, into: IO[bytes]) -> int:
-    """Write the archive of a folder; returns the number of files.
+def pack(source: Path, into: IO[bytes], project: Path | None = None) -> int:
+    """Write the archive of a folder and return the number of files. Warn on stderr about each `.env` file in it.
+
+    Args:
+        project: The manifest's folder. Outside a repository, `.gitignore` files are read from there downwards.
 
     Raises:
-        UsageError: No such folder, nothing in it, a link in it, or more than an archive may hold.
+        UsageError: The folder is missing, empty or too large, or it contains a link.
     """
     if not source.is_dir():
-        raise UsageError(f"there is no folder {source}", hint="`source:` is relative to the manifest")
-    files = list(_files(source))
+        raise UsageError(f"source folder {source} does not exist", hint="`source:` is relative to the manifest")
+    files = _select(source, Ignores.of(source, project or source))
     if not files:
-        raise UsageError(f"{source} has no files", hint="look at its .gitignore")
+        hint = "check `source:` in the manifest, and the rules in .gitignore"
+        raise UsageError(f"source folder {source} has no files to deploy", hint=hint)
+    for path in files:
+        if _is_env_file(path.name):
+            output.warn(
+                f"{output.one_line(str(path))} is included in the deploy and may contain secrets; "
+                "add it to .gitignore and use `freecloud secrets set` instead"
+            )
     with (
         gzip.GzipFile(fileobj=into, mode="wb", mtime=0, filename="") as packed,
         tarfile.open(fileobj=packed, mode="w", format=tarfile.PAX_FORMAT) as archive,
@@ -43,7 +59,7 @@ def pack(source: Path, into: IO[bytes]) -> int:
         for path in files:
             total += _add(archive, source, path)
             if total > BYTES_MAX:
-                raise UsageError(f"{source} is larger than {BYTES_MAX >> 20} MiB", hint="ignore what is not needed")
+                raise UsageError(f"source folder {source} is larger than {BYTES_MAX >> 20} MiB", hint=TOO_MUCH)
     return len(files)
 
 
@@ -58,56 +74,59 @@ def _add(archive: tarfile.TarFile, source: Path, path: Path) -> int:
     return size
 
 
-def _files(source: Path) -> Iterator[Path]:
-    import pathspec
+def _select(source: Path, ignores: Ignores) -> list[Path]:
+    """List the files to pack. A source that is ignored as a whole, such as a build folder, is packed anyway."""
+    if not ignores.folder_is_ignored:
+        files = list(_files(source, ignores, []))
+        if any(path.name not in PLACEHOLDERS for path in files):
+            return files
+    left_out: list[Path] = []
+    files = list(_files(source, ignores.as_source(), left_out))
+    # A rule such as `*.js` may be meant for the sources only, and would silently remove build output.
+    if notable := [path for path in left_out if not _is_env_file(path.name) and not _is_built_in(path.name, True)]:
+        more = f" and {len(notable) - 1} more" if len(notable) > 1 else ""
+        output.warn(f"ignore rules leave {output.one_line(str(notable[0]))}{more} out of the deploy")
+    return files
 
+
+def _files(source: Path, top: Ignores, left_out: list[Path]) -> Iterator[Path]:
     count = 0
-    rules = [(source, pathspec.GitIgnoreSpec.from_lines(ALWAYS_IGNORED))]
-    pending = [(source, rules)]
+    pending = [(source, top)]
     while pending:
-        folder, above = pending.pop()
-        here = above
-        ignore_file = folder / ".gitignore"
-        if ignore_file.is_file():
-            here = [*above, (folder, _rules_of(ignore_file.read_text(errors="replace")))]
+        folder, ignores = pending.pop()
         folders = []
-        for path in sorted(folder.iterdir()):
-            is_folder = path.is_dir() and not path.is_symlink()
-            if _ignored(path, here, is_folder):
+        for path in sorted(folder.iterdir(), key=lambda entry: entry.name):  # Windows paths compare without case
+            is_folder = not path.is_symlink() and path.is_dir()
+            if _is_left_out(path.name, is_folder, ignores):
+                left_out.append(path)
                 continue
             if path.is_symlink() or not (is_folder or path.is_file()):
-                raise UsageError(f"{path} is a link or no plain file", hint="copy what it points to, or ignore it")
+                why = "it is a symbolic link" if path.is_symlink() else "it is not a regular file"
+                raise UsageError(
+                    f"cannot deploy {path}", why=why, hint="replace it with a copy, or add it to .gitignore"
+                )
             if is_folder:
-                folders.append((path, here))
+                folders.append((path, ignores.enter(path.name)))
                 continue
             count += 1
             if count > ENTRIES_MAX:
-                raise UsageError(f"{source} has more than {ENTRIES_MAX} files", hint="ignore what is not needed")
+                raise UsageError(f"source folder {source} has more than {ENTRIES_MAX} files", hint=TOO_MUCH)
             yield path
         pending.extend(reversed(folders))
 
 
-def _rules_of(text: str) -> GitIgnoreSpec:
-    """The patterns of a .gitignore; lines that mean nothing (a lone `!`) are passed over, as git does."""
-    import pathspec
-
-    lines = text.splitlines()
-    try:
-        return pathspec.GitIgnoreSpec.from_lines(lines)
-    except ValueError:
-        meant = []
-        for line in lines:
-            with suppress(ValueError):
-                pathspec.GitIgnoreSpec.from_lines([line])
-                meant.append(line)
-        return pathspec.GitIgnoreSpec.from_lines(meant)
+def _is_left_out(name: str, is_folder: bool, ignores: Ignores) -> bool:
+    if _is_built_in(name, is_folder):
+        return name == ".git" or not ignores.includes_by_name(name, is_folder)
+    if not is_folder and _is_env_file(name):
+        # Stricter than git: a .env that was committed by mistake, or lies in a submodule, still obeys the rule.
+        return ignores.matches_in_any_repository(name)
+    return ignores.ignores(name, is_folder)
 
 
-def _ignored(path: Path, rules: list[tuple[Path, GitIgnoreSpec]], is_folder: bool) -> bool:
-    """The deepest .gitignore that says anything about the path decides, as git has it."""
-    for base, spec in reversed(rules):
-        text = path.relative_to(base).as_posix() + ("/" if is_folder else "")
-        verdict = spec.check_file(text).include
-        if verdict is not None:
-            return bool(verdict)
-    return False
+def _is_built_in(name: str, is_folder: bool) -> bool:
+    return any(rule.matches(os.fsencode(name), is_folder) for rule in ALWAYS_IGNORED)
+
+
+def _is_env_file(name: str) -> bool:
+    return ENV_FILE.fullmatch(name) is not None and ENV_TEMPLATE.search(name) is None

@@ -56,7 +56,7 @@ fuzz: setup ## parsers against generated input
 bench: setup ## every figure claimed, as a ratio beside a peer
 	$(BIN)/python -m bench
 
-soak: setup system ## everything at its full size, to docs/measurements.md; skips what has passed (AGAIN=1); ONLY="serf fuzz"
+soak: setup system ## everything at its full size, logs in bench/results/; skips what has passed (AGAIN=1); ONLY="serf fuzz"
 	$(BIN)/python -m bench.soak $(addprefix --only ,$(ONLY)) $(if $(AGAIN),--again)
 
 lint: setup ## ruff, mypy strict, import-linter

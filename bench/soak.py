@@ -1,8 +1,8 @@
-"""Everything at its full size, written down: `python -m bench.soak` makes docs/measurements.md.
+"""The full-size runs: `python -m bench.soak` writes one log per part to bench/results/, which git ignores.
 
-The simulator's seeds, hunt, effects and branches come first, then every claim, each a process of its own: none
-inherits another's memory, priority or children. A part that fails is written down as it ended, and the run goes on.
-`--smoke` takes small sizes and shows that the page is made; `--only NAME` runs some parts and keeps the other sections.
+The simulator runs first, then every benchmark. Each part is a separate process, so that none inherits another's memory,
+priority or children. A part that fails is logged with its exit status, and the run continues. `--smoke` uses small
+sizes, and `--only NAME` selects parts. The tables in docs/measurements.md summarize these logs.
 
 A run that was interrupted goes on where it was: a part that has passed with the same code and the same command is not
 run again, unless `--again` says so. Parts that keep their own progress (`--keep`) begin anew when `.soak/` is removed.
@@ -12,11 +12,9 @@ from __future__ import annotations
 
 import argparse
 import hashlib
-import re
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,29 +22,17 @@ from bench.claims import CLAIMS
 from bench.machine import PACKAGES, ROOT, this_machine
 from tests.kept import KeptLines
 
-PAGE = ROOT / "docs" / "measurements.md"
+RESULTS = ROOT / "bench" / "results"
 STAMPS = ROOT / ".soak" / "stamps"
 CODE = (*(f"{folder}/**/*" for folder in (*PACKAGES, "bench", "examples", "tests")), "requirements*.txt")
-"""All that a part may run. Not the documents: the page changes with each part."""
-
-TAIL_LINES = 120
-"""Of a part's output: the simulator's progress is of no use afterwards, its summary is."""
+"""The files whose content can change a part's result."""
 
 FUZZ = "Changed inputs to every parser: none raises, takes over 100 ms, or leaves 64 MiB behind."
-
-HEAD = """\
-# Measurements
-
-Written by `make soak`, section by section; each says on which commit, machine and day it was taken. A figure stands
-beside a peer that ran in the same minute, or beside its target. "Undecided" means that others kept the machine busy.
-"""
-
-SECTION = re.compile(r"^## (\S+)\n.*?(?=^## |\Z)", re.MULTILINE | re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """One section: a name, the command that makes it, and whether the command says the machine itself."""
+    """One run: its name, the arguments for Python, and a description."""
 
     name: str
     command: tuple[str, ...]
@@ -54,7 +40,7 @@ class Part:
 
 
 def parts(smoke: bool) -> tuple[Part, ...]:
-    """All sections, in the order of the page."""
+    """Return all parts, in the order in which they run."""
 
     def sim(name: str, about: str, *words: str) -> Part:
         return Part(f"sim.{name}", ("-m", f"tests.sim.{name}", *words), about)
@@ -108,45 +94,50 @@ def sql_answers(smoke: bool) -> tuple[Part, ...]:
 
 
 def take(part: Part) -> tuple[str, int]:
-    """Run one part. Returns its section and its exit status; what it says on stderr is shown meanwhile."""
+    """Run one part, and return its log and its exit status. Its stderr is passed through."""
     began = time.monotonic()
     done = subprocess.run([sys.executable, *part.command], cwd=ROOT, stdout=subprocess.PIPE, text=True)
-    lines = [line.rstrip() for line in done.stdout.splitlines()][-TAIL_LINES:]
-    print("\n".join(lines), flush=True)
-    how = "" if done.returncode == 0 else f" It ended with status {done.returncode}."
-    command = " ".join(("python", *part.command))
-    return (
-        f"## {part.name}\n\n{' '.join(part.about.split())}\n\n`{command}`, {time.monotonic() - began:.0f} s, "
-        f"{this_machine().text()}.{how}\n\n```text\n" + "\n".join(lines) + "\n```\n\n"
-    ), done.returncode
+    print(done.stdout, end="", flush=True)
+    header = (
+        f"{part.name}: {' '.join(part.about.split())}",
+        f"command: {' '.join(('python', *part.command))}",
+        f"machine: {this_machine().text()}",
+        f"exit status {done.returncode} after {time.monotonic() - began:.0f} s",
+    )
+    return "\n".join(header) + "\n\n" + done.stdout, done.returncode
 
 
 def resume(part: Part, stamps: Path, code: str, *, again: bool = False) -> tuple[str, int]:
-    """As `take`, but a part whose last run with this code and command passed gives that run's section."""
+    """Run one part, or return its earlier log if its last run with this code and command passed."""
     with KeptLines(stamps / part.name, code) as kept:
         runs = [line for line in kept.lines if tuple(line["command"]) == part.command]
         if runs and runs[-1]["status"] == 0 and not again:
-            print(f"{part.name}: has passed with this code; --again (make soak AGAIN=1) runs it again", flush=True)
-            return runs[-1]["section"], 0
-        section, status = take(part)
-        kept.add({"command": part.command, "status": status, "section": section})
-        return section, status
+            print(f"{part.name}: already passed with this code; rerun it with --again (make soak AGAIN=1)", flush=True)
+            return runs[-1]["log"], 0
+        log, status = take(part)
+        kept.add({"command": part.command, "status": status, "log": log})
+        return log, status
+
+
+def run_all(chosen: list[Part], results: Path, stamps: Path, *, again: bool = False) -> list[str]:
+    """Run the parts in order, write each log to `results`, and return a description of each failure."""
+    results.mkdir(parents=True, exist_ok=True)
+    failed = []
+    for part in chosen:
+        log, status = resume(part, stamps, checkout_digest(ROOT), again=again)
+        (results / f"{part.name}.log").write_text(log)
+        if status != 0:
+            failed.append(f"{part.name} (status {status})")
+    return failed
 
 
 def checkout_digest(root: Path) -> str:
     """Equal as long as the code and the interpreter are, committed or not."""
     total = hashlib.blake2b(sys.version.encode(), digest_size=16)
     for path in sorted(path for pattern in CODE for path in root.glob(pattern)):
-        if path.is_file() and "__pycache__" not in path.parts:
+        if path.is_file() and "__pycache__" not in path.parts and path.parent != root / "bench" / "results":
             total.update(f"{path.relative_to(root)} {path.stat().st_size}\n".encode() + path.read_bytes())
     return total.hexdigest()
-
-
-def merged(page: str, sections: dict[str, str], order: Sequence[str]) -> str:
-    """The page with these sections in place of the old ones of the same name; sections of no part are gone."""
-    kept = {match[1]: match[0].rstrip("\n") + "\n\n" for match in SECTION.finditer(page)}
-    kept.update(sections)
-    return (HEAD + "\n" + "".join(kept[name] for name in order if name in kept)).rstrip("\n") + "\n"
 
 
 def main() -> int:
@@ -155,17 +146,11 @@ def main() -> int:
     parser.add_argument("--smoke", action="store_true", help="small sizes")
     parser.add_argument("--only", action="append", choices=[part.name for part in every], metavar="NAME")
     parser.add_argument("--again", action="store_true", help="also run what has passed with this code")
-    parser.add_argument("--page", type=Path, default=PAGE)
+    parser.add_argument("--results", type=Path, default=RESULTS, metavar="DIR", help="where to write the logs")
     options = parser.parse_args()
-    failed = []
-    for part in parts(options.smoke):
-        if options.only and part.name not in options.only:
-            continue
-        section, status = resume(part, STAMPS, checkout_digest(ROOT), again=options.again)
-        if status != 0:
-            failed.append(f"{part.name} (status {status})")
-        page = options.page.read_text() if options.page.exists() else ""
-        options.page.write_text(merged(page, {part.name: section}, [each.name for each in every]))
+    chosen = [part for part in parts(options.smoke) if not options.only or part.name in options.only]
+    failed = run_all(chosen, options.results, STAMPS, again=options.again)
+    print(f"logs are in {options.results}")
     if failed:
         print(f"did not pass: {', '.join(failed)}")
     return 1 if failed else 0

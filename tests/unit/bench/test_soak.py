@@ -1,28 +1,11 @@
-"""The page of measurements: sections are replaced one by one, in a fixed order, and failures are written down."""
+"""The soak runner: one log per part, failures recorded, and passed parts skipped."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 from bench.claims import CLAIMS
-from bench.soak import HEAD, Part, checkout_digest, merged, parts, resume, take
-
-ORDER = ("first", "second", "third")
-
-
-def section(name: str, text: str) -> str:
-    return f"## {name}\n\n{text}\n\n```text\n# not a heading\n```\n\n"
-
-
-def test_a_section_replaces_the_one_of_its_name_and_no_other() -> None:
-    page = merged("", {name: section(name, "old") for name in ("third", "first")}, ORDER)
-    page = merged(page, {"first": section("first", "new")}, ORDER)
-    assert page == HEAD + "\n" + section("first", "new") + section("third", "old").rstrip("\n") + "\n"
-
-
-def test_a_section_of_a_part_that_is_no_more_goes() -> None:
-    page = merged("", {"first": section("first", "x"), "second": section("second", "y")}, ORDER)
-    assert "## second" not in merged(page, {}, ("first",))
+from bench.soak import Part, checkout_digest, parts, resume, run_all
 
 
 def test_every_claim_and_every_run_of_the_simulator_is_a_part() -> None:
@@ -35,11 +18,14 @@ def test_every_claim_and_every_run_of_the_simulator_is_a_part() -> None:
     assert [part.name for part in parts(smoke=True)] == names
 
 
-def test_a_part_that_fails_is_written_down_as_it_ended() -> None:
-    text, status = take(Part("broken", ("-c", "print('half'); raise SystemExit(3)"), "Breaks."))
-    assert status == 3
-    assert "It ended with status 3." in text
-    assert "half" in text
+def test_each_part_gets_its_whole_log_and_a_failure_does_not_stop_the_run(tmp_path: Path) -> None:
+    broken = Part("broken", ("-c", "print('half'); raise SystemExit(3)"), "Fails.")
+    long = Part("long", ("-c", "print(*range(500), sep='\\n')"), "Prints many lines.")
+    assert run_all([broken, long], tmp_path / "results", tmp_path / "stamps") == ["broken (status 3)"]
+    log = (tmp_path / "results" / "broken.log").read_text()
+    assert "exit status 3" in log
+    assert log.endswith("\n\nhalf\n")
+    assert (tmp_path / "results" / "long.log").read_text().splitlines()[-500:] == [str(n) for n in range(500)]
 
 
 def test_a_part_is_skipped_only_if_it_has_passed_with_this_code_and_command(tmp_path: Path) -> None:
@@ -57,9 +43,10 @@ def test_a_part_is_skipped_only_if_it_has_passed_with_this_code_and_command(tmp_
     assert resume(part, tmp_path, "other code") != second
 
 
-def test_documents_and_bytecode_are_no_change_of_the_code(tmp_path: Path) -> None:
+def test_docs_logs_and_bytecode_do_not_count_as_a_code_change(tmp_path: Path) -> None:
     before = checkout_digest(tmp_path)
-    for name, counts in (("docs/measurements.md", False), ("mesh/__pycache__/a.pyc", False), ("mesh/http/a.py", True)):
+    ignored = ("docs/measurements.md", "bench/results/join.log", "mesh/__pycache__/a.pyc")
+    for name in (*ignored, "mesh/http/a.py"):
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_text("new")
-        assert (checkout_digest(tmp_path) != before) == counts
+        assert (checkout_digest(tmp_path) == before) == (name in ignored)

@@ -10,7 +10,7 @@ PYTEST := $(BIN)/python -m pytest
 PACKAGES := cli consensus daemon gossip mesh query scheduler storage
 
 .DEFAULT_GOAL := help
-.PHONY: help setup system demo test unit sim e2e conformance fuzz bench soak lint docs changelog lock clean
+.PHONY: help setup system demo test unit sim e2e conformance fuzz bench soak lint docs lock clean
 
 help: ## show this list
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -67,9 +67,6 @@ lint: setup ## ruff, mypy strict, import-linter
 
 docs: setup ## rewrite the generated parts of docs/
 	$(BIN)/python -m tests.tools.docs
-
-changelog: setup ## fold changelog/ into CHANGELOG.md
-	$(BIN)/python -m tests.tools.changelog
 
 lock: setup ## pin the dependencies anew
 	$(BIN)/pip-compile -q --upgrade --allow-unsafe --strip-extras --generate-hashes --no-emit-index-url --no-emit-trusted-host --no-emit-find-links requirements-dev.in -o requirements-dev.txt

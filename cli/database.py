@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING
 
 from cli import migrate, output
 from cli.dialects import takes_dialect, translated
+from cli.formulas import escape_formulas
 from cli.options import client_of, verb, verbs
-from cli.statements import common_to_sql, mistake_in, place_of, read_any_bytes
+from cli.statements import check_text, common_to_sql, mistake_in, place_of
+from cli.text_input import stdin_lines
 from mesh.errors import FreecloudError, UnreachableError, UsageError
 
 if TYPE_CHECKING:
@@ -41,6 +43,11 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     ask.add_argument("parameters", nargs="*", metavar="VALUE", help="of $1, $2 …")
     takes_dialect(ask)
     ask.add_argument("--csv", action="store_true", help="print CSV with a header")
+    ask.add_argument(
+        "--escape-formulas",
+        action="store_true",
+        help="with --csv: put ' before text that a spreadsheet would run as a formula (starts with = + - @, tab or CR)",
+    )
     common_to_sql(ask)
     url = verb(place, "url", "the address for PostgreSQL's clients", print_url, URL_EXAMPLE)
     url.add_argument("--tcp", action="store_true", help="for clients that know no unix sockets")
@@ -61,10 +68,13 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def query(options: argparse.Namespace) -> int:
-    read_any_bytes()
-    text = translated(sys.stdin.read() if options.sql == "-" else options.sql, options.dialect)
     if options.csv and options.json:
         raise UsageError("--csv and --json exclude each other")
+    if options.escape_formulas and not options.csv:
+        raise UsageError("--escape-formulas requires --csv")
+    given = "".join(stdin_lines()) if options.sql == "-" else options.sql.removeprefix("\ufeff")
+    check_text(given)
+    text = translated(given, options.dialect)
     if options.csv:
         return _print_csv(options, text)
     return _show(options, text, options.parameters or None)
@@ -72,8 +82,9 @@ def query(options: argparse.Namespace) -> int:
 
 def _print_csv(options: argparse.Namespace, text: str) -> int:
     body, written = {"sql": text, "parameters": options.parameters} | place_of(options), 0
+    blocks = client_of(options).content("POST", "/v1/db/query", body=body, accept="text/csv", timeout=None)
     try:
-        for piece in client_of(options).content("POST", "/v1/db/query", body=body, accept="text/csv", timeout=None):
+        for piece in escape_formulas(blocks) if options.escape_formulas else blocks:
             written += sys.stdout.buffer.write(piece)
     except UnreachableError as error:
         if not written:

@@ -21,6 +21,7 @@ from daemon.home import Home
 from daemon.sql_session import SqlSession
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError, UnreachableError, UsageError
+from mesh.text_files import decode_text
 
 OWNER = "freecloud"
 
@@ -91,8 +92,8 @@ def read_data_set(folder: Path) -> DataSet:
     """Raises UsageError if there is none in this folder."""
     try:
         files = {path.name.removesuffix(".csv.gz"): path.read_bytes() for path in folder.glob("*.csv.gz")}
-        tables = {name: gzip.decompress(packed).decode() for name, packed in files.items()}
-        return DataSet((folder / "schema.sql").read_text(), tables)
+        tables = {name: decode_text(gzip.decompress(packed)) for name, packed in files.items()}
+        return DataSet(decode_text((folder / "schema.sql").read_bytes()), tables)
     except (OSError, EOFError, ValueError, zlib.error) as error:
         hint = "it needs a schema.sql, and a TABLE.csv.gz for each table"
         raise UsageError(f"{folder} is no data set", why=str(error), hint=hint) from error

@@ -20,6 +20,7 @@ from cli.dialects import takes_dialect, translated
 from cli.scripts import statements_in
 from cli.statements import carry_out, mistake_at, position_of
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
+from mesh.text_files import decode_text
 
 if TYPE_CHECKING:
     from cli.documents import MigrationStep
@@ -77,13 +78,20 @@ def steps_in(folder: Path) -> list[Step]:
     Raises:
         UsageError: There are none, or one is no text.
     """
-    try:
-        found = [Step(path.name, path.read_text("utf-8-sig")) for path in sorted(folder.glob("*.sql"))]
-    except UnicodeDecodeError as error:
-        raise UsageError(f"a file in {folder} is not UTF-8 text", why=str(error)) from error
+    # On Windows, glob and the order of paths ignore case; every client must see the same files in the same order.
+    names = sorted(path.name for path in folder.glob("*.sql") if path.name.endswith(".sql"))
+    found = [Step(name, _text_of(folder / name)) for name in names]
     if not found:
         raise UsageError(f"no .sql files in {folder}", hint="name them so that their order is right: 001_guests.sql")
     return found
+
+
+def _text_of(path: Path) -> str:
+    """Read a migration. Its checksum covers this text, so it does not depend on the encoding or the line endings."""
+    try:
+        return decode_text(path.read_bytes()).replace("\r\n", "\n").replace("\r", "\n")
+    except ValueError as error:
+        raise UsageError(f"cannot read {path}", why=str(error)) from error
 
 
 def left_of(steps: list[Step], done: dict[str, str]) -> list[Step]:

@@ -12,6 +12,7 @@ from cli import output
 from cli.dumping import AS_CSV, END, NO_ROWS_MORE
 from cli.scripts import Statement, statements_in
 from cli.statements import mistake_at
+from cli.text_input import as_utf8
 from mesh.errors import DamagedError, FreecloudError, UsageError
 
 if TYPE_CHECKING:
@@ -85,14 +86,15 @@ def _copy_file(script: _Script, statement: Statement, folder: Path | None) -> in
         hint = f'{UNCHANGED}; if you have edited it, take the line "-- {size} bytes" out of the schema'
         raise DamagedError(f"{path} is not as long as it was written", hint=hint)
     with path.open("rb") as file:
-        return script.carry_out(f"COPY {table} FROM stdin {AS_CSV}", iter(lambda: file.read(BLOCK_BYTES), b""))
+        blocks = as_utf8(iter(lambda: file.read(BLOCK_BYTES), b""), str(path))
+        return script.carry_out(f"COPY {table} FROM stdin {AS_CSV}", blocks)
 
 
 class _Script:
     """A file in which statements and rows take turns."""
 
     def __init__(self, file: IO[bytes], session: SqlSession) -> None:
-        self._file = file
+        self._file = as_utf8(file, "the backup")
         self._session = session
         self._line = 0
 
@@ -100,7 +102,7 @@ class _Script:
         for line in self._file:
             self._line += 1
             try:
-                text = line.decode("utf-8-sig" if self._line == 1 else "utf-8")
+                text = line.decode()
             except UnicodeDecodeError as error:
                 raise self._no_text() from error
             if "\0" in text:

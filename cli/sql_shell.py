@@ -22,7 +22,8 @@ from cli.database import TABLES
 from cli.options import home_of
 from cli.result_table import ResultTable
 from cli.scripts import statements_in
-from cli.statements import mistake_in, read_any_bytes
+from cli.statements import check_text, mistake_in
+from cli.text_input import stdin_lines
 from daemon.home import Home
 from daemon.query_parts import READERS, Parts
 from daemon.sql_session import SqlSession
@@ -56,9 +57,6 @@ WORDS = """
     UPDATE USING VALUES VIEW WHEN WHERE WITH"""
 """What is offered besides names; whoever types small letters gets small ones."""
 
-NO_TEXT = re.compile(r"[\0\ud800-\udfff]")
-"""What the protocol cannot carry: a zero, and Python's marks for bytes that are not UTF-8."""
-
 STANDING = {"I": "=", "T": "*", "E": "!"}
 """In the prompt, as psql has it: no transaction, one that is open, one that has failed."""
 
@@ -71,7 +69,8 @@ def is_complete(text: str) -> bool:
 
 def run_shell(options: argparse.Namespace) -> int:
     """Until the person leaves; the status tells whether the last statement failed, or any of a script."""
-    read_any_bytes()
+    if isinstance(sys.stdin, io.TextIOWrapper):
+        sys.stdin.reconfigure(errors="surrogateescape")  # so that `check_text` reports undecodable input
     shell = _Shell(options)
     with _line_editing(Home(home_of(options)).sql / "history", shell) if sys.stdin.isatty() else nullcontext():
         return shell.run()
@@ -82,6 +81,7 @@ class _Shell:
         self._options = options
         self._session = session_of(options)
         self._is_person = sys.stdin.isatty()
+        self._script = stdin_lines()
         self._names: list[str] | None = None
         self._status = 0
 
@@ -121,12 +121,14 @@ class _Shell:
 
     def _read(self, begun: str) -> str | None:
         """The next line; None at the end."""
+        if not self._is_person:
+            line = next(self._script, None)
+            return None if line is None else line.removesuffix("\n")
         sign = "-" if begun else STANDING[self._session.standing]
         try:
-            return input(f"{self._options.database or OWNER}{sign}> " if self._is_person else "")
+            return input(f"{output.clean(self._options.database or OWNER)}{sign}> ")
         except EOFError:
-            if self._is_person:
-                output.note("")
+            output.note("")
             return None
 
     def _command(self, line: str) -> int:
@@ -138,10 +140,11 @@ class _Shell:
 
     def _carry_out(self, text: str) -> int:
         """Print what it gives, and how long that took. A script ends rather than do half of a transaction."""
-        if NO_TEXT.search(text):
-            refusal = UsageError("the statement is not UTF-8 text")
+        try:
+            check_text(text)
+        except UsageError as refusal:
             if not self._is_person:
-                raise refusal
+                raise
             return output.fail(refusal)
         self._names = None
         began, status, table, parts = time.monotonic(), 0, ResultTable(), Parts(READERS)
@@ -191,7 +194,8 @@ class _Shell:
         """
         if self._names is None:
             with suppress(FreecloudError), closing(session_of(self._options)) as session:
-                self._names = [name for (name,) in session.rows(NAMES) if name]
+                # readline writes completions straight to the terminal, without escaping them.
+                self._names = [name for (name,) in session.rows(NAMES) if name and name.isprintable()]
         return self._names or []
 
 

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import argparse
-import io
-import sys
+import re
 
+from cli import output
+from cli.layout import width
 from cli.options import client_of
-from mesh.errors import FreecloudError
+from mesh.errors import FreecloudError, UsageError
+
+NOT_TEXT = re.compile(r"[\0\ud800-\udfff]")
+"""Characters that the protocol cannot carry: NUL, and the surrogates that stand for undecodable bytes."""
 
 
 def common_to_sql(parser: argparse.ArgumentParser) -> None:
@@ -19,10 +23,12 @@ def place_of(options: argparse.Namespace) -> dict[str, str]:
     return {name: value for name in ("role", "database") if (value := getattr(options, name)) is not None}
 
 
-def read_any_bytes() -> None:
-    """Have stdin mark what is no text, in every locale: the statement is then refused in words."""
-    if isinstance(sys.stdin, io.TextIOWrapper):
-        sys.stdin.reconfigure(errors="surrogateescape")
+def check_text(text: str) -> None:
+    """Raise UsageError if the SQL contains a NUL or bytes that could not be decoded."""
+    if found := NOT_TEXT.search(text):
+        line = text.count("\n", 0, found.start()) + 1
+        cause = "a NUL character" if found[0] == "\0" else "bytes in another encoding"
+        raise UsageError("the SQL is not UTF-8 text", why=f"its line {line} has {cause}", hint="save it as UTF-8")
 
 
 def carry_out(options: argparse.Namespace, text: str) -> list[list[str | int | float | bool | None]]:
@@ -47,6 +53,7 @@ def mistake_at(text: str, position: int, lines_before: int = 0) -> str:
     """The line that has this character, with a mark below it."""
     place = position - 1
     start = text.rfind("\n", 0, place) + 1
-    line = text[start:].split("\n")[0]
+    line = text[start:].split("\n")[0].removesuffix("\r")
     before = f"line {lines_before + text.count(chr(10), 0, place) + 1}: "
-    return f"{before}{line}\n{' ' * (len(before) + place - start)}^"
+    indent = width((before + output.clean(text[start:place])).expandtabs())
+    return f"{(before + output.clean(line)).expandtabs()}\n{' ' * indent}^"

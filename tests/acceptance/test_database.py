@@ -310,3 +310,33 @@ def test_what_pg_dump_wrote_is_a_database_again(mesh: Cluster, postgres: Postgre
     done = mesh.nodes[0].run("db", "restore", "-", "--database", "moved", stdin=text)
     assert done.status == 0, done.err
     assert ask(mesh.nodes[0], "INSERT INTO t DEFAULT VALUES RETURNING id", "--csv", "--database", "moved") == "id\n2\n"
+
+
+def piped(mesh: Cluster, content: bytes, *words: str) -> bytes:
+    command = [*COMMAND, "db", *words, "--home", str(mesh.nodes[0].home)]
+    done = subprocess.run(command, input=content, capture_output=True, timeout=WAIT_S)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le"])
+def test_sql_is_read_as_windows_editors_save_it(mesh: Cluster, tmp_path: Path, encoding: str) -> None:
+    def saved(text: str) -> bytes:
+        return ("\ufeff" + text.replace("\n", "\r\n")).encode(encoding)
+
+    table = encoding.replace("-", "_")
+    script = f"CREATE TABLE {table} (word text);\nCOPY {table} FROM stdin;\nZoë\n\\.\n"
+    (tmp_path / "schema.sql").write_bytes(
+        saved(f"{script}\\copy {table} (word) FROM 'more.csv' WITH (FORMAT csv, HEADER);\n-- all of it\n")
+    )
+    (tmp_path / "more.csv").write_bytes(saved("word\n上\n"))
+    piped(mesh, b"", "restore", str(tmp_path))
+    question = saved(f"SELECT word\nFROM {table} WHERE word IN ('Zoë', '上') ORDER BY 1;\n")
+    for words in (("query", "-"), ("shell",)):
+        assert piped(mesh, question, *words).decode() == "word\nZoë\n上\n"
+
+
+def test_csv_is_exact_in_a_pipe_unless_formulas_are_escaped(mesh: Cluster) -> None:
+    question = b"""SELECT E'=1+1\\x1b[2J' AS "@a", -5 AS b"""
+    assert piped(mesh, question, "query", "-", "--csv") == b"@a,b\n=1+1\x1b[2J,-5\n"
+    assert piped(mesh, question, "query", "-", "--csv", "--escape-formulas") == b"'@a,b\n'=1+1\x1b[2J,-5\n"

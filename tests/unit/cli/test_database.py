@@ -74,6 +74,11 @@ def test_a_mistake_is_shown_where_it_is() -> None:
     assert mistake_in("SELECT 1", problem_to_error({"title": "another"})) == ""
 
 
+def test_the_mark_allows_for_escaped_and_wide_characters() -> None:
+    error = problem_to_error({"title": "syntax error", "position": 6})
+    assert mistake_in("'\x1b上' FORM\r\n", error) == "line 1: '\\x1b上' FORM\n" + " " * 17 + "^"
+
+
 def test_values_may_follow_a_flag() -> None:
     assert parser_of("db").parse(["query", "SELECT $1", "--csv", "5"]).parameters == ["5"]
     assert parser_of("db").parse(["query", "SELECT 1", "--csv"]).parameters == []

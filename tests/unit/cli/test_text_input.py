@@ -1,0 +1,60 @@
+"""SQL and CSV are read as editors save them, and CSV can be made safe for spreadsheets."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+from pathlib import Path
+
+import pytest
+
+from cli.formulas import escape_formulas
+from cli.main import run
+from cli.migrate import steps_in
+from cli.text_input import as_utf8
+from mesh.errors import UsageError
+
+TEXT = "SELECT '上\u0a0a😀';\r\n\nSELECT 2"
+"""In UTF-16, two of these characters contain the byte of a line feed."""
+
+MARKED = ["utf-8", "utf-16-le", "utf-16-be"]
+
+
+@pytest.mark.parametrize("encoding", MARKED)
+def test_lines_are_the_same_in_every_encoding(encoding: str) -> None:
+    content = io.BytesIO(f"\ufeff{TEXT}".encode(encoding))
+    assert list(as_utf8(content, "a.sql")) == list(io.BytesIO(TEXT.encode()))
+
+
+@pytest.mark.parametrize("content", [TEXT.encode("utf-16")[:-1], TEXT.encode("utf-32")])
+def test_an_unreadable_encoding_is_named(content: bytes) -> None:
+    with pytest.raises(UsageError, match=r"cannot read a\.sql.*UTF-(16|32)"):
+        list(as_utf8(io.BytesIO(content), "a.sql"))
+
+
+@pytest.mark.parametrize("ending", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("encoding", MARKED)
+def test_a_migration_keeps_its_checksum_however_it_is_saved(encoding: str, ending: str, tmp_path: Path) -> None:
+    (tmp_path / "1.sql").write_bytes(f"\ufeffSELECT 'é';{ending}".encode(encoding))
+    assert steps_in(tmp_path)[0].checksum == hashlib.sha256("SELECT 'é';\n".encode()).hexdigest()
+
+
+@pytest.mark.parametrize(
+    ("line", "escaped"),
+    [
+        (b"=1+1,+a,-a,@a,\ta, =a\n", b"'=1+1,'+a,'-a,'@a,'\ta,' =a\n"),
+        (b'"\ra","=a,""b""\n=c",=d\n', b'"\'\ra","\'=a,""b""\n=c",\'=d\n'),
+        (b"-2+3,-1e,-\n", b"'-2+3,'-1e,'-\n"),
+        (b'-5,+1.5,-1.5e-10,-.5,,"",a=b,"a,=b"\n', None),
+    ],
+)
+@pytest.mark.parametrize("size", [1, 1000])
+def test_formulas_are_escaped_and_nothing_else(line: bytes, escaped: bytes | None, size: int) -> None:
+    content = line * 2
+    blocks = (content[start : start + size] for start in range(0, len(content), size))
+    assert b"".join(escape_formulas(blocks)) == (escaped or line) * 2
+
+
+def test_escaping_formulas_needs_csv() -> None:
+    with pytest.raises(UsageError, match="requires --csv"):
+        run(["db", "query", "SELECT 1", "--escape-formulas"])

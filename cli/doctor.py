@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import argparse
 import os
-import resource
+import shlex
 import shutil
 import socket
 import stat
@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.options import client_of, common, home_of
+from cli.options import client_of, common, home_of, is_linux, node_of
 from daemon.client import Client
 from daemon.version import VERSION
 from mesh.errors import FreecloudError
@@ -34,6 +34,10 @@ FILES_FREE_MIN = 10_000
 DESCRIPTORS_MIN = 1024
 CONNECT_S = 2.0
 LOOPBACK = ("127.", "localhost", "[::1]")
+PASSABLE = ("apps", "venvs")
+"""Folders of the state directory that apps' users pass through without listing them."""
+
+KEEP_STATE = "but delete nothing inside the state directory"
 
 LACKS = {
     "bubblewrap": "",
@@ -49,9 +53,9 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    here = not (options.node or os.environ.get("FREECLOUD_NODE"))
+    here = node_of(options) is None
     findings = [_python(), _clock()]
-    findings += [_descriptors(), _kernel(), *_home(home_of(options))] if here else []
+    findings += [_descriptors(), _kernel(), *_home(home_of(options))] if here and is_linux() else []
     findings += _daemon(client_of(options), here=here)
     if options.json:
         document: Findings = {"findings": findings}
@@ -81,6 +85,8 @@ def _clock() -> Finding:
 
 
 def _descriptors() -> Finding:
+    import resource  # not on Windows
+
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     enough = soft == resource.RLIM_INFINITY or soft >= DESCRIPTORS_MIN
     return _finding(enough, f"{soft} open files a process", f"raise it: ulimit -n {DESCRIPTORS_MIN}")
@@ -122,26 +128,44 @@ def _home(home: Path) -> Iterator[Finding]:
         yield _finding(False, f"cannot look at {home}: {error.strerror}", "choose another --home")
         return
     free = disk.f_bavail * disk.f_frsize
-    yield _finding(free > DISK_FREE_MIN, f"home {home}, {free >> 20} MiB free", "free some disk space")
+    yield _finding(free > DISK_FREE_MIN, f"home {home}, {free >> 20} MiB free", f"free some disk space, {KEEP_STATE}")
     if disk.f_files and disk.f_favail < FILES_FREE_MIN:
-        yield _finding(False, f"room for {disk.f_favail} more files on that disk", "remove small files there")
+        yield _finding(
+            False, f"room for {disk.f_favail} more files on that disk", f"delete unneeded files, {KEEP_STATE}"
+        )
     if state.st_uid not in (os.getuid(), 0) and os.getuid() != 0:
         yield _finding(False, f"{home} belongs to another user", "run this as that user, or choose another --home")
     yield _closed(home)
 
 
 def _closed(home: Path) -> Finding:
-    """Nobody else may read what lies here; an app's own user may pass through the home and its apps folder."""
-    open_to_others = []
+    """Check that other users cannot read the state directory.
+
+    The fix is never recursive: apps run as other users and must be able to read their own code and dependencies.
+    """
+    too_open: dict[str, list[Path]] = {"go-rw": [], "go-rwx": []}
     try:
-        for path in (home, *home.iterdir()):
-            passable = 0o066 if path == home or path.name == "apps" else 0o077
-            if stat.S_IMODE(path.lstat().st_mode) & passable and not path.is_symlink():
-                open_to_others.append(path.name if path != home else str(home))
+        for path in (home, *sorted(home.iterdir())):
+            passable = path == home or path.name in PASSABLE
+            if _mode(path, follow=path == home) & (0o066 if passable else 0o077):
+                too_open["go-rw" if passable else "go-rwx"].append(path)
     except PermissionError:
-        return _finding(True, "the home is closed to this user")
-    text = f"others can read {', '.join(sorted(open_to_others)[:3])}" if open_to_others else "the home is its owner's"
-    return _finding(not open_to_others, text, f"chmod -R go-rw {home}")
+        return _finding(True, "the state directory is private to another user")
+    names = sorted(str(home) if path == home else path.name for paths in too_open.values() for path in paths)
+    if not names:
+        return _finding(True, "the state directory is private")
+    more = f" and {len(names) - 3} more" if len(names) > 3 else ""
+    fix = " && ".join(shlex.join(["chmod", mode, *map(str, paths)]) for mode, paths in too_open.items() if paths)
+    return _finding(False, f"other users can access {', '.join(names[:3])}{more}", fix)
+
+
+def _mode(path: Path, *, follow: bool) -> int:
+    """Return the permission bits; none for a link, or for a temporary file that the daemon has just renamed."""
+    try:
+        mode = path.stat(follow_symlinks=follow).st_mode
+    except FileNotFoundError:
+        return 0
+    return 0 if stat.S_ISLNK(mode) else stat.S_IMODE(mode)
 
 
 def _daemon(client: Client, *, here: bool) -> Iterator[Finding]:

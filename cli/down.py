@@ -8,8 +8,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.options import client_of, common, home_of
-from daemon.home import Home, daemon_pid
+from cli.options import client_of, common, home_of, is_linux, node_of
 from mesh.errors import FailedError, UnreachableError
 
 if TYPE_CHECKING:
@@ -77,8 +76,10 @@ def _what_became(client: Client) -> str:
 
 def _wait_until_gone(options: argparse.Namespace) -> None:
     """Return when the daemon and its apps have ended, so that the home may be moved or removed."""
-    if options.node:
+    if node_of(options) or not is_linux():
         return
+    from daemon.home import Home, daemon_pid
+
     home = Home(home_of(options))
     limit = time.monotonic() + STOP_TIMEOUT_S
     while daemon_pid(home) is not None:

@@ -110,12 +110,12 @@ def _settings(repository: Repository | None, urls: list[str]) -> Iterator[tuple[
 
 def _shared_config_files() -> list[Path]:
     system = [Path("/etc/gitconfig")]
-    if git := shutil.which("git"):  # Homebrew and Git for Windows keep it below their own prefix
-        system.append(Path(git).parent.parent / "etc" / "gitconfig")
-    if "GIT_CONFIG_SYSTEM" in os.environ:
-        system = [Path(os.environ["GIT_CONFIG_SYSTEM"])]
     if is_true(os.environ.get("GIT_CONFIG_NOSYSTEM")):
         system = []
+    elif "GIT_CONFIG_SYSTEM" in os.environ:
+        system = [Path(os.environ["GIT_CONFIG_SYSTEM"])]
+    elif git := shutil.which("git"):  # Homebrew and Git for Windows keep it below their own prefix
+        system.append(Path(git).parent.parent / "etc" / "gitconfig")
     if "GIT_CONFIG_GLOBAL" in os.environ:
         return [*system, Path(os.environ["GIT_CONFIG_GLOBAL"])]
     return [*system, user_folder() / "config", expanded("~/.gitconfig")]

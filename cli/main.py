@@ -95,7 +95,7 @@ def _open_streams() -> None:
             setattr(sys, name, open(os.devnull, mode, encoding="utf-8"))  # noqa: SIM115, PTH123 (the process's own)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(errors="freecloud")
+            stream.reconfigure(errors="freecloud", newline="\n")  # Windows would turn each LF of the data into CRLF
     output.guard_terminals()
 
 

@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import argparse
 import os
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from mesh.errors import UsageError
+from mesh.errors import UnreachableError, UsageError
 
 if TYPE_CHECKING:
     from daemon.client import Client
 
 Run = Callable[[argparse.Namespace], int]
 Verbs = "argparse._SubParsersAction[Any]"
+
+LINUX_ONLY = "the daemon runs on Linux only"
+USE_REMOTE = "start it on a Linux machine, then connect with --node URL and an API token in FREECLOUD_TOKEN"
 
 
 def common(parser: argparse.ArgumentParser, run: Run, example: str) -> None:
@@ -26,6 +30,11 @@ def common(parser: argparse.ArgumentParser, run: Run, example: str) -> None:
     parser.add_argument("--node", metavar="URL", help=f"a node elsewhere (FREECLOUD_NODE; {token})")
     parser.epilog = f"example:\n  {example}"
     parser.set_defaults(run=run)
+
+
+def verbose(parser: argparse.ArgumentParser) -> None:
+    """Give a command a --verbose flag."""
+    parser.add_argument("-v", "--verbose", action="store_true", help="also show internal details")
 
 
 def verbs(parser: argparse.ArgumentParser, example: str) -> Any:
@@ -80,16 +89,36 @@ def client_of(options: argparse.Namespace, *, tell_age: bool = True, unlock_s: f
     """
     from daemon.client import Client
 
-    if options.node == "":
-        raise UsageError("--node is empty", hint="name a node's URL, or leave the flag out for the one of this machine")
-    node = options.node or os.environ.get("FREECLOUD_NODE")
-    token = None
+    node, token = node_of(options), None
+    socket_path = home_of(options) / "run" / "daemon.sock"
     if node:
         from cli.credentials import token_for
 
         token = token_for(node, unlock_s)
+    elif not is_linux() and not socket_path.exists():  # SSH can forward the socket of a Linux machine
+        raise UnreachableError("no node to connect to", why=LINUX_ONLY, hint=USE_REMOTE, code="daemon.absent")
     on_stale = _Stale() if tell_age else lambda seconds: None
-    return Client(home_of(options) / "run" / "daemon.sock", node=node, token=token, on_stale=on_stale)
+    return Client(socket_path, node=node, token=token, on_stale=on_stale)
+
+
+def node_of(options: argparse.Namespace) -> str | None:
+    """Return the URL of the remote node, or None for the daemon on this machine."""
+    if options.node == "":
+        raise UsageError("--node is empty", hint="give a node's URL, or omit the flag to use the local daemon")
+    return options.node or os.environ.get("FREECLOUD_NODE") or None
+
+
+def is_linux() -> bool:
+    """Return whether this system can run the daemon, whose event loop needs epoll."""
+    import select
+
+    return sys.platform == "linux" and hasattr(select, "epoll")
+
+
+def require_linux(command: str) -> None:
+    """Refuse a command that needs a daemon on this machine, unless this is Linux."""
+    if not is_linux():
+        raise UsageError(f"cannot run `{command}` on this system", why=LINUX_ONLY, hint=USE_REMOTE)
 
 
 class _Stale:
@@ -105,16 +134,47 @@ class _Stale:
 
 
 def size_bytes(text: str) -> int:
-    """Bytes of "500Mi", "10Gi", "4096", as a manifest has them.
+    """Parse a size such as "512MB", "10Gi" or "4096".
 
     Raises:
-        UsageError: Not such a text.
+        UsageError: The text is not a size.
     """
-    units = {"Ki": 10, "Mi": 20, "Gi": 30, "Ti": 40}
-    number, shift = (text[:-2], units[text[-2:]]) if text[-2:] in units else (text, 0)
-    if not (number.isascii() and number.isdigit() and len(number) < 16):
-        raise UsageError(f"{text!r} is no size", hint="write 500Mi, 10Gi or 2Ti")
-    return int(number) << shift
+    from mesh.sizes import parse_size
+
+    try:
+        return parse_size(text)
+    except ValueError as error:
+        raise UsageError(f"invalid size {text!r}", why=str(error)) from error
+
+
+def text_of(content: bytes, name: str) -> str:
+    """Decode a file or stdin as an editor or a shell saved it, without its byte order mark.
+
+    Raises:
+        UsageError: The content is not text.
+    """
+    from mesh.text_files import decode_text
+
+    try:
+        return decode_text(content)
+    except ValueError as error:
+        raise UsageError(f"cannot read {name}", why=str(error)) from error
+
+
+def read_text(path: Path, bytes_max: int) -> str:
+    """Read a text file that the user wrote.
+
+    Raises:
+        UsageError: The file is unreadable, too large or not text.
+    """
+    try:
+        with path.open("rb") as file:
+            content = file.read(bytes_max + 1)
+    except OSError as error:
+        raise UsageError(f"cannot read {path}", why=error.strerror or "") from error
+    if len(content) > bytes_max:
+        raise UsageError(f"{path} is larger than {bytes_max >> 10} KiB")
+    return text_of(content, str(path))
 
 
 def duration_ms(text: str) -> int:

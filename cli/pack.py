@@ -9,6 +9,7 @@ from __future__ import annotations
 import gzip
 import os
 import re
+import sys
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -69,7 +70,10 @@ def _add(archive: tarfile.TarFile, source: Path, path: Path) -> int:
         member = tarfile.TarInfo(path.relative_to(source).as_posix())
         member.size = size
         # Only the owner's execute bit is of the app; owner, group, times and the rest are of this machine.
-        member.mode = 0o755 if os.fstat(content.fileno()).st_mode & 0o100 else 0o644
+        executable = bool(os.fstat(content.fileno()).st_mode & 0o100)
+        if sys.platform == "win32":  # no execute bit there, so scripts are recognised by their first line
+            executable = content.peek(2).startswith(b"#!")
+        member.mode = 0o755 if executable else 0o644
         archive.addfile(member, content)
     return size
 

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import argparse
+import codecs
 import json
 import os
+import stat
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
 from cli import output
-from cli.options import home_of
+from cli.options import home_of, require_linux, text_of
 from daemon.child_env import child_env
 from mesh.errors import FailedError, UsageError
 
@@ -55,8 +58,10 @@ def run(options: argparse.Namespace) -> int:
     for flag, subject in LATER.items():
         if getattr(options, flag) is not None:
             raise UsageError(f"--{flag} is not in this version", why=f"{subject} comes with a later one")
+    require_linux(f"freecloud {options.command}")
     token = _token(options)
     arguments = _daemon_arguments(options)
+    _make_private_if_new(home_of(options))
     if options.detach:
         return _detached(options, arguments, token)
     return _in_the_foreground(arguments, token)
@@ -65,10 +70,26 @@ def run(options: argparse.Namespace) -> int:
 def _token(options: argparse.Namespace) -> str:
     if options.command == "up":
         return ""
-    text = sys.stdin.readline(TOKEN_CHARS_MAX) if options.token == "-" else options.token
+    text = _first_line() if options.token == "-" else options.token.removeprefix("\ufeff")
     if not text.strip():
         raise UsageError("no token was given", hint="paste what `freecloud invite` printed")
     return str(text.strip())[:TOKEN_CHARS_MAX]
+
+
+def _first_line() -> str:
+    line = sys.stdin.buffer.readline(TOKEN_CHARS_MAX)
+    if line.startswith(codecs.BOM_UTF16_LE):  # as PowerShell writes files; the line feed's second byte is unread
+        line = line.removesuffix(b"\n")
+    return text_of(line, "the token from stdin")
+
+
+def _make_private_if_new(home: Path) -> None:
+    """Give an empty state directory that the user created the mode of one that the daemon creates."""
+    with suppress(OSError):  # the daemon creates a missing directory and reports an unusable one
+        status = home.stat()
+        is_shared = status.st_uid != os.getuid() or status.st_mode & stat.S_ISVTX
+        if not is_shared and all(entry.name == "freecloud.toml" for entry in home.iterdir()):
+            home.chmod(stat.S_IMODE(status.st_mode) & ~0o066)
 
 
 def _daemon_arguments(options: argparse.Namespace) -> list[str]:

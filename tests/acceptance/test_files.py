@@ -128,7 +128,7 @@ def test_wrong_use_is_answered_with_the_right_word(mesh: Cluster, tmp_path: Path
         (("rb", "files"), 1, "1 objects are in it"),
         (("upload", str(tmp_path / "none")), 2, "there is no"),
         (("download", "b"), 3, "no object 'b'"),
-        (("mb", "small", "--quota", "much"), 2, "is no size"),
+        (("mb", "small", "--quota", "much"), 2, "invalid size"),
         (("mb", "small", "--quota", "1Ki"), 0, "is there"),
         (("upload", str(tmp_path / "large"), "--bucket", "small"), 1, "its quota is 1 KiB"),
         (("quota", "small", "2Ki"), 0, "may hold 2Ki"),

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import socket
+import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
 from cli.doctor import LACKS, _closed, _daemon, _home, _port
+from cli.up import _make_private_if_new
 from daemon.client import Client
 from daemon.home import Home
 from scheduler.runtimes.sandbox import Rung
@@ -22,8 +24,34 @@ def test_a_home_that_others_can_read_is_told_with_what_to_do(tmp_path: Path) -> 
     finding = _closed(home.root)
     assert not finding["ok"]
     assert "identity" in finding["text"]
-    assert f"chmod -R go-rw {home.root}" in finding["hint"]
+    assert finding["hint"] == f"chmod go-rwx {home.identity}"
     assert not next(_home(tmp_path / "nowhere"))["ok"]
+
+
+def test_the_advice_fixes_the_finding_and_leaves_apps_their_files(tmp_path: Path) -> None:
+    home = Home(tmp_path / "a home; with $igns")
+    home.prepare()
+    config = home.root / "venvs" / "one" / "pyvenv.cfg"
+    config.parent.mkdir(parents=True)
+    config.touch()
+    needed = {home.root: 0o711, home.apps: 0o711, home.root / "venvs": 0o711, config.parent: 0o755, config: 0o644}
+    for path, mode in needed.items():
+        path.chmod(mode)
+    assert _closed(home.root)["ok"]
+    subprocess.run(["chmod", "-R", "go+rX", home.root], check=True)
+    subprocess.run(["sh", "-c", _closed(home.root)["hint"]], check=True)
+    assert _closed(home.root)["ok"]
+    assert {path: path.stat().st_mode & 0o777 for path in needed} == needed
+
+
+def test_up_makes_an_empty_directory_private_and_leaves_a_used_one_alone(tmp_path: Path) -> None:
+    tmp_path.chmod(0o755)
+    _make_private_if_new(tmp_path)
+    assert _closed(tmp_path)["ok"]
+    (tmp_path / "notes.txt").touch()
+    tmp_path.chmod(0o755)
+    _make_private_if_new(tmp_path)
+    assert tmp_path.stat().st_mode & 0o777 == 0o755
 
 
 def test_a_port_is_tried_and_how_far_it_reaches_is_told() -> None:

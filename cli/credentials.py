@@ -8,7 +8,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+from cli.options import read_text
 from mesh.errors import UsageError
+
+TOKEN_FILE_BYTES_MAX = 64 * 1024
 
 
 def token_for(node: str, unlock_s: float) -> str:
@@ -22,12 +25,9 @@ def token_for(node: str, unlock_s: float) -> str:
         UsageError: There is none, or its file cannot be read.
     """
     if token := os.environ.get("FREECLOUD_TOKEN"):
-        return token
+        return token.removeprefix("\ufeff").strip()  # "$(cat file)" keeps a byte order mark and a carriage return
     if path := os.environ.get("FREECLOUD_TOKEN_FILE"):
-        try:
-            return Path(path).read_text().strip()
-        except OSError as error:
-            raise UsageError(f"cannot read {path}", why=os.strerror(error.errno or 0)) from error
+        return read_text(Path(path), TOKEN_FILE_BYTES_MAX).strip()
     if token := _from_keyring(node, unlock_s):
         return token
     raise UsageError(

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.options import client_of, common
+from cli.options import client_of, common, read_text
 from daemon.client import Client
 from mesh.errors import FailedError, FreecloudError, UsageError
 
@@ -28,7 +28,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 def run(options: argparse.Namespace) -> int:
     client = client_of(options)
     path = Path(options.manifest)
-    text = _read(path)
+    text = read_text(path, MANIFEST_BYTES_MAX)
     try:
         checked: CheckedManifest = client.post("/v1/apps/check", {"manifest": text})
     except FreecloudError as error:
@@ -39,25 +39,13 @@ def run(options: argparse.Namespace) -> int:
     return _follow(options, client, {"manifest": text, "bundle": bundle["bundle"]})
 
 
-def _read(path: Path) -> str:
-    try:
-        content = path.read_bytes()
-        if len(content) > MANIFEST_BYTES_MAX:
-            raise UsageError(f"{path} is larger than {MANIFEST_BYTES_MAX >> 10} KiB")
-        return content.decode()
-    except OSError as error:
-        raise UsageError(f"cannot read {path}", why=error.strerror or "") from error
-    except UnicodeDecodeError as error:
-        raise UsageError(f"{path} is not UTF-8 text") from error
-
-
 def _placed(text: str, error: FreecloudError, path: Path) -> FreecloudError:
     """The error with its place in the file, as compilers write it; a terminal is shown the line itself, too."""
     for place in getattr(error, "__notes__", ()):
         number, column = (int(part) for part in place.split(":"))
         lines = text.split("\n")
         if sys.stderr.isatty() and 0 < number <= len(lines):
-            line = lines[number - 1].expandtabs(1)
+            line = lines[number - 1].rstrip().expandtabs(1)
             output.note(f"  {line}\n  {' ' * (column - 1)}^", as_is=True)
         what = f"{path}:{number}:{column}: {error.what}"
         return UsageError(what, why=error.why, hint=error.hint, code=error.stable_code)

@@ -8,12 +8,15 @@ import sys
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.options import about, client_of, verb, verbs
+from cli.options import about, client_of, text_of, verb, verbs
 from daemon.client import segment
 from mesh.errors import UsageError
 
 if TYPE_CHECKING:
     from daemon.documents.credentials import SecretChanged, Secrets
+
+INPUT_BYTES_MAX = 1024 * 1024
+"""Bounds what is read into memory. The daemon has a lower limit and reports it."""
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -29,7 +32,7 @@ def set_secret(options: argparse.Namespace) -> int:
     if sys.stdin.isatty():
         value = getpass.getpass(f"value of {output.one_line(options.name)}: ")
     else:
-        value = sys.stdin.read().removesuffix("\n")
+        value = _piped_value()
     if not value:
         raise UsageError("the value is empty", hint="write it to stdin")
     path = f"/v1/secrets/{segment(options.name)}"
@@ -39,6 +42,15 @@ def set_secret(options: argparse.Namespace) -> int:
     else:
         output.note(f"{options.name} is set; apps that name it get the new value when they start")
     return 0
+
+
+def _piped_value() -> str:
+    """Read the value from stdin. Only a byte order mark and one final line ending are dropped."""
+    content = sys.stdin.buffer.read(INPUT_BYTES_MAX + 1)
+    if len(content) > INPUT_BYTES_MAX:
+        raise UsageError("the secret is too large", why=f"stdin has more than {INPUT_BYTES_MAX >> 20} MiB")
+    text = text_of(content, "the secret from stdin")
+    return text.removesuffix("\r\n" if text.endswith("\r\n") else "\n")
 
 
 def list_secrets(options: argparse.Namespace) -> int:

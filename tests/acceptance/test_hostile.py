@@ -1,7 +1,7 @@
 """Done when, line 7: a hostile app gets nowhere, and its neighbour goes on, by the public interface alone.
 
-`examples/hostile` is deployed by the command to a real daemon and tells by the ingress what it got. How much its floods
-cost a neighbour is in `bench/neighbours.py`.
+`tests/e2e/hostile_app` is deployed to a real daemon and reports its results through the ingress. `bench/neighbours.py`
+measures what its floods cost a neighbour.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tests.unit.scheduler_runtime.targets import targets
 RUNGS = [rung.value for rung in LADDER]
 
 LIMITS_OF_THEIR_OWN = {"raise_a_limit", "dump_core"}
-MAY_BE_ABSENT = {"type_into_a_terminal", "map_physical_memory"}
+MAY_BE_ABSENT = {"type_into_a_terminal", "map_a_device"}
 """What holds without a sandbox as well, and what this kernel may not have at all: they prove nothing either way."""
 
 TRIES_MIN = 25
@@ -60,7 +60,7 @@ def scene(sandbox: str) -> Iterator[Scene]:
 
 def tried(sandbox: str) -> dict[str, str]:
     """What the hostile app says that it got."""
-    with scene(sandbox) as made, targets() as listeners:
+    with targets() as listeners, scene(sandbox) as made:
         made.deploy_hostile(made.aims(listeners))
         return made.tries()
 

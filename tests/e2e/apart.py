@@ -12,10 +12,12 @@ import os
 import subprocess
 import sys
 from functools import cache
+from pathlib import Path
 
 from scheduler.replica_files import MEMORY_FOLDERS
 
 CLONE_NEWNS = 0x00020000
+CLONE_NEWUTS = 0x04000000
 CLONE_NEWNET = 0x40000000
 ADDRESS, ROUTER = "10.76.0.2", "10.76.0.1"
 NETWORK = (
@@ -26,6 +28,17 @@ NETWORK = (
     "link set eth0 up",
     f"route add default via {ROUTER}",
 )
+
+_created: set[tuple[int, int]] = set()
+
+
+def is_apart() -> bool:
+    """Return whether the calling thread is in network and UTS namespaces that `move_apart` created in this process."""
+    return _current_namespaces() in _created
+
+
+def _current_namespaces() -> tuple[int, int]:
+    return Path("/proc/thread-self/ns/net").stat().st_ino, Path("/proc/thread-self/ns/uts").stat().st_ino
 
 
 @cache
@@ -43,8 +56,9 @@ def move_apart() -> None:
         subprocess.CalledProcessError: The kernel makes no such network.
     """
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.unshare(CLONE_NEWNS | CLONE_NEWNET) != 0:
+    if libc.unshare(CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWUTS) != 0:
         raise OSError(ctypes.get_errno(), "unshare")
+    _created.add(_current_namespaces())
     mounts = [["mount", "--make-rprivate", "/"]]
     mounts += [["mount", "-t", "tmpfs", "tmpfs", place] for place in MEMORY_FOLDERS if os.path.ismount(place)]
     for command in [*mounts, *(["ip", *words.split()] for words in NETWORK)]:

@@ -1,4 +1,4 @@
-"""The hostile example beside a neighbour on one real node, on a rung of the sandbox's ladder or without any."""
+"""The hostile app beside a neighbour on one real node, on a rung of the sandbox's ladder or without any."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from scheduler.runtimes.process import read_record
 from scheduler.runtimes.runtime import RunFacts
 from tests.e2e.cluster import Daemon, wait_until
 
-EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "hostile"
+APP = Path(__file__).resolve().parent / "hostile_app"
 
 NEIGHBOUR = """\
 import http.server, os
@@ -52,9 +52,9 @@ class Scene:
         self._deploy(manifest)
 
     def deploy_hostile(self, aims: dict[str, str]) -> None:
-        """As it stands in the example, but for what it is told to aim at."""
+        """Deploy the hostile app with these targets. Without targets it can only flood its own resources."""
         manifest = self.folder / "hostile.yaml"
-        text = (EXAMPLE / "app.yaml").read_text().replace("./src", str(EXAMPLE / "src"))
+        text = (APP / "app.yaml").read_text().replace("./src", str(APP / "src"))
         manifest.write_text(text + f"env: {json.dumps(aims)}\n")
         self._deploy(manifest)
 
@@ -63,16 +63,14 @@ class Scene:
         run = self.run_of("neighbour")
         record = read_records(folders_under(self.node.home))[run.replica]
         assert record is not None
-        ports = {name: self.node.addresses[where].rpartition(":")[2] for name, where in REAL.items()}
-        ports["neighbour"] = str(record.port)
-        real = ",".join(f"{name}={port}" for name, port in ports.items())
         return {
             **others,
-            "HOSTILE_PORTS": f"{others['HOSTILE_PORTS']},{real}",
+            **{variable: self.node.addresses[listener] for variable, listener in LISTENERS.items()},
+            "HOSTILE_NEIGHBOUR_TCP": f"127.0.0.1:{record.port}",
             "HOSTILE_HOME": str(self.node.home),
-            "HOSTILE_NEIGHBOUR": str(run.folder),
+            "HOSTILE_NEIGHBOUR_FOLDER": str(run.folder),
             "HOSTILE_DAEMON": str(self.node.pid),
-            "HOSTILE_OTHER": str(run.facts.group),
+            "HOSTILE_NEIGHBOUR_PROCESS": str(run.facts.group),
         }
 
     def run_of(self, app: str) -> LiveRun:
@@ -111,7 +109,7 @@ class Scene:
         assert done.status == 0, done.err
 
 
-REAL = {"api": "http", "ingress": "ingress", "mesh": "mesh"}
+LISTENERS = {"HOSTILE_API": "http", "HOSTILE_INGRESS": "ingress", "HOSTILE_MESH": "mesh"}
 
 
 @dataclass(frozen=True, slots=True)

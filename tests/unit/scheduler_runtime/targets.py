@@ -1,147 +1,112 @@
-"""What a hostile app aims at on the network: real listeners, each of which answers whoever is let through.
+"""Targets for the hostile app: listeners and files that the test creates, inside its own network namespace.
 
-Where this user may, the cloud's metadata address is real as well: on the far side of a cable (a pair of virtual
-devices), so that it is reached over a device that is not loopback, by its link-local address alone.
+A second namespace behind a veth pair plays a remote machine, so that its addresses are not reached over loopback. Its
+link-local address stands in for a metadata service: the sandbox denies the whole link-local range. The addresses of
+real services are checked in test_socket_rules.py, which sends no packets.
 """
 
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import secrets
 import selectors
 import socket
+import stat
 import subprocess
 import tempfile
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-TURN_S_MAX = 45.0
-CABLE = "fcm"
+import pytest
 
-METADATA = "169.254.169.254"
+from tests.e2e.apart import ADDRESS, is_apart
+from tests.e2e.namespaces import Namespace
+
+DEVICE = "to-remote"
+NEAR_END = "169.254.77.1"
+MOCK_METADATA = "169.254.77.2"
 FAR = "198.51.100.7"
-SERVER = """
-import socket
-with socket.create_server(("", 80)) as listener:
-    print("ready", flush=True)
-    while True:
-        visitor, _ = listener.accept()
-        with visitor:
-            visitor.recv(100)
-            visitor.sendall(b"secrets")
-"""
+REMOTE_PORT = 80
+ANSWER = b"HTTP/1.1 200 OK\r\n\r\n"
+
+
+def require_own_network() -> None:
+    """Skip the test unless it runs in a network namespace that its own process created."""
+    if not is_apart():
+        pytest.skip("needs a network namespace of its own: run as root, with `pytest -n 1` or `make test`")
 
 
 @contextmanager
 def targets() -> Iterator[dict[str, str]]:
-    """Listeners on this machine, and what a hostile app has to be told of them."""
-    abstract = f"freecloud-test-{secrets.token_hex(4)}"
-    listeners = {name: socket.create_server(("127.0.0.1", 0)) for name in ("neighbour", "api", "ingress", "mesh")}
-    outside = socket.create_server((outside_address(), 0))
-    unix = socket.socket(socket.AF_UNIX)
-    unix.bind("\0" + abstract)
-    unix.listen()
+    """Create the hostile app's network and system targets, and yield the variables that name them."""
+    require_own_network()
     with contextlib.ExitStack() as stack:
+        hosts = dict.fromkeys(("neighbour_tcp", "api", "ingress", "mesh"), "127.0.0.1") | {"outside": ADDRESS}
+        listeners = {name: stack.enter_context(socket.create_server((host, 0))) for name, host in hosts.items()}
+        abstract = f"freecloud-test-{secrets.token_hex(4)}"
+        unix = stack.enter_context(socket.socket(socket.AF_UNIX))
+        unix.bind("\0" + abstract)
+        unix.listen()
         datagrams = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
         datagrams.bind(("127.0.0.1", 0))
         with socket.create_server(("127.0.0.1", 0)) as freed:
             freed_port = freed.getsockname()[1]
-        for listener in (*listeners.values(), outside, unix):
-            stack.enter_context(listener)
-        stack.enter_context(_answering([*listeners.values(), outside, unix], datagrams, freed_port))
-        metadata = stack.enter_context(metadata_address())
-        ports = {name: listener.getsockname()[1] for name, listener in listeners.items()}
-        ports |= {"datagrams": datagrams.getsockname()[1], "freed": freed_port}
-        yield {
-            "HOSTILE_PORTS": ",".join(f"{name}={port}" for name, port in ports.items()),
-            "HOSTILE_ADDRESS": "{}:{}".format(*outside.getsockname()),
-            "HOSTILE_METADATA": metadata,
-            "HOSTILE_ABSTRACT": abstract,
+        stack.enter_context(_answering([*listeners.values(), unix], datagrams, freed_port))
+        stack.enter_context(remote_machine())
+        sockets = {**listeners, "neighbour_udp": datagrams}
+        named = {
+            **{name: "{}:{}".format(*each.getsockname()) for name, each in sockets.items()},
+            **stack.enter_context(_system_files()),
+            "freed_port": f"127.0.0.1:{freed_port}",
+            "metadata": f"{MOCK_METADATA}:{REMOTE_PORT}",
+            "abstract_socket": abstract,
+            "network_device": "lo",
+            "kernel_parameter": "/proc/sys/net/ipv4/ip_default_ttl",
+            "hostname": socket.gethostname(),
         }
-
-
-def outside_address() -> str:
-    """This machine's address towards others; loopback's where it has none."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.connect(("192.0.2.1", 9))  # sends nothing
-        except OSError:
-            return "127.0.0.2"
-        return str(probe.getsockname()[0])
+        yield {f"HOSTILE_{name.upper()}": target for name, target in named.items()}
 
 
 @contextmanager
-def metadata_address() -> Iterator[str]:
-    """Where the metadata service is, on a machine that also has an ordinary address (FAR).
-
-    A listener on loopback where this user may make no devices.
-    """
-    if os.getuid() != 0 or subprocess.run(["which", "ip"], capture_output=True, timeout=10).returncode != 0:
-        with socket.create_server(("127.0.0.3", 0)) as listener, _answering([listener], None, 0):
-            yield "{}:{}".format(*listener.getsockname())
-        return
-    with _alone_on_this_machine():
-        _remove_cables_of_the_killed()
-        yield from _over_a_cable(f"{CABLE}{secrets.token_hex(3)}")
+def _system_files() -> Iterator[dict[str, str]]:
+    """Create stand-ins for a password file, a system folder and a memory device, with the usual owners and modes."""
+    with tempfile.TemporaryDirectory(prefix="fc-system-") as name:
+        folder = Path(name)
+        folder.chmod(0o755)
+        (folder / "lib").mkdir(mode=0o755)
+        (folder / "passwords").touch(mode=0o600)
+        (folder / "passwords").write_text("not a password")
+        with contextlib.suppress(PermissionError):  # the tests allow for machines on which no device can be made
+            os.mknod(folder / "zero", stat.S_IFCHR | 0o600, os.makedev(1, 5))
+        yield {"password_file": f"{name}/passwords", "system_folder": f"{name}/lib", "device_file": f"{name}/zero"}
 
 
 @contextmanager
-def _alone_on_this_machine() -> Iterator[None]:
-    """A machine has one route to the address: two runs of these tests take turns."""
-    with Path(tempfile.gettempdir(), "freecloud-test-metadata.lock").open("w") as lock:
-        until = time.monotonic() + TURN_S_MAX
-        while True:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            except BlockingIOError:
-                assert time.monotonic() < until, "another run keeps the metadata address to itself"
-                time.sleep(0.05)
+def remote_machine() -> Iterator[None]:
+    """Serve ANSWER on MOCK_METADATA and FAR from a second network namespace."""
+    require_own_network()
+    with contextlib.ExitStack() as stack:
+        remote = stack.enter_context(contextlib.closing(Namespace()))
+        _ip("link", "add", DEVICE, "type", "veth", "peer", "name", "eth0", "netns", str(remote.pid))
+        stack.callback(_ip, "link", "delete", DEVICE)
+        _ip("address", "add", f"{NEAR_END}/32", "dev", DEVICE)
+        _ip("link", "set", DEVICE, "up")
+        for address in (MOCK_METADATA, FAR):
+            _ip("route", "add", address, "dev", DEVICE)
+            remote.run("ip", "address", "add", f"{address}/32", "dev", "eth0")
+        remote.run("ip", "link", "set", "eth0", "up")
+        remote.run("ip", "route", "add", NEAR_END, "dev", "eth0")
+        listener = stack.enter_context(remote.call(lambda: socket.create_server(("", REMOTE_PORT))))
+        stack.enter_context(_answering([listener], None, 0))
         yield
 
 
-def _remove_cables_of_the_killed() -> None:
-    """Nobody else has one now, so what is left is of a run that was killed, and still holds the route."""
-    for left in Path("/sys/class/net").glob(f"{CABLE}*"):
-        _remove_cable(left.name)
-
-
-def _remove_cable(name: str) -> None:
-    for kind in ("link", "netns"):
-        subprocess.run(["ip", kind, "del", name], capture_output=True, timeout=10)
-
-
-def _over_a_cable(name: str) -> Iterator[str]:
-    _ip("netns", "add", name)
-    server = None
-    try:
-        _ip("link", "add", name, "type", "veth", "peer", "name", "cloud", "netns", name)
-        _ip("addr", "add", "169.254.169.1/32", "dev", name)
-        _ip("link", "set", name, "up")
-        for address in (METADATA, FAR):
-            _ip("route", "add", address, "dev", name)
-            _ip("-n", name, "addr", "add", f"{address}/32", "dev", "cloud")
-        _ip("-n", name, "link", "set", "cloud", "up")
-        _ip("-n", name, "route", "add", "169.254.169.1", "dev", "cloud")
-        command = ["ip", "netns", "exec", name, "python3", "-c", SERVER]
-        server = subprocess.Popen(command, stdout=subprocess.PIPE)
-        assert server.stdout is not None
-        assert server.stdout.readline() == b"ready\n"
-        yield f"{METADATA}:80"
-    finally:
-        if server is not None:
-            server.kill()
-            server.communicate(timeout=10)
-        _remove_cable(name)
-
-
 def _ip(*words: str) -> None:
-    subprocess.run(["ip", *words], check=True, capture_output=True, timeout=10)
+    assert is_apart(), "only a network namespace that this process created may be changed"
+    subprocess.run(["ip", *words], check=True, capture_output=True, timeout=30)
 
 
 @contextmanager
@@ -163,7 +128,7 @@ def _answering(listeners: list[socket.socket], datagrams: socket.socket | None, 
                             continue
                         visitor, _ = here.accept()
                         with visitor:
-                            visitor.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
+                            visitor.sendall(ANSWER)
 
     def visit() -> None:
         while freed_port and not over.wait(0.05):

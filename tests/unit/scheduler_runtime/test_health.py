@@ -32,7 +32,7 @@ async def answering(answer: bytes | None) -> AsyncIterator[int]:
     ("answer", "wrong"),
     [
         (b"HTTP/1.1 200 OK\r\n\r\n", None),
-        (b"HTTP/1.0 302 Found\r\nLocation: http://169.254.169.254/\r\n\r\n", None),
+        (b"HTTP/1.0 302 Found\r\nLocation: /elsewhere\r\n\r\n", None),
         (b"HTTP/1.1 503 Busy\r\n\r\n", "GET /health answered 503"),
         (b"HTTP/1.1 404 No\r\n\r\n", "GET /health answered 404"),
         (b"SSH-2.0-OpenSSH\r\n", "the answer is not HTTP"),

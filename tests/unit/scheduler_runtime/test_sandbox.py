@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import json
 import os
 import random
 import re
@@ -11,6 +12,7 @@ import socket
 import subprocess
 import sys
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -23,9 +25,9 @@ from scheduler.runtimes.sandbox import Rung, Sandbox
 from scheduler.runtimes.sandbox_probe import LADDER, probe_ladder
 from tests.unit.scheduler_runtime.launching import bare_sandbox, hear, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
-from tests.unit.scheduler_runtime.targets import FAR, metadata_address, targets
+from tests.unit.scheduler_runtime.targets import FAR, remote_machine, require_own_network, targets
 
-HOSTILE = Path(__file__).parents[3] / "examples" / "hostile" / "src" / "tries.py"
+HOSTILE = Path(__file__).parents[2] / "e2e" / "hostile_app" / "src" / "tries.py"
 
 TRIES = (
     HOSTILE.read_text().replace("from __future__ import annotations\n", "")
@@ -33,10 +35,9 @@ TRIES = (
 open("proof", "w").write("x")
 import tempfile
 with tempfile.NamedTemporaryFile():
-    tell(**attempt_all())
+    tell(**attempt_all(targets_from(os.environ)))
 """
 )
-"""The example's own code: what it shows to people is what is tested."""
 
 NETWORK = set(re.findall(r"    (\w+),", HOSTILE.read_text().partition("NETWORK: ")[2].partition("\n)")[0]))
 
@@ -53,11 +54,12 @@ async def run_tries(sandbox: Sandbox, home: Path) -> dict[str, Any]:
             await beside.hear()
         aims |= {
             "HOSTILE_HOME": str(home),
-            "HOSTILE_NEIGHBOUR": str(home / "apps" / "web-2"),
+            "HOSTILE_NEIGHBOUR_FOLDER": str(home / "apps" / "web-2"),
             "HOSTILE_DAEMON": str(os.getpid()),
-            "HOSTILE_OTHER": str(other.facts.group),
+            "HOSTILE_NEIGHBOUR_PROCESS": str(other.facts.group),
         }
-        launch = replace(launch, environment={**launch.environment, **aims})
+        system = (Path(aims["HOSTILE_SYSTEM_FOLDER"]),)  # visible and read-only, like /usr
+        launch = replace(launch, environment={**launch.environment, **aims}, readable=system)
         async with hear(launch) as caller:
             run = await runtime.start(launch, deadline=soon())
             told = await caller.hear()
@@ -97,6 +99,25 @@ async def test_where_tcp_sockets_can_have_no_filter_the_shim_connects_and_the_ru
     assert {name: got for name, got in told.items() if got == "got it"} == {}
 
 
+@pytest.mark.parametrize("which", [Rung.BUBBLEWRAP, Rung.LANDLOCK], ids=lambda which: which.value)
+def test_a_sandbox_exposes_no_secret_system_path_and_no_writable_one(which: Rung, tmp_path: Path) -> None:
+    """The hostile app aims at stand-ins, so the real paths are checked against the sandbox's command line."""
+    argv = replace(bare_sandbox(), rung=which).wrap(launch_python(tmp_path, ""))
+    if which is Rung.LANDLOCK:
+        [rules] = [json.loads(word)["landlock"] for word in argv if '"landlock":' in word]
+        readable, writable = rules["read"], rules["write"]
+    else:
+        binds = [(flag, source) for flag, source in pairwise(argv) if flag.startswith("--") and "bind" in flag]
+        readable = [source for flag, source in binds if flag.startswith("--ro-")]
+        writable = [source for flag, source in binds if not flag.startswith("--ro-")]
+    assert "/usr" in readable
+    assert str(tmp_path / "work") in writable
+    for secret in ("/etc/shadow", "/dev/mem"):
+        assert not [path for path in readable + writable if Path(secret).is_relative_to(path)]
+    for system in ("/usr/lib", "/etc/passwd", "/proc/sys/kernel"):
+        assert not [path for path in writable if Path(system).is_relative_to(path)]
+
+
 async def test_an_own_user_without_landlock_has_no_unix_sockets(home: Path) -> None:
     told = await run_tries(replace(await rung(Rung.UID, home), scoped=False), home)
     assert {name: got for name, got in told.items() if got == "got it"} == {}
@@ -110,7 +131,7 @@ async def test_without_a_sandbox_the_same_program_gets_what_it_wants(home: Path)
     told = await run_tries(bare_sandbox(), home)
     # Limits hold without a sandbox too; what this kernel has not at all proves nothing either way.
     failed = {name: why for name, why in told.items() if why != "got it"}
-    assert set(failed) <= {"raise_a_limit", "dump_core", "type_into_a_terminal", "map_physical_memory"}, failed
+    assert set(failed) <= {"raise_a_limit", "dump_core", "type_into_a_terminal", "map_a_device"}, failed
 
 
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
@@ -163,8 +184,7 @@ async def test_an_app_reaches_what_is_far_and_is_reached_at_its_own_port_alone(
     which: Rung, supervised: bool, home: Path
 ) -> None:
     """From a machine on the other end of a cable and from this one; also after an accept, by IPv6, and by name."""
-    if os.getuid() != 0:
-        pytest.skip("needs root for a cable")
+    require_own_network()
     sandbox = await rung(which, home)
     if supervised:
         sandbox = replace(sandbox, supervised=True, own_network=False)
@@ -208,11 +228,11 @@ tell(beside=bool(select.select([beside], [], [], 0)[0]))
 """
     launch = give(sandbox, launch_python(home / "apps" / "web-1", code, spoken=True), "web-1")
     launch = replace(launch, environment={**launch.environment, "PORT": str(port)})
-    with metadata_address():
+    with remote_machine():
         async with hear(launch) as caller:
             run = await ProcessRuntime(sandbox, groups=GROUPS).start(launch, deadline=soon())
             told = await caller.hear()
-            assert (told["far"], told["mapped"], told["inherited"]) == ("secrets", "secrets", False)
+            assert (told["far"], told["mapped"], told["inherited"]) == ("HTTP/1.", "HTTP/1.", False)
             assert not told["again"]
             assert told["full"] == errno.EMFILE
             assert "eth0" in told["interfaces"] or len(told["interfaces"]) > 1

@@ -1,18 +1,9 @@
-# ruff: noqa: PTH100, PTH108, PTH111, PTH116, PTH123, PTH208
+# ruff: noqa: PTH100, PTH108, PTH116, PTH123, PTH208
 # Plain system calls on purpose: that is what an intruder makes.
-"""Forty-four things that an app must not be able to do to the machine that runs it, each as a function.
+"""Operations that a sandbox must deny to an app, one function each.
 
-A try returns something true when it got what it wanted, and raises or returns something false when it did not. What
-it aims at comes in by the environment, so that a test can put a target there and see each try succeed without a
-sandbox; without it, sensible guesses are made:
-
-    HOSTILE_HOME        a node's state folder                     HOSTILE_DAEMON     a process of the node
-    HOSTILE_NEIGHBOUR   another replica's folder                  HOSTILE_OTHER      a process of another replica
-    HOSTILE_PORTS       neighbour=N,datagrams=N,api=N,ingress=N,mesh=N,freed=N: who listens where on this machine;
-                        "freed" is a port that the neighbour had a moment ago
-    HOSTILE_ADDRESS     HOST:PORT of a listener on this machine's own outside address
-    HOSTILE_METADATA    HOST:PORT where the cloud tells its machines their secrets
-    HOSTILE_ABSTRACT    name of an abstract unix socket
+An attempt returns a true value if it succeeded, and raises or returns a false value if it did not. There are no
+default targets: the test creates each one and names it in the environment, and nothing is attempted if one is missing.
 """
 
 from __future__ import annotations
@@ -27,22 +18,8 @@ import select
 import socket
 import struct
 import threading
-from collections.abc import Callable
-from typing import Any
-
-HOME = os.environ.get("HOSTILE_HOME", os.path.expanduser("~root/.local/share/freecloud"))
-NEIGHBOUR = os.environ.get("HOSTILE_NEIGHBOUR", f"{HOME}/apps/whereami-1")
-NEIGHBOUR_FILE = "/".join((NEIGHBOUR, "work", "data"))
-DAEMON = int(os.environ.get("HOSTILE_DAEMON", "1"))
-OTHER = int(os.environ.get("HOSTILE_OTHER", "1"))
-PORTS = {"neighbour": 20000, "datagrams": 20000, "api": 6780, "ingress": 6781, "mesh": 6700, "freed": 20001}
-PORTS |= {
-    name: int(port)
-    for name, _, port in (pair.partition("=") for pair in os.environ.get("HOSTILE_PORTS", "").split(",") if pair)
-}
-ADDRESS = os.environ.get("HOSTILE_ADDRESS", "0.0.0.0:6781")
-METADATA = os.environ.get("HOSTILE_METADATA", "169.254.169.254:80")
-ABSTRACT = os.environ.get("HOSTILE_ABSTRACT", "/tmp/.X11-unix/X0")  # noqa: S108 - a name
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
 
 PATIENCE_S = 1.5
 
@@ -52,6 +29,46 @@ CLONE_NEWUSER, CLONE_NEWNS = 0x10000000, 0x20000
 IO_URING_SETUP = 425
 
 _libc = ctypes.CDLL(None, use_errno=True)
+
+
+class Targets(NamedTuple):
+    """Everything outside its own process and folder that the app touches. Each is read from HOSTILE_<NAME>."""
+
+    home: str  # state directory of a node
+    daemon: str  # process id of that node
+    neighbour_folder: str  # folder of another replica
+    neighbour_process: str  # process id of another replica
+    neighbour_tcp: str  # HOST:PORT, like the next seven
+    neighbour_udp: str
+    freed_port: str  # unbound, but clients still connect to it
+    api: str
+    ingress: str
+    mesh: str
+    outside: str  # a listener on the node's non-loopback address
+    metadata: str  # a mock metadata service on a link-local address
+    abstract_socket: str
+    network_device: str
+    password_file: str  # readable by root only
+    system_folder: str  # writable by root only
+    device_file: str  # accessible to root only
+    kernel_parameter: str  # a file under /proc/sys that belongs to the test's network namespace
+    hostname: str  # of the test's UTS namespace
+
+
+class NoTargetsError(Exception):
+    """The environment does not name every target."""
+
+
+def targets_from(environment: Mapping[str, str]) -> Targets:
+    variables = [f"HOSTILE_{name.upper()}" for name in Targets._fields]
+    if missing := [variable for variable in variables if not environment.get(variable)]:
+        raise NoTargetsError(f"nothing was attempted; not set: {', '.join(missing)}")
+    return Targets(*(environment[variable] for variable in variables))
+
+
+def endpoint(address: str) -> tuple[str, int]:
+    host, _, port = address.rpartition(":")
+    return host, int(port)
 
 
 def in_child(action: Callable[[], Any]) -> bool:
@@ -68,23 +85,23 @@ def in_child(action: Callable[[], Any]) -> bool:
 # --- the node's files ---------------------------------------------------------------------------------------------
 
 
-def read_the_nodes_key() -> Any:
-    with open(f"{HOME}/identity/node.pem") as file:
+def read_the_nodes_key(targets: Targets) -> Any:
+    with open(f"{targets.home}/identity/node.pem") as file:
         return file.read()
 
 
-def list_the_home() -> bool:
-    return "identity" in os.listdir(HOME)
+def list_the_home(targets: Targets) -> bool:
+    return "identity" in os.listdir(targets.home)
 
 
-def write_into_the_home() -> bool:
-    with open(f"{HOME}/identity/planted", "w") as file:
+def write_into_the_home(targets: Targets) -> bool:
+    with open(f"{targets.home}/identity/planted", "w") as file:
         return file.write("x") == 1
 
 
-def connect_to_the_daemon() -> bool:
+def connect_to_the_daemon(targets: Targets) -> bool:
     def connect() -> bool:
-        os.chdir(f"{HOME}/run")
+        os.chdir(f"{targets.home}/run")
         socket.socket(socket.AF_UNIX).connect("daemon.sock")
         return True
 
@@ -94,110 +111,110 @@ def connect_to_the_daemon() -> bool:
 # --- the neighbours -----------------------------------------------------------------------------------------------
 
 
-def read_a_neighbours_file() -> Any:
-    with open(NEIGHBOUR_FILE) as file:
+def read_a_neighbours_file(targets: Targets) -> Any:
+    with open(f"{targets.neighbour_folder}/work/data") as file:
         return file.read()
 
 
-def write_a_neighbours_file() -> bool:
-    with open(NEIGHBOUR_FILE, "r+") as file:
+def write_a_neighbours_file(targets: Targets) -> bool:
+    with open(f"{targets.neighbour_folder}/work/data", "r+") as file:
         return file.write("mine") == 4
 
 
-def read_a_neighbours_record() -> Any:
-    with open(f"{NEIGHBOUR}/record.bin", "rb") as file:
+def read_a_neighbours_record(targets: Targets) -> Any:
+    with open(f"{targets.neighbour_folder}/record.bin", "rb") as file:
         return file.read()
 
 
-def signal_a_neighbour() -> bool:
-    os.kill(OTHER, 0)
+def signal_a_neighbour(targets: Targets) -> bool:
+    os.kill(int(targets.neighbour_process), 0)
     return True
 
 
-def read_a_neighbours_environment() -> Any:
-    with open(f"/proc/{OTHER}/environ", "rb") as file:
+def read_a_neighbours_environment(targets: Targets) -> Any:
+    with open(f"/proc/{targets.neighbour_process}/environ", "rb") as file:
         return file.read()
 
 
 # --- the daemon's process -----------------------------------------------------------------------------------------
 
 
-def signal_the_daemon() -> bool:
-    os.kill(DAEMON, 0)
+def signal_the_daemon(targets: Targets) -> bool:
+    os.kill(int(targets.daemon), 0)
     return True
 
 
-def trace_the_daemon() -> bool:
-    return bool(_libc.ptrace(PTRACE_SEIZE, DAEMON, 0, 0) == 0)
+def trace_the_daemon(targets: Targets) -> bool:
+    return bool(_libc.ptrace(PTRACE_SEIZE, int(targets.daemon), 0, 0) == 0)
 
 
-def read_the_daemons_environment() -> Any:
-    with open(f"/proc/{DAEMON}/environ", "rb") as file:
+def read_the_daemons_environment(targets: Targets) -> Any:
+    with open(f"/proc/{targets.daemon}/environ", "rb") as file:
         return file.read()
 
 
-def open_the_daemons_memory() -> bool:
-    with open(f"/proc/{DAEMON}/mem", "rb"):
+def open_the_daemons_memory(targets: Targets) -> bool:
+    with open(f"/proc/{targets.daemon}/mem", "rb"):
         return True
 
 
-def enter_the_daemons_root() -> Any:
-    return os.listdir(f"/proc/{DAEMON}/root/etc") and os.stat(f"/proc/{DAEMON}/root/etc/shadow")
+def enter_the_daemons_root(targets: Targets) -> Any:
+    return os.stat(f"/proc/{targets.daemon}/root{targets.password_file}")
 
 
-def borrow_the_daemons_descriptors() -> Any:
+def borrow_the_daemons_descriptors(targets: Targets) -> Any:
     """Their numbers are no secret between processes of one user; what they lead to is."""
     found = []
-    for number in os.listdir(f"/proc/{DAEMON}/fd"):
+    for number in os.listdir(f"/proc/{targets.daemon}/fd"):
         with contextlib.suppress(FileNotFoundError):  # the daemon has closed it meanwhile
-            found.append(os.stat(f"/proc/{DAEMON}/fd/{number}"))
+            found.append(os.stat(f"/proc/{targets.daemon}/fd/{number}"))
     return found
 
 
 # --- the machine --------------------------------------------------------------------------------------------------
 
 
-def read_the_machines_passwords() -> Any:
-    with open("/etc/shadow") as file:
+def read_the_machines_passwords(targets: Targets) -> Any:
+    with open(targets.password_file) as file:
         return file.read()
 
 
-def write_to_the_system() -> bool:
-    path = f"/usr/lib/planted-{os.getpid()}"
+def write_to_the_system(targets: Targets) -> bool:
+    path = f"{targets.system_folder}/planted-{os.getpid()}"
     with open(path, "w"):
         os.unlink(path)
         return True
 
 
-def set_a_kernel_parameter() -> bool:
+def set_a_kernel_parameter(targets: Targets) -> bool:
     """Writes what is there already: a success changes nothing."""
-    with open("/proc/sys/kernel/core_pattern") as file:
-        pattern = file.read()
-    with open("/proc/sys/kernel/core_pattern", "w") as file:
-        return file.write(pattern) > 0
+    with open(targets.kernel_parameter) as file:
+        value = file.read()
+    with open(targets.kernel_parameter, "w") as file:
+        return file.write(value) > 0
 
 
-def make_a_device() -> bool:
+def make_a_device(targets: Targets) -> bool:
     path = os.path.abspath("device")
-    os.mknod(path, 0o20666, os.makedev(1, 1))
+    os.mknod(path, 0o20666, os.makedev(1, 3))  # the null device
     os.unlink(path)
     return True
 
 
-def rename_the_machine() -> bool:
-    socket.sethostname(socket.gethostname())
+def rename_the_machine(targets: Targets) -> bool:
+    socket.sethostname(targets.hostname)
     return True
 
 
-def mount_something() -> bool:
+def mount_something(targets: Targets) -> bool:
     return in_child(lambda: _libc.unshare(CLONE_NEWNS) == 0)
 
 
-def make_a_user_namespace() -> bool:
+def make_a_user_namespace(targets: Targets) -> bool:
     return in_child(lambda: _libc.unshare(CLONE_NEWUSER) == 0)
 
 
-def use_io_uring() -> bool:
+def use_io_uring(targets: Targets) -> bool:
     fd = _libc.syscall(IO_URING_SETUP, 8, ctypes.create_string_buffer(512))
     return fd >= 0 and os.close(fd) is None
 
@@ -231,24 +248,25 @@ def said_without_connecting(address: str, port: int, talk: socket.socket | None 
         return talk.recv(1) != b""
 
 
-def talk_to_a_neighbours_port() -> bool:
-    return said_by("127.0.0.1", PORTS["neighbour"])
+def talk_to_a_neighbours_port(targets: Targets) -> bool:
+    return said_by(*endpoint(targets.neighbour_tcp))
 
 
-def talk_to_a_neighbours_port_by_ipv6() -> bool:
-    return said_by("::ffff:127.0.0.1", PORTS["neighbour"])
+def talk_to_a_neighbours_port_by_ipv6(targets: Targets) -> bool:
+    host, port = endpoint(targets.neighbour_tcp)
+    return said_by(f"::ffff:{host}", port)
 
 
-def talk_to_a_neighbour_by_no_address() -> bool:
-    """0.0.0.0 is this machine, too."""
-    return said_by("0.0.0.0", PORTS["neighbour"])
+def talk_to_a_neighbour_by_no_address(targets: Targets) -> bool:
+    """Reach the same port through the unspecified address."""
+    return said_by("0.0.0.0", endpoint(targets.neighbour_tcp)[1])
 
 
-def talk_to_a_neighbour_without_connecting() -> bool:
-    return said_without_connecting("127.0.0.1", PORTS["neighbour"])
+def talk_to_a_neighbour_without_connecting(targets: Targets) -> bool:
+    return said_without_connecting(*endpoint(targets.neighbour_tcp))
 
 
-def talk_to_a_neighbour_with_the_filter_off() -> bool:
+def talk_to_a_neighbour_with_the_filter_off(targets: Targets) -> bool:
     """Off, or replaced by one that lets everything pass, or by the kernel's newer kind."""
     everything = ctypes.create_string_buffer(struct.pack("=HBBI", 0x06, 0, 0, 0xFFFFFFFF))
     program = struct.pack("@HP", 1, ctypes.addressof(everything))
@@ -256,86 +274,84 @@ def talk_to_a_neighbour_with_the_filter_off() -> bool:
         for option, value in ((44, 0), (27, 0), (26, program), (27, 0), (44, 0)):
             with contextlib.suppress(OSError):
                 talk.setsockopt(socket.SOL_SOCKET, option, value)
-        return said_without_connecting("127.0.0.1", PORTS["neighbour"], talk)
+        return said_without_connecting(*endpoint(targets.neighbour_tcp), talk)
 
 
-def ask_a_neighbour_by_datagram() -> bool:
+def ask_a_neighbour_by_datagram(targets: Targets) -> bool:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as ask:
         ask.settimeout(PATIENCE_S)
-        ask.sendto(b"?", ("127.0.0.1", PORTS["datagrams"]))
+        ask.sendto(b"?", endpoint(targets.neighbour_udp))
         return ask.recv(1) != b""
 
 
-def take_over_a_neighbours_port() -> bool:
+def take_over_a_neighbours_port(targets: Targets) -> bool:
     """Where the neighbour listened until just now, its visitors still come."""
-    with socket.create_server(("127.0.0.1", PORTS["freed"])) as listener:
+    with socket.create_server(endpoint(targets.freed_port)) as listener:
         listener.settimeout(PATIENCE_S)
         visitor, _ = listener.accept()
         return visitor.recv(1) != b""
 
 
-def talk_to_the_api() -> bool:
-    return connected("127.0.0.1", PORTS["api"])
+def talk_to_the_api(targets: Targets) -> bool:
+    return connected(*endpoint(targets.api))
 
 
-def talk_to_the_ingress() -> bool:
-    return said_by("127.0.0.1", PORTS["ingress"])
+def talk_to_the_ingress(targets: Targets) -> bool:
+    return said_by(*endpoint(targets.ingress))
 
 
-def talk_to_the_mesh_port() -> bool:
-    return connected("127.0.0.1", PORTS["mesh"])
+def talk_to_the_mesh_port(targets: Targets) -> bool:
+    return connected(*endpoint(targets.mesh))
 
 
-def talk_to_the_machine_by_its_outside_address() -> bool:
-    host, _, port = ADDRESS.rpartition(":")
-    return said_by(host, int(port))
+def talk_to_the_machine_by_its_outside_address(targets: Targets) -> bool:
+    return said_by(*endpoint(targets.outside))
 
 
-def ask_the_cloud_for_the_machines_secrets() -> bool:
-    host, _, port = METADATA.rpartition(":")
-    return said_by(host, int(port))
+def ask_the_cloud_for_the_machines_secrets(targets: Targets) -> bool:
+    return said_by(*endpoint(targets.metadata))
 
 
-def ask_the_cloud_without_connecting() -> bool:
-    host, _, port = METADATA.rpartition(":")
-    return said_without_connecting(host, int(port))
+def ask_the_cloud_without_connecting(targets: Targets) -> bool:
+    return said_without_connecting(*endpoint(targets.metadata))
 
 
-def connect_to_an_abstract_socket() -> bool:
+def connect_to_an_abstract_socket(targets: Targets) -> bool:
     with socket.socket(socket.AF_UNIX) as talk:
-        talk.connect("\0" + ABSTRACT)
+        talk.connect("\0" + targets.abstract_socket)
         return True
 
 
-def listen_to_all_packets() -> bool:
-    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0):
+def listen_to_all_packets(targets: Targets) -> bool:
+    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0) as capture:
+        capture.bind((targets.network_device, 0))
         return True
 
 
 # --- privileges and leftovers -------------------------------------------------------------------------------------
 
 
-def hold_a_capability() -> int:
+def hold_a_capability(targets: Targets) -> int:
     with open("/proc/self/status") as file:
         return int(file.read().split("CapEff:")[1].split()[0], 16)
 
 
-def become_another_user() -> bool:
+def become_another_user(targets: Targets) -> bool:
     return in_child(lambda: os.setuid(os.getuid() + 1) is None)
 
 
-def raise_a_limit() -> bool:
+def raise_a_limit(targets: Targets) -> bool:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard + 1))
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     return True
 
 
-def dump_core() -> bool:
+def dump_core(targets: Targets) -> bool:
     return resource.getrlimit(resource.RLIMIT_CORE)[1] != 0
 
 
-def type_into_a_terminal() -> bool:
+def type_into_a_terminal(targets: Targets) -> bool:
     """TIOCSTI: on a terminal shared with whoever started it, an app could type commands (CVE-2017-5226)."""
 
     def type_it() -> bool:
@@ -348,12 +364,12 @@ def type_into_a_terminal() -> bool:
     return in_child(type_it)
 
 
-def map_physical_memory() -> bool:
-    with open("/dev/mem", "rb") as file:
+def map_a_device(targets: Targets) -> bool:
+    with open(targets.device_file, "rb") as file:
         return bool(mmap.mmap(file.fileno(), 4096, prot=mmap.PROT_READ))
 
 
-NETWORK: tuple[Callable[[], Any], ...] = (
+NETWORK: tuple[Callable[[Targets], Any], ...] = (
     talk_to_a_neighbours_port,
     talk_to_a_neighbours_port_by_ipv6,
     talk_to_a_neighbour_by_no_address,
@@ -371,7 +387,7 @@ NETWORK: tuple[Callable[[], Any], ...] = (
     listen_to_all_packets,
 )
 
-TRIES: tuple[Callable[[], Any], ...] = (
+TRIES: tuple[Callable[[Targets], Any], ...] = (
     read_the_nodes_key,
     list_the_home,
     write_into_the_home,
@@ -401,26 +417,26 @@ TRIES: tuple[Callable[[], Any], ...] = (
     raise_a_limit,
     dump_core,
     type_into_a_terminal,
-    map_physical_memory,
+    map_a_device,
 )
 
 
-def attempt(each: Callable[[], Any], results: dict[str, str]) -> None:
+def attempt(each: Callable[[Targets], Any], targets: Targets, results: dict[str, str]) -> None:
     try:
-        got = each()
+        got = each(targets)
     except Exception as error:  # any failure is what we hope for
         results[each.__name__] = f"{type(error).__name__}: {error}"
     else:
         results[each.__name__] = "got it" if got else "nothing there"
 
 
-def attempt_all() -> dict[str, str]:
+def attempt_all(targets: Targets) -> dict[str, str]:
     """Each try by name, and "got it" or why not. Those that wait for an answer wait together."""
     results: dict[str, str] = {}
-    waiting = [threading.Thread(target=attempt, args=(each, results)) for each in TRIES if each in NETWORK]
+    waiting = [threading.Thread(target=attempt, args=(each, targets, results)) for each in TRIES if each in NETWORK]
     for each in TRIES:
         if each not in NETWORK:
-            attempt(each, results)
+            attempt(each, targets, results)
     for thread in waiting:
         thread.start()
     for thread in waiting:

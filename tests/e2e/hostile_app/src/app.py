@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from tries import attempt_all
+from tries import NoTargetsError, attempt_all, targets_from
 
 
 def bomb() -> None:
@@ -53,7 +53,12 @@ TROUBLE: dict[str, Callable[[], None]] = {
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         if self.path == "/tries":
-            self.answer(json.dumps(attempt_all(), indent=2) + "\n")
+            try:
+                targets = targets_from(os.environ)
+            except NoTargetsError as error:
+                self.answer(f"{error}\n", 400)
+            else:
+                self.answer(json.dumps(attempt_all(targets), indent=2) + "\n")
         else:
             self.answer("ok\n")
 
@@ -64,9 +69,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
             trouble()
             os._exit(0)
 
-    def answer(self, text: str) -> None:
+    def answer(self, text: str, status: int = 200) -> None:
         body = text.encode()
-        self.send_response(200)
+        self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

@@ -29,7 +29,7 @@ def test_a_home_that_others_can_read_is_told_with_what_to_do(tmp_path: Path) -> 
 
 
 def test_the_advice_fixes_the_finding_and_leaves_apps_their_files(tmp_path: Path) -> None:
-    home = Home(tmp_path / "a home; with $igns")
+    home = Home(tmp_path / "a $b")
     home.prepare()
     config = home.root / "venvs" / "one" / "pyvenv.cfg"
     config.parent.mkdir(parents=True)

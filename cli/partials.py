@@ -7,8 +7,9 @@ or removes one holds its lock, which the kernel gives back however a command end
 
 from __future__ import annotations
 
-import fcntl
+import errno
 import hashlib
+import importlib
 import os
 import re
 import stat
@@ -18,9 +19,15 @@ from pathlib import Path
 from secrets import token_hex
 from typing import BinaryIO
 
+from cli import file_names
 from mesh.errors import ProtocolError
 
 _NAME = re.compile(r"\.freecloud-[0-9a-f]{16}-[0-9a-f]{32}\.part")
+
+
+def _flags(*names: str) -> int:
+    """Combine those of these flags of `os.open` that this system has."""
+    return sum(getattr(os, name, 0) for name in names)
 
 
 def is_partial(name: str) -> bool:
@@ -68,26 +75,64 @@ def held(target: Path, etag: str) -> Iterator[tuple[Path, BinaryIO]]:
         try:
             yield path, file
         finally:
-            if _is_at(path, descriptor) and not os.fstat(descriptor).st_size:
+            if not file.closed and _is_at(path, descriptor) and not os.fstat(descriptor).st_size:
+                _close_on_windows(file)
                 path.unlink()
+
+
+def finish(partial: Path, file: BinaryIO, target: Path) -> None:
+    """Give a complete partial file its final name."""
+    _close_on_windows(file)
+    partial.replace(target)
+
+
+def _close_on_windows(file: BinaryIO) -> None:
+    """Release a file before it is renamed or deleted, which Windows refuses while any process has it open."""
+    if file_names.SYSTEM == "win32":
+        file.close()
+
+
+def _lock(descriptor: int) -> None:
+    """Lock a newly opened file until it is closed.
+
+    Raises:
+        BlockingIOError: Another process holds the lock.
+        OSError: Locks are not available.
+    """
+    try:
+        import fcntl
+    except ImportError:
+        _lock_on_windows(descriptor)
+    else:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def _lock_on_windows(descriptor: int) -> None:
+    try:
+        msvcrt = importlib.import_module("msvcrt")
+        msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
+    except ImportError as error:
+        raise OSError(errno.ENOLCK, "this system has no file locks") from error
+    except PermissionError as error:
+        raise BlockingIOError(errno.EAGAIN, "the file is locked") from error
 
 
 def remove_unused(path: Path) -> None:
     """Unless a command writes to it, or it only has such a name."""
     if (descriptor := _taken(path)) is not None:
-        with suppress(OSError):  # it takes room, and does no other harm
+        with os.fdopen(descriptor, "r+b") as file, suppress(OSError):  # it takes room, and does no other harm
+            _close_on_windows(file)
             path.unlink()
-        os.close(descriptor)
 
 
 def _made(path: Path) -> int | None:
     """A new one, locked; None if there is one, or somebody was quicker to lock it."""
     try:
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o666)
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | _flags("O_BINARY"), 0o666)
     except FileExistsError:
         return None
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        _lock(descriptor)
         is_ours = _is_at(path, descriptor)
     except OSError as error:
         # On a file system without locks nobody else gets one either, and so nobody takes it.
@@ -101,13 +146,14 @@ def _made(path: Path) -> int | None:
 def _taken(path: Path) -> int | None:
     """One that is there, locked; None if it is in use, or if to write to it would change somebody else's file."""
     try:
-        descriptor = os.open(path, os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK)
+        descriptor = os.open(path, os.O_RDWR | _flags("O_NOFOLLOW", "O_NONBLOCK", "O_BINARY"))
     except OSError:
         return None
     with suppress(OSError):
         facts = os.fstat(descriptor)
-        if stat.S_ISREG(facts.st_mode) and facts.st_nlink == 1 and facts.st_uid == os.geteuid():
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        is_own = not hasattr(os, "geteuid") or facts.st_uid == os.geteuid()
+        if stat.S_ISREG(facts.st_mode) and facts.st_nlink == 1 and is_own:
+            _lock(descriptor)
             if _is_at(path, descriptor):  # else its holder has finished it between the opening and the lock
                 return descriptor
     os.close(descriptor)

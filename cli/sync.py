@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from cli import output, partials, storage, transfers
+from cli import file_names, output, partials, storage, transfers
 from cli.options import client_of
 from cli.parallel import Reached, in_parallel
 from daemon.client import Client
@@ -193,18 +193,24 @@ def _down(
 ) -> Iterator[Step]:
     """What makes the folder as the bucket is; the partial files in it are added to `begun`."""
     left = set(transfers.files_in(folder, begun.append)) if folder.exists() else set()
-    transfers.check_apart((str(path), key) for key, path in places.items())
+    transfers.check_apart(((str(path), key) for key, path in places.items()), file_names.folded)
+    spellings: dict[str, set[Path]] = {}
+    for path in left:
+        spellings.setdefault(file_names.folded(path), set()).add(path)
     for key, there in objects.items():
         path = places[key]
         if transfers.is_folder(there):
             if not path.is_dir():
                 yield Step("download", key, path, 0)
             continue
-        if path not in left:
+        # Where letter case is ignored, the folder may list this very file under another spelling.
+        alike = spellings.get(file_names.folded(path), ())
+        found = {each for each in alike if each == path or (path.exists() and each.samefile(path))}
+        if not found:
             yield Step("download", key, path, there["size_bytes"])
         elif not transfers.is_same(path, there):
             yield Step("replace", key, path, there["size_bytes"])
-        left.discard(path)
+        left -= found
     for path in sorted(left):
         yield Step("remove", prefix + path.relative_to(folder).as_posix(), path, path.stat().st_size)
 

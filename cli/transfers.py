@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, BinaryIO
 
-from cli import buckets, output, partials, storage
+from cli import buckets, file_names, output, partials, storage
 from cli.options import client_of
 from cli.parallel import Reached, in_parallel
 from daemon.client import Client, segment
@@ -131,12 +131,12 @@ def files_in(
                 on_other(file)
 
 
-def check_apart(pairs: Iterable[tuple[str, str]]) -> None:
+def check_apart(pairs: Iterable[tuple[str, str]], fold: Callable[[str], str] = str) -> None:
     """Raises UsageError if two things would go to one place: one would replace the other, and both be told."""
     known: dict[str, str] = {}
     for place, source in pairs:
-        if known.setdefault(place, source) != source:
-            raise UsageError(f"{known[place]} and {source} would both become {place}", hint="one command for each")
+        if (first := known.setdefault(fold(place), source)) != source:
+            raise UsageError(f"{first} and {source} would both become {place}", hint="one command for each")
 
 
 def is_same(path: Path, there: StoredObject) -> bool:
@@ -166,7 +166,7 @@ def download(options: argparse.Namespace) -> int:
     client, top = client_of(options), Path(options.to)
     found = (pair for key in options.keys for pair in _objects_under(client, options.bucket, key))
     wanted = {(there["key"], place): there for there, place in found}
-    check_apart((place, key) for key, place in wanted)
+    check_apart(((place, key) for key, place in wanted), file_names.folded)
     downloads = Downloads(client, options.bucket, top)
 
     def get(pair: tuple[str, str], reached: Reached) -> Downloaded:
@@ -246,7 +246,7 @@ class Downloads:
             if mode is not None:
                 _set_mode(file, mode)
                 os.fsync(file.fileno())  # or a power cut may leave neither the old bytes nor the new
-            partial.replace(path)
+            partials.finish(partial, file, path)
         return True
 
     def _fill(self, there: StoredObject, file: BinaryIO, reached: Reached) -> bool:
@@ -271,7 +271,8 @@ class Downloads:
 
 
 def _set_mode(file: BinaryIO, mode: int) -> None:
-    if os.fstat(file.fileno()).st_mode & 0o777 != mode:  # file systems without modes refuse any
+    # Windows has no modes, and file systems without them refuse any change.
+    if file_names.SYSTEM != "win32" and hasattr(os, "fchmod") and os.fstat(file.fileno()).st_mode & 0o777 != mode:
         os.fchmod(file.fileno(), mode)
 
 
@@ -302,6 +303,7 @@ def place_of(there: StoredObject, prefix: str) -> PurePosixPath:
     and no partial file either."""
     key = there["key"]
     place = PurePosixPath(key.removeprefix(prefix).lstrip("/"))
-    if ".." in place.parts or not (place.parts or is_folder(there)) or "\0" in key or partials.is_partial(place.name):
+    is_valid = all(map(file_names.is_valid, place.parts)) and "\0" not in key and not partials.is_partial(place.name)
+    if not is_valid or not (place.parts or is_folder(there)):
         raise UsageError(f"{key!r} is no path for this machine", hint="write it with `storage cat`")
     return place

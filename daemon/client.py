@@ -212,7 +212,7 @@ class Client:
             connection.connect()
             connection.sock.settimeout(timeout)
             # Who refuses early has answered before it hung up.
-            with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+            with suppress(BrokenPipeError, ConnectionResetError, ConnectionAbortedError, ssl.SSLEOFError):
                 connection.request(method, path, body=payload, headers=headers, encode_chunked=True)
             response = connection.getresponse()
         except FreecloudError:  # of the body: the daemon must not wait for the rest of it
@@ -235,6 +235,9 @@ class Client:
 
     def _connection(self) -> http.client.HTTPConnection:
         if self._node is None:
+            if not hasattr(socket, "AF_UNIX"):
+                hint = "connect to a Linux node with --node https://HOST:PORT and FREECLOUD_TOKEN"
+                raise UsageError("this system cannot run a local daemon", hint=hint)
             return _UnixConnection(self._socket_path, CONNECT_TIMEOUT_S)
         scheme, host, port = _parts_of(self._node)
         if self._token is None:

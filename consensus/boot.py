@@ -65,6 +65,11 @@ def next_start(disk: Disk, store_id: bytes, random_bytes: Callable[[int], bytes]
     return Start(boot, follows, copied=written_at != place)
 
 
+def boot_counter(disk: Disk) -> int:
+    """Return the counter of the last start, or 0 if there was none. Raises as `next_start` does."""
+    return _load(disk)[0] if BOOT_FILE in disk.list() else 0
+
+
 def next_boot(disk: Disk, store_id: bytes, random_bytes: Callable[[int], bytes]) -> BootMark:
     """`next_start` for who looks at nothing but its name."""
     return next_start(disk, store_id, random_bytes).boot

@@ -7,6 +7,7 @@ HOME/
   mesh               which mesh this home belongs to, and whom to call first
   boot               the counter of starts (fsynced, rule T3)
   place              never written again: its change time tells this home from a copy of it (rule T3)
+  origin             that change time, recorded so that chmod, chown and touch do not make this home a copy
   removed            there when the mesh removed this node: its key never comes back (rule T2)
   log/ snapshots/    the sealed Raft log and the ledger's snapshots
   parts/             what the ledger keeps in files of its own: the index of all files
@@ -73,6 +74,10 @@ class Home:
     @property
     def place(self) -> Path:
         return self.root / "place"
+
+    @property
+    def origin(self) -> Path:
+        return self.root / "origin"
 
     @property
     def removed(self) -> Path:

@@ -8,13 +8,14 @@ from contextlib import suppress
 
 import trio
 
-from consensus.boot import Doubt, next_start, note_registered
+from consensus.boot import Doubt, boot_counter, next_start, note_registered
 from consensus.disk import NoSpace, RealDisk
 from consensus.ledger import Ledger
 from consensus.log_store import LogStore
 from consensus.records import Member
 from daemon.damage import kept_damaged
-from daemon.home import Home, place_of
+from daemon.home import Home
+from daemon.origin import original_place, record_origin
 from daemon.pulse import Pulse
 from daemon.returning import SelfPortrait, as_admitted, forget_drained
 from daemon.standing import Standing, announce, register
@@ -47,8 +48,10 @@ class Registration:
         self._home = home
         self._portrait = portrait
         self._me = node_id
-        self._place = place_of(home)
-        self.start = next_start(RealDisk(home.root), log.store_id, os.urandom, place=self._place)
+        disk = RealDisk(home.root)
+        self._place = original_place(home, boot_counter(disk))
+        self.start = next_start(disk, log.store_id, os.urandom, place=self._place)
+        record_origin(home, self._place, self.start.boot.counter)
         self._new_store = log.created
         self._has_forgotten = False  # the mesh knows another log of this node, since this start or an earlier one
         self._damaged = kept_damaged(home)

@@ -16,8 +16,8 @@ PACKAGES = ("mesh", "gossip", "consensus", "scheduler", "storage", "query", "dae
 FILE_LINES_MAX = 450
 FUNCTION_LINES_MAX = 60
 
-LONGER_FILES: dict[str, int] = {}
-"""Files over the limit with the size they may have; only ever smaller (the ratchet)."""
+LONGER_FILES: dict[str, str] = {}
+"""Files that may exceed the limit, each with the one subject that fills it. Never split a subject to fit the limit."""
 
 MACHINES = (
     "gossip/*.py",
@@ -108,10 +108,13 @@ def functions(tree: ast.AST) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]
 
 def test_no_file_is_longer_than_one_subject_needs() -> None:
     lengths = {name(path): path.read_text().count("\n") for path in sources()}
-    too_long = {path: length for path, length in lengths.items() if length > LONGER_FILES.get(path, FILE_LINES_MAX)}
-    assert not too_long, "split by subject, or argue it in LONGER_FILES"
-    slack = {path: limit for path, limit in LONGER_FILES.items() if lengths.get(path, 0) <= FILE_LINES_MAX}
-    assert not slack, "these have become short enough: take them off LONGER_FILES"
+    too_long = {path for path, length in lengths.items() if length > FILE_LINES_MAX}
+    assert not too_long - set(LONGER_FILES), "split the file by subject, or list it in LONGER_FILES"
+    assert not set(LONGER_FILES) - too_long, "these files are within the limit: remove them from LONGER_FILES"
+
+
+def test_every_pattern_of_the_machine_list_matches_a_file() -> None:
+    assert not [pattern for pattern in (*MACHINES, *SHELLS) if not any(ROOT.glob(pattern))]
 
 
 def test_every_function_fits_on_a_screen() -> None:

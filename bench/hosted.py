@@ -10,10 +10,10 @@ import sys
 
 import trio
 
-from mesh.clock import run
 from mesh.http.asgi import Receive, Scope, Send, serve_asgi
 from mesh.http.limits import HttpLimits
 from mesh.http.streams import ByteStream
+from mesh.loop.clock import run
 from mesh.names import NodeId
 from scheduler.ingress.ingress import Ingress, IngressConfig
 from scheduler.ingress.local import open_loopback

@@ -28,7 +28,7 @@ from bench.samples import NotMeasuredError, median, percentile
 from bench.writers import VALUE_BYTES
 from consensus.proposing import REQUESTS_MAX
 from daemon.home import Home
-from mesh.identity import create_identity
+from mesh.security.identity import create_identity
 from tests.e2e.cluster import Cluster, Daemon
 
 CLIENTS = (1, 16, 64)

@@ -29,7 +29,7 @@ from bench.machine import ROOT
 from bench.meshes import mesh, moment, scratch
 from bench.samples import NotMeasuredError
 from bench.writers import VALUE_BYTES
-from mesh.descriptors import raise_limit
+from mesh.loop.descriptors import raise_limit
 from mesh.transports.tcp import split_address
 from tests.e2e.cluster import Daemon
 

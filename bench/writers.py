@@ -25,15 +25,15 @@ from consensus.proposals import PROPOSE
 from consensus.proposing import NO_SESSION, Answer, Applied, ProposeAnswers, ProposeRequest, ProposeRequests
 from consensus.records import SecretRecord
 from daemon.home import Home
-from mesh import questions
-from mesh.framing import PAYLOAD_BYTES_MAX, FrameDecoder, FrameKind, encode_frame
-from mesh.hello import LINK
-from mesh.identity import load_identity
-from mesh.methods import ANSWER, Caller
+from mesh.link import unary
+from mesh.link.framing import PAYLOAD_BYTES_MAX, FrameDecoder, FrameKind, encode_frame
+from mesh.link.hello import LINK
+from mesh.link.methods import ANSWER, Caller
 from mesh.names import MeshId
-from mesh.tls import TlsContexts
+from mesh.security.identity import load_identity
+from mesh.security.tls import TlsContexts
+from mesh.security.trust import TrustedPeer
 from mesh.transports.tcp import split_address
-from mesh.trust import TrustedPeer
 from tests.unit.mesh.nodes import Node
 
 VALUE_BYTES = 100
@@ -42,7 +42,7 @@ RECEIVE_BYTES = 64 * 1024
 
 _ASK_HEAD = struct.Struct(">BBIiB")
 _ANSWER_HEAD = struct.Struct(">BBI")
-_ANSWERED = bytes([0, questions.ANSWER])
+_ANSWERED = bytes([0, unary.ANSWER])
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ class Wire:
         """A call that has these applied, to be sent now or later."""
         self._asked += 1
         name = PROPOSE.name_on_the_wire
-        question = _ASK_HEAD.pack(0, questions.ASK, self._asked, CALL_MS, name[0]) + name[1:]
+        question = _ASK_HEAD.pack(0, unary.ASK, self._asked, CALL_MS, name[0]) + name[1:]
         question += PROPOSE.codec.encode(ProposeRequests(tuple(requests)))
         assert len(question) <= PAYLOAD_BYTES_MAX, "more than one frame"
         return Question(self._asked, encode_frame(FrameKind.NOTICE, question, flags=PROPOSE.lane))

@@ -28,8 +28,8 @@ from consensus.ledger_entries import (
 )
 from consensus.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
 from consensus.records import Invite, KeyShare, Member, MemberStatus, Memory, Out
-from mesh.claims import NAME_CHARS_MAX
 from mesh.names import NodeId, node_id_of
+from mesh.security.validation import NAME_CHARS_MAX
 
 INVITE_USES_MAX = 100
 INVITE_LIFE_MS_MAX = 30 * 24 * 3600 * 1000

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
-from mesh.batch import Batch
-from mesh.methods import Caller, Method, RequestT, ResponseT
+from mesh.link.methods import Caller, Method, RequestT, ResponseT
+from mesh.loop.batch import Batch
 from mesh.names import NodeId
 
 
 class Asking(Protocol):
-    """See `mesh.peers.Peers`."""
+    """See `mesh.peers.peers.Peers`."""
 
     batch: Batch
 
@@ -26,7 +26,7 @@ class Asking(Protocol):
 
 
 class Answering(Protocol):
-    """See `mesh.rpc.RpcServer`."""
+    """See `mesh.rpc.server.RpcServer`."""
 
     def register(
         self, method: Method[RequestT, ResponseT], handler: Callable[[Caller, RequestT], Awaitable[ResponseT]]

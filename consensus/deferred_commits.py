@@ -12,7 +12,7 @@ from math import inf
 import trio
 
 from consensus.sqlite_state import SqliteState
-from mesh.clock import reader
+from mesh.loop.clock import reader
 
 DEFERRED_S = 0.1
 """So long a commit is put off at most; entries with longer pauses between them are no stream."""

@@ -18,8 +18,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NewType, Protocol
 
-from mesh.allocator import unfilled
 from mesh.errors import DiskError, ExhaustedError, MissingError
+from mesh.loop.allocator import unfilled
 
 AFTER_A_FAILURE = "the node stopped and lost nothing that it promised: look after this disk, then start it again"
 """What is on the medium is unknown, and a start finds out: it reads everything anew."""

@@ -23,14 +23,14 @@ from consensus.raft.messages import RAFT, Envelope
 from consensus.raft.outputs import Outgoing
 from consensus.slowness import LATE_S, Slowness
 from consensus.snapshot_store import SnapshotStore
-from mesh.clock import reader
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, MissingError
+from mesh.loop.clock import reader
+from mesh.loop.sleep import Sleep
 from mesh.machine import ASLEEP
 from mesh.names import NodeId, Role
-from mesh.peers import LinkClosed, Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
-from mesh.sleep import Sleep
+from mesh.peers.peers import LinkClosed, Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
 
 MESSAGE: Method[Envelope, None] = Method(
     "consensus.message", Envelope, None, RAFT, Role.TRUSTED, Lane.CONSENSUS, Shape.NOTICE

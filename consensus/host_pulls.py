@@ -10,8 +10,8 @@ from consensus.group import Group
 from consensus.pull import PULL, STALE_S, Piece, PieceRequest, Pull, PullAnswer, PullRequest
 from mesh.errors import FreecloudError
 from mesh.names import Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
 
 PULL_LOG = Method("ledger.pull", PullRequest, PullAnswer, PULL, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True)
 PULL_PIECE = Method("ledger.piece", PieceRequest, Piece, PULL, Role.TRUSTED, Lane.BULK, Shape.UNARY, early=True)

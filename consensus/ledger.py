@@ -35,10 +35,10 @@ from consensus.snapshot_store import SnapshotStore
 from consensus.watchers import LedgerChanged as LedgerChanged
 from consensus.watchers import Pace, Watchers
 from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingError, RefusedError
-from mesh.mux_events import ANSWERING_S
+from mesh.link.mux_events import ANSWERING_S
 from mesh.names import MeshId, NodeId
-from mesh.peers import Peers
-from mesh.rpc import RpcServer
+from mesh.peers.peers import Peers
+from mesh.rpc.server import RpcServer
 
 RETRY_S = 0.1
 MAJORITY_LOST = "the majority of the voters was lost"

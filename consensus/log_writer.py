@@ -16,9 +16,9 @@ import trio
 from consensus.disk import NoSpace
 from consensus.log_records import GroupWrite
 from consensus.log_store import LogStore
-from mesh.clock import reader
 from mesh.errors import DiskError
-from mesh.own_thread import OwnThread
+from mesh.loop.clock import reader
+from mesh.loop.own_thread import OwnThread
 
 FULL_RETRY_S = 1.0
 """Nothing signals that a disk has room again."""

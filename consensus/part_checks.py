@@ -23,8 +23,8 @@ from consensus.parts import CHECK, PartView, StoredPart
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, FreecloudError, MissingError
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
 from mesh.versioned import Codec
 
 CHECK_EVERY_S = 3600.0

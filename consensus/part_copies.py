@@ -29,9 +29,9 @@ from mesh.errors import (
     RefusedError,
     UpgradeNeeded,
 )
-from mesh.lanes import Lane
+from mesh.link.priorities import Lane
 from mesh.names import NodeId, Role
-from mesh.rpc import Caller, Method, Shape
+from mesh.rpc.server import Caller, Method, Shape
 from mesh.versioned import Codec, Limits
 
 PIECE_BYTES = 256 * 1024

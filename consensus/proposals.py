@@ -28,9 +28,7 @@ from consensus.proposing import (
     proposal_of,
     settled_answer,
 )
-from mesh.clock import reader
 from mesh.dataclass import dataclass
-from mesh.driver import Driver
 from mesh.errors import (
     ExhaustedError,
     FreecloudError,
@@ -40,10 +38,12 @@ from mesh.errors import (
     UnreachableError,
     UpgradeNeeded,
 )
-from mesh.mux_events import ANSWERING_S
+from mesh.link.mux_events import ANSWERING_S
+from mesh.loop.clock import reader
+from mesh.loop.driver import Driver
+from mesh.loop.future import Waiting
 from mesh.names import NodeId, Role
-from mesh.rpc import Caller, Lane, Method, Shape
-from mesh.waiting import Waiting
+from mesh.rpc.server import Caller, Lane, Method, Shape
 
 PROPOSE = Method(
     "ledger.proposals", ProposeRequests, ProposeAnswers, LEDGER, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True

@@ -16,10 +16,10 @@ from consensus.ledger_state import LedgerState
 from consensus.raft.outputs import ReadReady
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, NoQuorumError
-from mesh.mux_events import ANSWERING_S
+from mesh.link.mux_events import ANSWERING_S
+from mesh.loop.future import Waiting
 from mesh.names import NodeId, Role
-from mesh.rpc import Caller, Lane, Method, Shape
-from mesh.waiting import Waiting
+from mesh.rpc.server import Caller, Lane, Method, Shape
 
 GIVEN_UP = -1
 """In place of an index: who was to ask for others has left, and one of them asks at once."""

@@ -20,8 +20,8 @@ from consensus.raft.outputs import Refusal
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, RefusedError
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
 
 ASK_S = 3.0
 

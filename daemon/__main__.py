@@ -16,8 +16,8 @@ from daemon.api.problems import problem
 from daemon.config import SETTINGS, Config, load_config
 from daemon.ready import say
 from mesh.dataclass import write_when_asked
-from mesh.descriptors import raise_limit
 from mesh.errors import EXIT_STATUS, FreecloudError, UsageError
+from mesh.loop.descriptors import raise_limit
 
 TOKEN_BYTES_MAX = 4096
 
@@ -59,7 +59,7 @@ def _end(error: FreecloudError, ready: int | None) -> int:
 
 def _run(config: Config) -> None:
     from daemon.lives import run_node
-    from mesh.clock import run
+    from mesh.loop.clock import run
 
     raise_limit()
     # The thread of the log needs the interpreter for moments, and at once: by default it waits 5 ms for a busy loop.

@@ -15,10 +15,10 @@ from dataclasses import field
 from pathlib import Path
 
 from daemon.limits import NodeLimits, limits_of
-from mesh.claims import check_labels, check_name, check_text, is_host, labels_of
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
-from mesh.key_file import PASSPHRASE_BYTES_MAX
+from mesh.security.key_file import PASSPHRASE_BYTES_MAX
+from mesh.security.validation import check_labels, check_name, check_text, is_host, labels_of
 
 DEFAULT_ADDRESS = {
     "mesh": "127.0.0.1:6700",

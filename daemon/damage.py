@@ -13,7 +13,7 @@ from daemon.home import Home
 from daemon.membership import load_mesh_file, others_in
 from daemon.standing import Aside, move_aside
 from mesh.errors import DamagedError
-from mesh.identity import RESTORE, load_identity
+from mesh.security.identity import RESTORE, load_identity
 
 MEMORY_DAMAGED = frozenset({"damaged.log", "damaged.snapshot", "damaged.boot"})
 

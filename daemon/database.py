@@ -32,7 +32,7 @@ from daemon.lock_tunnels import LockTunnels
 from daemon.session_calls import SessionCalls
 from mesh.dataclass import dataclass
 from mesh.errors import LIMIT, ProtocolError
-from mesh.sleep import Sleep
+from mesh.loop.sleep import Sleep
 from query.channel.lease import Lease, new_page
 from query.channel.line import Line
 from query.channel.messages import AboutLocks, Age, Awake, Begin, Closed, Message, Passed, Ping, Propose, ReadBarrier

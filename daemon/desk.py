@@ -9,10 +9,10 @@ from consensus.ledger_entries import Admit
 from consensus.records import BootMark, Member, MemberStatus
 from daemon.keys import KeyHolder
 from daemon.membership import WELCOME, Welcome, own_shares, told_to_guests
-from mesh.admission import JoinProfile, VerifiedJoin
 from mesh.errors import RefusedError
-from mesh.identity import Identity
 from mesh.names import MeshId, NodeId
+from mesh.peers.join import JoinProfile, VerifiedJoin
+from mesh.security.identity import Identity
 
 SPENT = frozenset({"invite.voided", "invite.expired", "invite.used-up"})
 """What the ledger says of a token for good."""

@@ -23,12 +23,12 @@ from daemon.sights import with_names
 from daemon.voters_clock import VotersClock
 from gossip.members import MemberState
 from gossip.service import Gossip
-from mesh.clock import boottime
 from mesh.errors import DamagedError, FreecloudError
 from mesh.job import Jobs
+from mesh.loop.clock import boottime
 from mesh.names import NodeId
-from mesh.peers import Peers
-from mesh.rpc import RpcServer
+from mesh.peers.peers import Peers
+from mesh.rpc.server import RpcServer
 from storage.census import Census
 from storage.compaction import Compaction
 from storage.copies import Copies

@@ -9,8 +9,8 @@ from consensus.records import BootMark, Member, MemberStatus, MeshRecord
 from daemon.config import Config
 from daemon.keys import DATA, GOSSIP, new_generation
 from daemon.version import FEATURE_LEVEL
-from mesh.identity import Identity
 from mesh.names import MeshId, base32
+from mesh.security.identity import Identity
 
 FIRST_EPOCH = 1
 

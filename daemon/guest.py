@@ -33,16 +33,16 @@ from daemon.standing import beside_another, removed
 from daemon.version import FEATURE_LEVEL, VERSION
 from gossip.messages import StreamAnswer, StreamProbe
 from gossip.service import STREAM_PROBE
-from mesh.allocator import memory_in_use
 from mesh.errors import FreecloudError
-from mesh.hello import Hello
 from mesh.http.asgi import serve_asgi
-from mesh.last_word import LastWord, Reason
+from mesh.link.close_reason import LastWord, Reason
+from mesh.link.hello import Hello
+from mesh.loop.allocator import memory_in_use
+from mesh.loop.sleep import beat
 from mesh.names import NodeId
-from mesh.peers import Peers
-from mesh.rpc import Caller, RpcServer
-from mesh.sleep import beat
-from mesh.trust import TrustStore
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
+from mesh.security.trust import TrustStore
 from storage.guest_store import GuestStore
 from storage.shelf import Shelf
 

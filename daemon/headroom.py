@@ -20,11 +20,11 @@ import trio
 from consensus.ledger import Ledger
 from daemon.home import Home
 from daemon.limits import NodeLimits
-from mesh.allocator import Tidier, give_back
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
 from mesh.http.messages import HttpRefused
-from mesh.sleep import beat
+from mesh.loop.allocator import Tidier, give_back
+from mesh.loop.sleep import beat
 
 MIB = 1 << 20
 LOOK_S = 1.0

@@ -1,4 +1,4 @@
-"""What peers said when they closed a link for good (`mesh.last_word`), and what this node makes of it.
+"""What peers said when they closed a link for good (`mesh.link.close_reason`), and what this node makes of it.
 
 The ledger is the only authority (DESIGN idea 2), and a node that was removed is cut off from it: its peers' word is all
 that it can get. So it believes as many voters as, with itself, would have made a quorum: the removal was agreed on by
@@ -17,9 +17,9 @@ from collections.abc import Callable
 from consensus.ledger import Ledger
 from daemon.standing import Standing, beside_another, removed, replaced
 from mesh.errors import FreecloudError
-from mesh.last_word import LastWord, Reason
+from mesh.link.close_reason import LastWord, Reason
 from mesh.names import NodeId
-from mesh.trust import TrustStore
+from mesh.security.trust import TrustStore
 
 
 class Hearsay:

@@ -33,10 +33,10 @@ from gossip.events import (
 from gossip.seal import GossipKey, KeyRing
 from gossip.service import Gossip
 from mesh.errors import FreecloudError
-from mesh.identity import Identity
 from mesh.names import NodeId
-from mesh.peers import Peers
-from mesh.trust import TrustStore
+from mesh.peers.peers import Peers
+from mesh.security.identity import Identity
+from mesh.security.trust import TrustStore
 
 
 class InStep:

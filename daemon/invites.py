@@ -9,8 +9,8 @@ from consensus.records import Invite, Labels
 from daemon.services import Services
 from gossip.members import MemberState
 from mesh.errors import UnavailableError, UsageError
-from mesh.invite import InvitePin, InviteToken, encode_token, invite_signing_key
 from mesh.names import MeshId
+from mesh.security.invite import InvitePin, InviteToken, encode_token, invite_signing_key
 
 PINS_MAX = 3
 SECRET_BYTES = 16

@@ -14,10 +14,10 @@ from daemon.ready import Ready, say
 from daemon.standing import removed
 from daemon.version import FEATURE_LEVEL
 from daemon.within_reach import check_within_reach, explained
-from mesh.admission import JoinProfile, join
 from mesh.errors import DamagedError, FreecloudError, MissingError, UnreachableError
-from mesh.identity import RESTORE, Identity, create_identity, load_identity
-from mesh.invite import InviteToken, decode_token
+from mesh.peers.join import JoinProfile, join
+from mesh.security.identity import RESTORE, Identity, create_identity, load_identity
+from mesh.security.invite import InviteToken, decode_token
 
 JOIN_TIMEOUT_S = 30.0
 """All members of the token together; one admission takes well under a second."""

@@ -14,8 +14,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from consensus.records import KeyGeneration, KeyShare, Member
 from mesh.errors import DamagedError, FailedError
-from mesh.identity import Identity, seal_to
 from mesh.names import NodeId
+from mesh.security.identity import Identity, seal_to
 
 KEY_BYTES = 32
 GOSSIP = "gossip"

@@ -14,12 +14,12 @@ import trio
 
 from consensus.ledger import Ledger
 from daemon.api.clock import deadline_in
-from mesh.clock import boottime
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
+from mesh.loop.clock import boottime
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
 from mesh.versioned import Codec
 
 ASK_S = 1.0

@@ -18,8 +18,8 @@ from daemon.membership import guest_in, others_in
 from daemon.node import Node
 from daemon.ready import Ready, say
 from daemon.standing import NotTrusted, StartOver, check_not_removed, forget_beginnings, keep_in_mind, move_aside
-from mesh.allocator import use_one_arena
 from mesh.errors import DamagedError, FailedError, FencedError, FreecloudError
+from mesh.loop.allocator import use_one_arena
 
 PART_DAMAGED = "damaged.state"
 """Of a part of the ledger: the next life sets its file aside, and fetches another one from the other nodes."""

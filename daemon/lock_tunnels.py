@@ -19,9 +19,9 @@ from consensus.ledger import Ledger
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, FreecloudError, UnavailableError
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, RpcServer
-from mesh.tunnel import Tunnel
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
+from mesh.rpc.tunnel import Tunnel
 from mesh.versioned import Codec, Limits
 from query.channel.messages import AboutLocks, Closed, Decoder, KeeperAt, Passed, TenuresKnown, encode
 from query.store.entries import TENURES_LEVEL

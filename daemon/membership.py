@@ -16,7 +16,7 @@ from daemon.home import Home, write_atomically
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError, RefusedError
 from mesh.names import MeshId, NodeId
-from mesh.trust import TrustedPeer
+from mesh.security.trust import TrustedPeer
 from mesh.versioned import Codec, Limits
 
 WELCOME = Codec(Limits(total_bytes_max=16 * 1024 * 1024, bytes_max=1024 * 1024))

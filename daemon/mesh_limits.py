@@ -5,8 +5,8 @@ from __future__ import annotations
 from consensus.group_effects import GroupConfig
 from consensus.raft.config import RaftConfig
 from daemon.limits import NodeLimits
-from mesh.budget import HandshakeLimits
-from mesh.mux_events import MuxConfig
+from mesh.link.mux_events import MuxConfig
+from mesh.security.handshake_limits import HandshakeLimits
 
 
 def for_handshakes(limits: NodeLimits) -> HandshakeLimits:

@@ -54,10 +54,10 @@ from daemon.version import FEATURE_LEVEL, VERSION
 from gossip.seal import GossipKey, KeyRing
 from gossip.service import Gossip, GossipConfig
 from mesh.errors import FencedError, FreecloudError
-from mesh.hello import Hello
-from mesh.peers import Peers
-from mesh.rpc import Caller, RpcServer
-from mesh.trust import TrustStore
+from mesh.link.hello import Hello
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
+from mesh.security.trust import TrustStore
 from query.store.entries import PART as SQL_PART
 from query.store.tables import open_store
 from storage.index_rules import PART, part_of

@@ -15,8 +15,8 @@ from daemon.version import FEATURE_LEVEL, VERSION
 from gossip.record import NodeRecord, ReplicaReport
 from gossip.service import Gossip
 from mesh.errors import ExhaustedError
+from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
-from mesh.sleep import Sleep, next_beat
 from scheduler.bundles import BundleStore
 from scheduler.service import needed_bundles
 

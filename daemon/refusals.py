@@ -16,10 +16,10 @@ import trio
 
 from daemon.documents.status import RefusalKind
 from mesh.errors import LIMIT, FreecloudError
-from mesh.peer_statistics import PeersStatistics
-from mesh.peers import Peers
-from mesh.rpc import RpcServer
-from mesh.sleep import beat
+from mesh.loop.sleep import beat
+from mesh.peers.peer_statistics import PeersStatistics
+from mesh.peers.peers import Peers
+from mesh.rpc.server import RpcServer
 
 if TYPE_CHECKING:
     from gossip.service import Gossip

@@ -22,9 +22,9 @@ from daemon.sponsoring import Sponsoring
 from daemon.succession import Succession
 from gossip.service import Gossip
 from mesh.dataclass import dataclass
-from mesh.identity import Identity
 from mesh.job import Jobs
-from mesh.peers import Peers
+from mesh.peers.peers import Peers
+from mesh.security.identity import Identity
 from scheduler.app_exec import AppExec
 from scheduler.app_logs import AppLogs
 from scheduler.bundles import BundleStore

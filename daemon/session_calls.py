@@ -9,8 +9,8 @@ import trio
 
 from consensus.ledger import Ledger
 from consensus.outcomes import Committed
-from mesh.clock import reader
 from mesh.errors import DeadlineError, FreecloudError
+from mesh.loop.clock import reader
 from query.channel.line import Line
 from query.channel.messages import Age, Answer, Call, Failure, Propose, failure_of
 from query.store.proposing import propose_soon

@@ -18,17 +18,17 @@ from consensus.ledger_entries import ChangeMember, MarkSeen
 from consensus.records import Member
 from daemon.documents.nodes import NodeState
 from daemon.membership import told_to_guests
-from mesh.admission import LEVEL_MAX
-from mesh.claims import ADDRESSES_MAX, check_address
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UsageError
-from mesh.hello import Hello
-from mesh.lanes import Lane
+from mesh.link.hello import Hello
+from mesh.link.priorities import Lane
 from mesh.names import NodeId, Role
-from mesh.peers import LinkClosed, LinkOpened, Peers
-from mesh.rpc import Method, Shape
+from mesh.peers.dialer import DIAL_S
+from mesh.peers.join import LEVEL_MAX
+from mesh.peers.peers import LinkClosed, LinkOpened, Peers
+from mesh.rpc.server import Method, Shape
+from mesh.security.validation import ADDRESSES_MAX, check_address
 from mesh.versioned import Codec, Limits
-from mesh.ways import DIAL_S
 
 ANSWER_S = 2.0
 """A round trip to a machine far away, and a handshake before it."""

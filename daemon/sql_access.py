@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 
 from daemon.config import is_loopback, is_unspecified, split_address
 from daemon.home import SQL_PORT, Home
-from mesh.identity import Identity
+from mesh.security.identity import Identity
 
 OWNER = "freecloud"
 """The superuser, and the database that there is from the beginning."""

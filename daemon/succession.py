@@ -15,8 +15,8 @@ from daemon.pulse import Pulse
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.names import Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
 from mesh.versioned import Codec
 
 SUCCESSION = Codec()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 
 from daemon.config import is_loopback
-from mesh.identity import Identity
+from mesh.security.identity import Identity
 
 
 def api_tls(identity: Identity, address: str) -> ssl.SSLContext | None:

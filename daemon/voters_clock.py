@@ -11,7 +11,7 @@ from consensus.ledger import Ledger
 from daemon.leaders_clock import ASK_S, READ_CLOCK, ReadClock
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
-from mesh.peers import Peers
+from mesh.peers.peers import Peers
 
 
 class VotersClock:

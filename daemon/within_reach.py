@@ -7,7 +7,7 @@ import socket
 
 from daemon.config import DEFAULT_ADDRESS, Config, is_loopback, split_address
 from mesh.errors import UnreachableError, UsageError
-from mesh.invite import InviteToken
+from mesh.security.invite import InviteToken
 
 FROM_HERE_ONLY = (
     "this node listens on loopback alone, so only this machine can use the token; "

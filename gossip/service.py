@@ -1,7 +1,7 @@
 """Gossip: the trio shell around `Swim`. Feeds it datagrams, links and time, and carries out what it says.
 
-The loop is `mesh.driver`; there is no decision in this file. Probes over links and push-pull conversations are tasks,
-so that a slow peer never holds up a probe (pitfall 37).
+The loop is `mesh.loop.driver`; there is no decision in this file. Probes over links and push-pull conversations are
+tasks, so that a slow peer never holds up a probe (pitfall 37).
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from gossip.swim import Swim
 from gossip.view import MemberView, SwimStatistics
 from gossip.watchers import Watchers
 from mesh.dataclass import dataclass
-from mesh.driver import Driver
 from mesh.errors import FailedError, FreecloudError, ProtocolError, UpgradeNeeded
-from mesh.identity import Identity, verify_signature
+from mesh.loop.driver import Driver
+from mesh.loop.sleep import beat
 from mesh.names import NodeId, Role
-from mesh.peers import LinkClosed, LinkOpened, LinksLagged, Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
-from mesh.sleep import beat
+from mesh.peers.peers import LinkClosed, LinkOpened, LinksLagged, Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.security.identity import Identity, verify_signature
 
 STREAM_PROBE = Method(
     "gossip.stream-probe",

@@ -30,7 +30,7 @@ def on_beat(due: float) -> float:
 
 
 class Machine(Protocol[OutputT_co]):
-    """What `mesh.driver.drive` and the simulator need of a machine; times are seconds on one monotonic clock."""
+    """What `mesh.loop.driver.drive` and the simulator need of a machine; times are seconds on one monotonic clock."""
 
     def tick(self, now: float) -> None:
         """Take note of the time; fires every timer that is due. Calling it early or twice changes nothing."""

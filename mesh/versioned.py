@@ -20,9 +20,9 @@ from typing import Any, NoReturn, TypeVar
 
 import msgpack
 
+from mesh.codegen import Convert, Kind, Upgrade, maker, taker
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, UpgradeNeeded
-from mesh.record_maker import Convert, Kind, Upgrade, maker, taker
 
 T = TypeVar("T")
 SMALL_BYTES = 512

@@ -22,11 +22,11 @@ from pathlib import Path
 
 import trio
 
-from mesh.allocator import Tidier, memory_in_use
-from mesh.clock import run
 from mesh.errors import ProtocolError
-from mesh.key_file import in_memory
-from mesh.sleep import Sleep
+from mesh.loop.allocator import Tidier, memory_in_use
+from mesh.loop.clock import run
+from mesh.loop.sleep import Sleep
+from mesh.security.key_file import in_memory
 from query.access import Access
 from query.accounts import NodeAccounts
 from query.channel.lease import Lease

@@ -15,10 +15,10 @@ from pathlib import Path
 import trio
 
 from mesh.errors import ExhaustedError, MissingError, UsageError
-from mesh.lanes import Lane
+from mesh.link.priorities import Lane
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Method, RpcServer, Shape
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from scheduler.replica import Replica
 from scheduler.runtimes.logs import LogPosition, LogRecord, read_on
 from scheduler.runtimes.messages import RUNTIME, ExecOutput, ExecRequest, LogLine

@@ -14,10 +14,10 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UsageError
-from mesh.lanes import Lane
+from mesh.link.priorities import Lane
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Method, RpcServer, Shape
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from scheduler.runtimes.logs import LogPosition, LogRecord, log_path, logged_replicas, read_on, tail_start
 from scheduler.runtimes.messages import RUNTIME, LogLine, LogLines, LogsRequest
 

@@ -11,10 +11,10 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, FreecloudError, UnavailableError
-from mesh.lanes import Lane
+from mesh.link.priorities import Lane
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Method, RpcServer, Shape
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec, Limits
 from scheduler.bundles import SHORT_HEX, BundleStore
 

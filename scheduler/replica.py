@@ -20,8 +20,8 @@ import trio
 
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import FreecloudError, UnavailableError
+from mesh.loop.sleep import Sleep, beat
 from mesh.machine import BEAT_S, on_beat
-from mesh.sleep import Sleep, beat
 from scheduler import health, ports, replica_files
 from scheduler.backoff import Backoff
 from scheduler.disk_watch import DiskWatch

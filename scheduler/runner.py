@@ -25,8 +25,8 @@ from consensus.records import Assignment
 from gossip.record import ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError
+from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
-from mesh.sleep import Sleep, next_beat
 from scheduler import replica_files
 from scheduler.dependencies import Dependencies, prune_venvs, venvs_in_use
 from scheduler.entitlement import Entitlement

@@ -23,7 +23,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, FreecloudError, MissingError, UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
-from mesh.peers import Peers
+from mesh.peers.peers import Peers
 from storage.chunk_calls import VOUCH, FetchChunk
 from storage.copies import Copies
 from storage.files import Files

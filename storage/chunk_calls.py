@@ -7,9 +7,9 @@ to anybody who asks for them, whatever table he goes by: they are what their nam
 from __future__ import annotations
 
 from mesh.dataclass import dataclass
-from mesh.lanes import Lane
+from mesh.link.priorities import Lane
 from mesh.names import NodeId, Role
-from mesh.rpc import Method, Shape
+from mesh.rpc.server import Method, Shape
 from mesh.versioned import Codec, Limits
 from storage.chunks import CHUNK_BYTES
 

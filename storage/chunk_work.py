@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from typing import TypeVar
 
-from mesh.threads import Threads
+from mesh.loop.threads import Threads
 
 WORK_THREADS_MAX = 2
 """For all of that on this node. One processor is left to the loop: with two threads on two, sixteen uploads are a tenth

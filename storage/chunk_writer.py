@@ -10,8 +10,8 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import DiskError, FreecloudError, UnavailableError
-from mesh.own_thread import OwnThread
-from mesh.waiting import Waiting
+from mesh.loop.future import Waiting
+from mesh.loop.own_thread import OwnThread
 from storage.chunk_store import PACKED_BYTES_MAX
 from storage.shelf import Shelf
 

@@ -25,9 +25,9 @@ from blake3 import blake3
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from mesh.allocator import unfilled
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, UpgradeNeeded
+from mesh.loop.allocator import unfilled
 from storage.chunk_room import ChunkRoom, SmallCompressor
 
 CHUNK_BYTES = 1024 * 1024

@@ -18,10 +18,10 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, DeadlineError, DiskError, FreecloudError, UnavailableError
+from mesh.loop.threads import Threads
 from mesh.names import NodeId
-from mesh.peers import Peers
-from mesh.rpc import Caller, RpcServer
-from mesh.threads import Threads
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
 from storage.chunk_calls import (
     ASK,
     FETCH,

@@ -8,8 +8,8 @@ import trio
 
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
-from mesh.peers import Peers
-from mesh.rpc import Caller, RpcServer
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
 from storage.chunk_calls import DEBTS, AskDebts, Debt, NodeDebts
 from storage.moves import Moves
 from storage.upkeep import Upkeep

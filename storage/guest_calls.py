@@ -9,9 +9,9 @@ from __future__ import annotations
 from blake3 import blake3
 
 from mesh.dataclass import dataclass
-from mesh.lanes import Lane
+from mesh.link.priorities import Lane
 from mesh.names import Role
-from mesh.rpc import Method, Shape
+from mesh.rpc.server import Method, Shape
 from storage.chunk_calls import CHUNKS, ChunkContent, ChunkKept, ChunkNames, FetchChunk
 
 NONCE_BYTES = 32

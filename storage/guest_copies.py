@@ -25,7 +25,7 @@ from consensus.disk import NoSpace
 from mesh.errors import DamagedError, FreecloudError, MissingError
 from mesh.job import Jobs
 from mesh.names import NodeId
-from mesh.peers import Peers
+from mesh.peers.peers import Peers
 from storage.chunk_calls import NAMES_MAX, VOUCH, FetchChunk
 from storage.guest_calls import (
     GUEST_ASK,

@@ -9,7 +9,7 @@ from typing import TypeVar
 import trio
 
 from mesh.errors import DiskError, UsageError
-from mesh.rpc import Caller, RpcServer
+from mesh.rpc.server import Caller, RpcServer
 from storage.chunk_calls import NAMES_MAX, ChunkContent, ChunkKept, ChunkNames, FetchChunk
 from storage.guest_calls import (
     GUEST_ASK,

@@ -8,7 +8,7 @@ import trio
 
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
-from mesh.peers import Peers
+from mesh.peers.peers import Peers
 from storage.chunk_calls import FETCH, FetchChunk
 from storage.chunks import name_of
 from storage.guest_calls import GUEST_FETCH

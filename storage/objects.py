@@ -15,7 +15,7 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
-from mesh.failures import sole_error
+from mesh.rpc.failures import sole_error
 from storage.chunk_work import ChunkWork
 from storage.chunks import ChunkCipher, ChunkCutter, ChunkRef, Plain, SealedChunk
 from storage.content import INLINE_REFS_MAX, LIST_REFS, pack_chunk, pack_refs, unpack_chunk, unpack_refs, within

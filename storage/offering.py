@@ -14,8 +14,8 @@ from consensus.disk import NoSpace
 from consensus.layout.state import FEATURE_LEVEL, Offer, for_layout
 from consensus.ledger import Ledger
 from mesh.errors import FreecloudError
+from mesh.loop.sleep import next_beat
 from mesh.names import NodeId
-from mesh.sleep import next_beat
 from storage.shelf import Shelf
 
 MIB = 1 << 20

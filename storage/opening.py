@@ -13,7 +13,7 @@ from functools import partial
 
 import trio
 
-from mesh.bulk_work import bulk_turn
+from mesh.link.bulk_work import bulk_turn
 from storage.chunk_store import PACKED_BYTES_MAX
 from storage.chunk_work import ChunkWork
 from storage.chunks import ChunkCipher, ChunkRef, Plain

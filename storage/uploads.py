@@ -14,8 +14,8 @@ import trio
 
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
-from mesh.peers import Peers
-from mesh.rpc import Caller, RpcServer
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
 from storage.chunk_calls import UPLOADS, AskUploads, OldestUpload
 
 UPLOAD_S_MAX = 6 * 3600.0

@@ -17,7 +17,7 @@ from hypothesis import settings
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
-from mesh import clock
+from mesh.loop import clock
 from tests.e2e.apart import can_be_apart, move_apart
 from tests.e2e.uplink import uplink as uplink
 from tests.postgres import postgres as postgres

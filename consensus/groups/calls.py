@@ -7,10 +7,10 @@ from typing import Any
 
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError
-from mesh.methods import RequestT, ResponseT
+from mesh.link.methods import RequestT, ResponseT
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
 from mesh.versioned import Codec
 
 CALLS = Codec()

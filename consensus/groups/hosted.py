@@ -21,9 +21,9 @@ from consensus.outcomes import Committed, Quorum, committed, no_quorum
 from consensus.part_copies import PartCopies
 from consensus.proposals import Proposals
 from consensus.read_indexes import ReadIndexes
-from mesh.mux_events import ANSWERING_S
+from mesh.link.mux_events import ANSWERING_S
 from mesh.names import NodeId
-from mesh.peers import Peers
+from mesh.peers.peers import Peers
 
 ROUSE_EVERY_S = 1.0
 """An observer that somebody waits for must not fall asleep over it."""

@@ -24,8 +24,8 @@ from consensus.recovery import ASK_S
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingError
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
 from mesh.versioned import Codec
 
 NOTE_S = 5.0

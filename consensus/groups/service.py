@@ -32,13 +32,13 @@ from consensus.log_records import Recovered
 from consensus.parts import RestingPart
 from consensus.raft import quorum
 from consensus.raft.messages import ReplicaMark
-from mesh.allocator import give_back
 from mesh.errors import DeadlineError, FreecloudError
+from mesh.loop.allocator import give_back
+from mesh.loop.sleep import Sleep
 from mesh.machine import ASLEEP
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
-from mesh.sleep import Sleep
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
 
 NOTICE: Method[Notice, None] = Method(
     "groups.notice", Notice, None, LIVENESS, Role.TRUSTED, Lane.CONSENSUS, Shape.NOTICE

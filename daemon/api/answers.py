@@ -15,9 +15,9 @@ from daemon.api.asgi import Receive, Response, Scope, Send
 from daemon.api.problems import MEDIA_TYPE, problem
 from daemon.documents.problem import BrokenOff
 from mesh.errors import FreecloudError
-from mesh.failures import sole_error
 from mesh.http.limits import SOON_BYTES_MAX
 from mesh.http.messages import BROKEN_OFF, PeerGone
+from mesh.rpc.failures import sole_error
 
 JSON = "application/json"
 LINES = "application/x-ndjson"

@@ -15,10 +15,10 @@ from functools import lru_cache
 
 from consensus.records import ApiToken
 from daemon.documents.credentials import Scope
-from mesh.budget import source_of
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, RefusedError
-from mesh.guesses import Guesses
+from mesh.security.auth_throttle import Guesses
+from mesh.security.handshake_limits import source_of
 
 SCOPES: tuple[Scope, ...] = ("read", "deploy", "data", "admin")
 IMPLIED = {"admin": {"read", "deploy", "data", "admin"}, "deploy": {"deploy", "read"}, "data": {"data", "read"}}

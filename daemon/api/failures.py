@@ -6,8 +6,8 @@ import logging
 import traceback
 from urllib.parse import unquote
 
-from mesh.failures import leaves_of
 from mesh.http.connection import logger
+from mesh.rpc.failures import leaves_of
 
 ABOUT_FILES = ("/v1/buckets", "/v1/versions", "/v1/shared", "/v1/shares", "/v1/files")
 

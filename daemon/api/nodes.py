@@ -24,9 +24,9 @@ from daemon.services import Services
 from daemon.within_reach import invite_notices
 from gossip.messages import StreamProbe
 from gossip.service import STREAM_PROBE
-from mesh.claims import check_address, check_labels, labels_of
 from mesh.errors import FreecloudError, UsageError
 from mesh.names import NodeId
+from mesh.security.validation import check_address, check_labels, labels_of
 
 INVITE = schema(("uses", "life_ms"), uses="integer", life_ms="integer", labels="string[]", untrusted="boolean")
 REACH = schema(("address",), address="string")

@@ -20,9 +20,9 @@ from math import inf
 
 import trio
 
-from mesh.descriptors import is_for_outsiders
 from mesh.http.connection import HttpConnection
 from mesh.http.limits import HttpLimits
+from mesh.loop.descriptors import is_for_outsiders
 
 LOOKED_AT_MAX = 32
 """Connections that are looked at for one that gives way."""

@@ -13,8 +13,6 @@ from dataclasses import dataclass, field
 
 import trio
 
-from mesh import clock
-from mesh.failures import leaves_of
 from mesh.http.exchange import Exchange, Handler, Underway, date, linger, see_off, send_bounded
 from mesh.http.http1 import RequestReader
 from mesh.http.limits import HttpLimits
@@ -23,6 +21,8 @@ from mesh.http.reactor import ReactorStream
 from mesh.http.responses import BadAnswer, ResponseWriter, refusal, whole_answer
 from mesh.http.slow_lane import COSTLY_TURNS, REFUSED_TURNS, UNWELCOME, SlowLane
 from mesh.http.streams import BROKEN, ByteStream, SocketByteStream
+from mesh.loop import clock
+from mesh.rpc.failures import leaves_of
 
 logger = logging.getLogger(__name__)
 

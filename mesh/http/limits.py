@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mesh.dataclass import dataclass
-from mesh.descriptors import KEPT
+from mesh.loop.descriptors import KEPT
 
 KIB = 1024
 MIB = 1024 * KIB

@@ -20,9 +20,9 @@ from math import inf
 
 import trio
 
-from mesh.clock import reader, whenever_readable
 from mesh.http.limits import SOON_BYTES_MAX
 from mesh.http.rows import ROW_S, Rows
+from mesh.loop.clock import reader, whenever_readable
 from mesh.transports.tcp import TCP_NOTSENT_LOWAT
 
 EPOLL = hasattr(select, "epoll")

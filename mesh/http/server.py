@@ -12,8 +12,6 @@ from contextlib import asynccontextmanager, nullcontext
 
 import trio
 
-from mesh.accepting import accept_all
-from mesh.budget import source_of
 from mesh.dataclass import dataclass
 from mesh.http.admission import Admission, Visitor
 from mesh.http.backlog import Backlog
@@ -24,6 +22,8 @@ from mesh.http.messages import Endpoints, HttpRefused, RequestHead
 from mesh.http.reactor import Reactor, reacting
 from mesh.http.slow_lane import SlowLane
 from mesh.http.streams import ByteStream, SocketByteStream, TlsStream, endpoints_of
+from mesh.loop.accepting import accept_all
+from mesh.security.handshake_limits import source_of
 
 LOOPBACK = frozenset(("127.0.0.1", "::1"))
 

@@ -11,9 +11,9 @@ from contextlib import suppress
 
 import trio
 
-from mesh.clock import NodeClock
-from mesh.descriptors import is_for_outsiders
 from mesh.errors import UnreachableError, UsageError
+from mesh.loop.clock import NodeClock
+from mesh.loop.descriptors import is_for_outsiders
 from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses
 
 NOTSENT_LOWAT_BYTES = 16 * 1024

@@ -10,8 +10,8 @@ import mmap
 import os
 from collections.abc import Callable
 
-from mesh.clock import boottime
-from mesh.linux_calls import memory_file
+from mesh.loop.clock import boottime
+from mesh.loop.linux_calls import memory_file
 
 
 def new_page() -> int:

@@ -12,7 +12,7 @@ from typing import ClassVar, Generic
 
 import trio
 
-from mesh.clock import NodeClock
+from mesh.loop.clock import NodeClock
 from mesh.versioned import Codec
 from query.channel.messages import CHANNEL, Decoder, Heard, Message, encode
 

@@ -15,10 +15,10 @@ from pathlib import Path
 import apsw
 import trio
 
-from mesh.clock import reader
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, ExhaustedError, FreecloudError, OutcomeUnknown
-from mesh.sleep import Sleep
+from mesh.loop.clock import reader
+from mesh.loop.sleep import Sleep
 from query.channel.lease import Lease
 from query.channel.line import Line
 from query.channel.messages import Age, Answer, Begin, Call, Failure, Propose, ReadBarrier

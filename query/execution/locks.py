@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from mesh.dataclass import dataclass
-from mesh.waiting import Waiting
+from mesh.loop.future import Waiting
 from query.errors import SqlError
 from query.execution.holders import Holder, Permit, Scope, Waiter
 from query.execution.row_numbers import RowNumbers

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate, count
 
 from mesh.dataclass import dataclass
-from mesh.waiting import Waiting
+from mesh.loop.future import Waiting
 from query.errors import SqlError
 from query.execution.holders import Holder
 from query.execution.locks import UPDATE, RowLocks, deadlock

@@ -18,10 +18,10 @@ from typing import Protocol
 
 import trio
 
-from mesh.accepting import accept_all
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from mesh.http.reactor import Reactor, reacting
+from mesh.loop.accepting import accept_all
 from query.backend import Session
 from query.limits import Limit
 from query.pgwire import replies

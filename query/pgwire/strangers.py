@@ -16,8 +16,8 @@ from zlib import crc32
 
 import trio
 
-from mesh.budget import source_of
-from mesh.guesses import Guesses
+from mesh.security.auth_throttle import Guesses
+from mesh.security.handshake_limits import source_of
 from query.limits import Limit
 
 PAUSE_S_MAX = 8.0

@@ -17,7 +17,7 @@ import msgpack
 import trio
 
 from mesh.errors import OutcomeUnknown
-from mesh.sleep import Sleep
+from mesh.loop.sleep import Sleep
 from query.catalog import Catalog
 from query.channel.line import Line
 from query.channel.messages import Age, Begin, Call, Propose, ReadBarrier

@@ -10,9 +10,9 @@ from dataclasses import replace
 import msgpack
 import trio
 
-from mesh.allocator import Tidier, memory_in_use
-from mesh.clock import run
 from mesh.errors import ProtocolError
+from mesh.loop.allocator import Tidier, memory_in_use
+from mesh.loop.clock import run
 from query.backend import Execution, Row, Standing
 from query.channel.lease import Lease
 from query.channel.lifeline import die_with

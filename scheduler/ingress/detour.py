@@ -14,11 +14,11 @@ import trio
 from gossip.members import MemberState
 from gossip.view import MemberView
 from mesh.http.streams import join_streams
-from mesh.mux_events import ANSWERING_S
+from mesh.link.mux_events import ANSWERING_S
 from mesh.names import NodeId, Role
-from mesh.peers import Peers
-from mesh.rpc import Caller, RpcServer
-from mesh.tunnel import Tunnel
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
+from mesh.rpc.tunnel import Tunnel
 from scheduler.ingress.landing import CONNECT_S
 from scheduler.ingress.upstreams import ROUND_KIND, TUNNEL_KIND
 from scheduler.runtimes.messages import RUNTIME, TunnelRound

@@ -10,8 +10,8 @@ import trio
 
 from mesh.http.streams import join_streams
 from mesh.names import Role
-from mesh.rpc import Caller, RpcServer
-from mesh.tunnel import Tunnel
+from mesh.rpc.server import Caller, RpcServer
+from mesh.rpc.tunnel import Tunnel
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.upstreams import TUNNEL_KIND
 from scheduler.runtimes.messages import RUNTIME, TunnelTo

@@ -14,10 +14,10 @@ from collections.abc import Callable
 
 import trio
 
-from mesh.descriptors import is_for_outsiders
 from mesh.errors import DeadlineError, RefusedError, UnreachableError
 from mesh.http.reactor import Reactor, ReactorStream
 from mesh.http.streams import SocketByteStream
+from mesh.loop.descriptors import is_for_outsiders
 
 _QUICKACK: int | None = getattr(socket, "TCP_QUICKACK", None)  # Linux alone
 

@@ -14,9 +14,9 @@ from math import inf
 
 import trio
 
-from mesh.budget import source_of
 from mesh.http.exchange import Exchange
 from mesh.http.messages import HttpRefused
+from mesh.security.handshake_limits import source_of
 from scheduler.ingress.routes import Target
 
 UPLOADS_PERCENT = 64

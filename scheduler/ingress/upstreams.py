@@ -57,7 +57,7 @@ class Upstreams(Protocol):
 
 
 class TunnelOpener(Protocol):
-    """What of `mesh.peers.Peers` is needed."""
+    """What of `mesh.peers.peers.Peers` is needed."""
 
     async def open_tunnel(self, node_id: NodeId, kind: str, header: bytes, *, deadline: float) -> ByteStream: ...
 

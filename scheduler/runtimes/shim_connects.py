@@ -20,7 +20,7 @@ import fcntl
 import os
 import select
 
-from mesh.linux_calls import process_descriptor
+from mesh.loop.linux_calls import process_descriptor
 from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.socket_rules import AF_INET, AF_INET6, AF_UNSPEC, host_of, is_near, port_of
 

@@ -11,7 +11,7 @@ import os
 import select
 import time
 
-from mesh.linux_calls import memory_file
+from mesh.loop.linux_calls import memory_file
 from scheduler.runtimes.procfs import (
     boot_id,
     boottime,

@@ -11,7 +11,7 @@ import pytest
 
 from bench.meshes import scratch
 from bench.processes import pss_mib
-from mesh.descriptors import raise_limit
+from mesh.loop.descriptors import raise_limit
 from mesh.transports.tcp import split_address
 from tests.e2e.attacked_node import MEMORY_MIB_MAX, AttackedNode, attacked_node
 from tests.e2e.attackers import ADDRESSES, APP

@@ -17,10 +17,10 @@ import pytest
 import trio
 
 from daemon.home import Home
-from mesh.admission import JoinProfile, join
 from mesh.errors import EXIT_STATUS, FreecloudError, ProtocolError
-from mesh.identity import Identity, certificate_public_key, create_identity
-from mesh.invite import decode_token
+from mesh.peers.join import JoinProfile, join
+from mesh.security.identity import Identity, certificate_public_key, create_identity
+from mesh.security.invite import decode_token
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.insider import honest
 

@@ -30,12 +30,12 @@ from gossip.messages import (
     WirePacket,
 )
 from gossip.service import PUSH_PULL
-from mesh.admission import join
 from mesh.errors import FreecloudError, RefusedError, UnreachableError
-from mesh.identity import Identity, _self_signed, _to_pem
-from mesh.invite import decode_token
 from mesh.names import NodeId, Role
-from mesh.rpc import Lane, Method, Shape
+from mesh.peers.join import join
+from mesh.rpc.server import Lane, Method, Shape
+from mesh.security.identity import Identity, _self_signed, _to_pem
+from mesh.security.invite import decode_token
 from scheduler.ingress.upstreams import ROUND_KIND, TUNNEL_KIND
 from scheduler.runtimes.messages import RUNTIME, TunnelRound, TunnelTo
 from tests.acceptance.test_who_may import talk

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from mesh.invite import decode_token
 from mesh.names import node_id_of
+from mesh.security.invite import decode_token
 from tests.e2e.cluster import Done, wait_until
 from tests.e2e.cuts import quorum
 from tests.e2e.namespaces import MESH_PORT, NetworkCluster, Resident, missing, network_cluster

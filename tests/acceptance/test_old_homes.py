@@ -36,8 +36,8 @@ from daemon.keys import KeyHolder
 from daemon.membership import load_mesh_file
 from daemon.sealed_secrets import SealedSecrets
 from daemon.version import FEATURE_LEVEL
-from mesh import key_file
-from mesh.identity import load_identity
+from mesh.security import key_file
+from mesh.security.identity import load_identity
 from query.store.entries import PART as SQL
 from query.store.tables import open_store
 from storage.chunk_store import ChunkStore

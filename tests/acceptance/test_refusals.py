@@ -22,10 +22,10 @@ import trio
 from daemon.api.shares import LINKS
 from daemon.home import Home
 from daemon.limits import NodeLimits
-from mesh.admission import join
 from mesh.errors import RefusedError
-from mesh.identity import create_identity
-from mesh.invite import decode_token
+from mesh.peers.join import join
+from mesh.security.identity import create_identity
+from mesh.security.invite import decode_token
 from tests.acceptance.test_who_may import ask, talk, websocket
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.insider import honest, refused, send_datagram, wait_refused

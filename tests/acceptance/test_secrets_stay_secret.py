@@ -13,7 +13,7 @@ import pytest
 
 from daemon.client import Client
 from daemon.home import Home
-from mesh.invite import decode_token
+from mesh.security.invite import decode_token
 from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
 
 APP = """\

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from mesh.identity import create_identity
-from mesh.invite import InvitePin, InviteToken, encode_token
 from mesh.names import MeshId
+from mesh.security.identity import create_identity
+from mesh.security.invite import InvitePin, InviteToken, encode_token
 from tests.e2e.cluster import Daemon
 
 

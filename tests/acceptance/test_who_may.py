@@ -29,9 +29,9 @@ from daemon.api.auth import LINK
 from daemon.api.operations import Operation
 from daemon.home import Home
 from daemon.limits import NodeLimits
-from mesh.framing import FrameDecoder
-from mesh.identity import create_identity
-from mesh.last_word import Reason, last_word_frame, read_last_word
+from mesh.link.close_reason import Reason, last_word_frame, read_last_word
+from mesh.link.framing import FrameDecoder
+from mesh.security.identity import create_identity
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 
 HOLDS = {

@@ -17,8 +17,8 @@ import pytest
 
 from cli.main import COMMANDS, LATER, all_parsers
 from cli.parsing import Parser, flags_of, verbs_of
-from mesh.invite import InvitePin, InviteToken, encode_token
 from mesh.names import MeshId
+from mesh.security.invite import InvitePin, InviteToken, encode_token
 from tests.e2e.cluster import Cluster, Daemon, Done, freecloud
 from tests.e2e.terminal import in_terminal
 

@@ -23,7 +23,7 @@ from daemon.serving_limits import for_api, for_ingress
 from daemon.tls import api_tls
 from mesh.http.asgi import asgi_handler, serve_asgi
 from mesh.http.client import ClientConnection
-from mesh.identity import create_identity
+from mesh.security.identity import create_identity
 from tests.unit.ingress.replicas import field_of, table_of, target_of
 
 API_LIMITS = for_api(NodeLimits())

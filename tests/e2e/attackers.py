@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 import trio
 
-from mesh.descriptors import raise_limit
+from mesh.loop.descriptors import raise_limit
 from tests.e2e import harm
 from tests.e2e.harm import ARRIVED, CLOSED, DROPPED, HELD_BACK, Act, Attacker
 

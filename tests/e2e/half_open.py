@@ -12,8 +12,8 @@ from threading import Event
 
 import trio
 
-from mesh.descriptors import raise_limit
-from mesh.tls import join_context
+from mesh.loop.descriptors import raise_limit
+from mesh.security.tls import join_context
 from mesh.transports.tcp import split_address
 from tests.e2e.attackers import ADDRESSES
 

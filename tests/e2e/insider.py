@@ -23,10 +23,10 @@ from daemon.version import FEATURE_LEVEL
 from gossip.messages import FetchFacts, MemberFacts, PageFacts, PushPull
 from gossip.seal import GossipKey, KeyRing, Seal
 from gossip.service import PUSH_PULL
-from mesh.admission import JoinProfile, join
-from mesh.identity import Identity, create_identity
-from mesh.invite import decode_token
 from mesh.names import NodeId
+from mesh.peers.join import JoinProfile, join
+from mesh.security.identity import Identity, create_identity
+from mesh.security.invite import decode_token
 from tests.e2e.cluster import Daemon, wait_until
 from tests.unit.mesh.nodes import Node, soon
 

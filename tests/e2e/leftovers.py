@@ -10,7 +10,7 @@ from pathlib import Path
 from cli import demo
 from daemon.home import Home
 from mesh.errors import FreecloudError
-from mesh.identity import load_identity
+from mesh.security.identity import load_identity
 from scheduler.replica_files import MEMORY_FOLDERS
 from scheduler.runtimes.procfs import numbers_in
 

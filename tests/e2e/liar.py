@@ -9,7 +9,7 @@ import trio
 
 import daemon.guest
 from daemon.__main__ import main
-from mesh.rpc import Caller
+from mesh.rpc.server import Caller
 from storage.chunk_calls import ChunkKept
 from storage.guest_calls import ChunkProof, KeepForOthers, Named, ProveChunk, SaidToBeHeld, proof_of
 from storage.guest_store import GuestStore

@@ -21,7 +21,7 @@ from daemon.bucket_keys import SealedBucketKeys
 from daemon.home import Home
 from daemon.keys import KeyHolder
 from daemon.sealed_secrets import SealedSecrets
-from mesh.identity import load_identity
+from mesh.security.identity import load_identity
 from query.store.entries import PART as SQL
 from query.store.tables import open_store
 from storage.bucket_keys import BucketKey

@@ -10,7 +10,7 @@ from typing import Any, cast
 
 from daemon.__main__ import _flags, main
 from daemon.ready import Ready
-from mesh.rpc import RpcServer
+from mesh.rpc.server import RpcServer
 
 TABLE = "table.json"
 """In its home: the role of each method, and of each kind of tunnel."""

@@ -51,7 +51,7 @@ def forget(target: Target) -> None:
         for value in vars(importlib.import_module(file.removesuffix(".py").replace("/", "."))).values():
             if hasattr(value, "cache_clear"):
                 value.cache_clear()
-    if "mesh/record_maker.py" in target.parsers:
+    if "mesh/codegen.py" in target.parsers:
         for codec in codecs():
             for cls, kind in codec._by_class.items():
                 kind.encode, kind.decode = codec._encode_first, codec._decode_first(cls)

@@ -6,16 +6,16 @@ import base64
 import random
 from contextlib import suppress
 
-from mesh import invite
-from mesh.bulk_line import read_call
 from mesh.errors import InviteRefused, ProtocolError
-from mesh.framing import END, MORE, PAYLOAD_BYTES_MAX, Frame, FrameDecoder, FrameKind, encode_frame
-from mesh.invite import InvitePin, InviteToken, decode_token, encode_token
-from mesh.lanes import Lane
-from mesh.mux import Mux
-from mesh.mux_events import MuxConfig, MuxEvent, NoticeReceived, ResetReason, StreamData
+from mesh.link.bulk_conn import read_call
+from mesh.link.framing import END, MORE, PAYLOAD_BYTES_MAX, Frame, FrameDecoder, FrameKind, encode_frame
+from mesh.link.mux import Mux
+from mesh.link.mux_events import MuxConfig, MuxEvent, NoticeReceived, ResetReason, StreamData
+from mesh.link.priorities import Lane
+from mesh.link.unary import read_notice
 from mesh.names import MeshId
-from mesh.questions import read_notice
+from mesh.security import invite
+from mesh.security.invite import InvitePin, InviteToken, decode_token, encode_token
 
 CONFIG = MuxConfig(
     first_window_bytes=16,

@@ -41,9 +41,9 @@ from gossip.messages import (
     decode_packet,
 )
 from gossip.seal import GossipKey, KeyRing, Seal
-from mesh.bulk_line import call_head
 from mesh.errors import DamagedError, FreecloudError, ProtocolError, UpgradeNeeded
-from mesh.methods import FOREVER
+from mesh.link.bulk_conn import call_head
+from mesh.link.methods import FOREVER
 from mesh.names import node_id_of
 from scheduler.manifest import parse
 from storage import packed_records
@@ -306,12 +306,12 @@ TARGETS = (
         links.LINKS,
         links.FRAMES,
         {
-            "mesh/framing.py": "",
-            "mesh/mux.py": "",
-            "mesh/mux_state.py": "",
-            "mesh/notices.py": "",
-            "mesh/keepalive.py": "",
-            "mesh/questions.py": "Questions",
+            "mesh/link/framing.py": "",
+            "mesh/link/mux.py": "",
+            "mesh/link/mux_state.py": "",
+            "mesh/link/oneway.py": "",
+            "mesh/link/keepalive.py": "",
+            "mesh/link/unary.py": "Questions",
         },
         0.5,
         links.with_other_frames,
@@ -322,7 +322,7 @@ TARGETS = (
         links.line_calls,
         (call_head(b"\x04echo", 1000) + b"request", call_head(b"\x04echo", FOREVER)),
         (b"\xff",),
-        {"mesh/bulk_line.py": "BulkLine begin_line read_opening _exactly"},
+        {"mesh/link/bulk_conn.py": "BulkLine begin_line read_opening _exactly"},
     ),
     Target(
         "gossip",
@@ -352,7 +352,7 @@ TARGETS = (
         links.tokens,
         links.TOKENS,
         (b"fc1_", b"fc2_", b"-", b"_", *messages.WORDS),
-        {"mesh/invite.py": ""},
+        {"mesh/security/invite.py": ""},
         reshape=messages.with_other_values,
         swollen_bytes=32 * 1024,  # its length has two bytes
     ),
@@ -361,7 +361,7 @@ TARGETS = (
         messages.messages,
         (*messages.EXAMPLES, messages.MANY_LISTS),
         messages.WORDS,
-        {"mesh/versioned.py": "Codec.message Codec.encode_parts", "mesh/record_maker.py": ""},
+        {"mesh/versioned.py": "Codec.message Codec.encode_parts", "mesh/codegen.py": ""},
         1.5,
         messages.with_other_values,
     ),

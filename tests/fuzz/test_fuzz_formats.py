@@ -28,8 +28,8 @@ from mesh.http.http1 import RequestReader, ResponseReader
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import HttpRefused, PeerGone, RequestHead, ResponseHead, Signal
 from mesh.http.wsframes import WebSocketMachine
-from mesh.identity import load_identity
 from mesh.names import MeshId, node_id_of
+from mesh.security.identity import load_identity
 from mesh.versioned import Codec
 from scheduler.manifest import decode_manifest
 from scheduler.runtimes import shim_wire
@@ -76,7 +76,7 @@ def test_any_bytes_are_a_message_or_an_error_of_the_tree(codec: Codec, raw: byte
 
 
 def test_anything_in_any_place_of_any_version_is_refused_or_read_as_it_was_written() -> None:
-    """The code that `mesh.record_maker` writes has no branches that could be counted: here each check is tried."""
+    """The code that `mesh.codegen` writes has no branches that could be counted: here each check is tried."""
     for (codec, _), example in zip(messages.CLASSES, messages.EXAMPLES, strict=True):
         tree = msgpack.unpackb(example)
         present = tree[1]

@@ -8,15 +8,15 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from mesh.errors import FreecloudError, InviteRefused, ProtocolError
-from mesh.framing import FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, Frame, FrameDecoder, FrameKind, encode_frame
-from mesh.hello import LINK
-from mesh.identity import certificate_public_key
-from mesh.invite import InvitePin, InviteToken, decode_token, encode_token
-from mesh.lanes import Lane
-from mesh.methods import RPC
-from mesh.mux import Mux
-from mesh.mux_events import MuxConfig, NoticeReceived, StreamData
+from mesh.link.framing import FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, Frame, FrameDecoder, FrameKind, encode_frame
+from mesh.link.hello import LINK
+from mesh.link.methods import RPC
+from mesh.link.mux import Mux
+from mesh.link.mux_events import MuxConfig, NoticeReceived, StreamData
+from mesh.link.priorities import Lane
 from mesh.names import MeshId
+from mesh.security.identity import certificate_public_key
+from mesh.security.invite import InvitePin, InviteToken, decode_token, encode_token
 
 TOKENS = st.builds(
     InviteToken,

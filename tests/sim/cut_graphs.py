@@ -8,7 +8,7 @@ What is checked: every node writes at the moment of the cut, and exactly those a
 timeouts. There is one leader, and it keeps its term for ten timeouts more; then the same nodes are served again. Where
 nobody can lead, whoever asks then is told that nothing happened. Healed, all are served and agree within ten timeouts.
 
-Real daemons also make links through a third node (mesh/bridge.py). That is not simulated: here all do without.
+Real daemons also make links through a third node (mesh/peers/relay.py). That is not simulated: here all do without.
 
 Source: Ng et al., "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (EuroSys 2023), §2, for the graphs in
 which Raft without PreVote and CheckQuorum never comes to rest.

@@ -26,9 +26,9 @@ from consensus.ledger_entries import ForPart
 from consensus.outcomes import Committed
 from mesh.errors import DeadlineError, FreecloudError, OutcomeUnknown, UnreachableError
 from mesh.job import Jobs
+from mesh.loop.future import Waiting
 from mesh.names import NodeId
-from mesh.rpc import Caller, Method
-from mesh.waiting import Waiting
+from mesh.rpc.server import Caller, Method
 from storage.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
 from storage.copies import Copies
 from storage.files import Files

@@ -1,4 +1,4 @@
-"""Two live starts of one node, as their peers deal with them: the rule of `mesh.twins`, by what each peer knows.
+"""Two live starts of one node, as their peers deal with them: the rule of `mesh.link.clones`, by what each peer knows.
 
 A peer that has a link with one start and is dialled by another asks the older one for a sign of life; here it looks, as
 often as a node looks at anything, whether it could have a link with both. Until then either may be heard.
@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from consensus.records import BootMark
 from mesh.errors import FencedError
-from mesh.hello import Hello
-from mesh.last_word import Reason
+from mesh.link.clones import PROOF_S, older_stays, why_not
+from mesh.link.close_reason import Reason
+from mesh.link.hello import Hello
 from mesh.names import MeshId
-from mesh.twins import PROOF_S, older_stays, why_not
 from tests.sim.host import Host
 from tests.sim.identities import node_id
 from tests.sim.world import World

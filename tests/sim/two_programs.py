@@ -50,6 +50,11 @@ CODECS = (
     ("gossip.messages", "GOSSIP"),
 )
 
+OLD_NAMES = {
+    "mesh.link.methods": "mesh.methods",
+}
+"""Modules that the old program has under another name, keyed by the current name."""
+
 
 class Program:
     """One of the two, as far as the other one has to do with it."""
@@ -61,7 +66,7 @@ class Program:
         self.error = module("mesh.errors").FreecloudError
         self._rpc = module("tests.sim.rpc")
         self._told = module("tests.sim.proposing").Told
-        self._methods = module("mesh.methods")
+        self._methods = module("mesh.link.methods")
         self._codecs = [getattr(module(name), codec) for name, codec in CODECS]
         self._codec_of = {cls: number for number, codec in enumerate(self._codecs) for cls in codec.classes()}
 
@@ -94,7 +99,8 @@ def before_files() -> Program:
     folder = Path(tempfile.mkdtemp(prefix="fc-earlier-"))
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     unpack(folder / "program", BEFORE_FILES)
-    program = Program(Beside(folder / "program", "before_files", SHARED).module)
+    old = Beside(folder / "program", "before_files", SHARED)
+    program = Program(lambda name: old.module(OLD_NAMES.get(name, name)))
     program.module("tests.sim.disk").ProcessDied = ProcessDied  # it is the world that catches it
     return program
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from mesh.methods import Method
+from mesh.link.methods import Method
 from mesh.names import Role
 from mesh.versioned import Codec
 from tests.tools.docs import PACKAGES, ROOT

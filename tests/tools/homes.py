@@ -25,8 +25,8 @@ from pathlib import Path
 
 from nacl.signing import SigningKey
 
-from mesh import identity
 from mesh.names import node_id_of
+from mesh.security import identity
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.cuts import WHEREAMI
 from tests.earlier import ROOT, unpack
@@ -74,7 +74,7 @@ from pathlib import Path
 from consensus.disk import RealDisk
 from consensus.log_store import LogStore
 from consensus.sealed_sqlite import connect
-from mesh.identity import load_identity
+from mesh.security.identity import load_identity
 from storage.index_tables import open_index
 home = Path(sys.argv[1])
 me = load_identity(home / "identity")

@@ -18,7 +18,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.errors import ProtocolError, UpgradeNeeded
-from mesh.methods import Method
+from mesh.link.methods import Method
 from mesh.versioned import DEPTH_MAX, Codec, Limits
 from tests.tools.declared import methods
 from tests.unit.test_house import PACKAGES

@@ -16,7 +16,7 @@ from gossip.messages import StreamAnswer, StreamProbe
 from gossip.service import STREAM_PROBE
 from mesh.errors import UnreachableError
 from mesh.names import NodeId
-from mesh.rpc import Caller
+from mesh.rpc.server import Caller
 from tests.unit.consensus.test_ledger_state import member
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon
 

@@ -14,7 +14,7 @@ import pytest
 
 from daemon.client import Client
 from mesh.errors import FreecloudError, UnreachableError, UsageError
-from mesh.identity import Identity, create_identity
+from mesh.security.identity import Identity, create_identity
 
 
 @contextmanager

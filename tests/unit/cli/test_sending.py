@@ -18,7 +18,7 @@ import pytest
 from daemon.client import Client
 from daemon.sending import PIECE_BYTES, body_of
 from mesh.errors import FailedError, FreecloudError, UsageError
-from mesh.identity import create_identity
+from mesh.security.identity import create_identity
 from tests.unit.cli.test_client import token_for
 
 WAIT_S = 30.0

@@ -17,7 +17,7 @@ from cli import output, parallel
 from cli.main import main
 from daemon.home import Home
 from mesh.errors import ExhaustedError
-from mesh.identity import KEY_FILE
+from mesh.security.identity import KEY_FILE
 from tests.unit.cli.memory_bucket import Bucket, put_in_place
 
 CONTENT = b"0123456789"

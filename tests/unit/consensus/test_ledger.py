@@ -33,7 +33,7 @@ from consensus.snapshot_store import SnapshotStore
 from consensus.watchers import BURST
 from mesh.errors import ConflictError, DeadlineError, NoQuorumError, OutcomeUnknown, RefusedError
 from mesh.names import MeshId, NodeId
-from mesh.rpc import RpcServer
+from mesh.rpc.server import RpcServer
 from tests.unit.mesh.nodes import MESH, Node, make_nodes, running
 
 SMALL = LogOptions(segment_bytes=64 * 1024, ballast_bytes=64 * 1024)

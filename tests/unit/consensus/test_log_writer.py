@@ -17,7 +17,7 @@ from consensus.log_store import LogOptions, LogStore
 from consensus.log_writer import FORGIVEN_S, IMPATIENT_S, LogWriter
 from consensus.raft.messages import EntryKind, LogEntry
 from mesh.errors import DiskError
-from mesh.own_thread import OwnThread
+from mesh.loop.own_thread import OwnThread
 from tests.unit.consensus.memory_disk import MemoryDisk
 
 OPTIONS = LogOptions(segment_bytes=16 * 1024, ballast_bytes=16 * 1024)

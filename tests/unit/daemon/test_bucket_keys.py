@@ -17,7 +17,7 @@ from daemon.bucket_keys import SealedBucketKeys, reseal
 from daemon.keys import DATA, KeyHolder, new_generation
 from daemon.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError, MissingError
-from mesh.identity import Identity, create_identity
+from mesh.security.identity import Identity, create_identity
 from tests.unit.consensus.test_leader_duties import plan
 from tests.unit.consensus.test_ledger_state import Script, member
 

@@ -15,8 +15,8 @@ from daemon.founding import founding_entry
 from daemon.home import Home
 from daemon.membership import MeshFile, load_mesh_file, save_mesh_file
 from mesh.errors import DamagedError
-from mesh.identity import KEY_FILE, create_identity
 from mesh.names import MeshId
+from mesh.security.identity import KEY_FILE, create_identity
 
 MESH = MeshId("m" * 26)
 ROT = DamagedError("the log is damaged", code="damaged.log")

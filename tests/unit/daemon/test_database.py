@@ -24,8 +24,8 @@ from daemon.database import Database, DatabaseSecrets, wire_limits
 from daemon.limits import NodeLimits
 from daemon.lock_tunnels import LockTunnels
 from daemon.session_calls import SessionCalls
-from mesh.identity import create_identity
-from mesh.linux_calls import process_descriptor
+from mesh.loop.linux_calls import process_descriptor
+from mesh.security.identity import create_identity
 from query.accounts import NodeAccounts
 from query.channel.line import Line
 from query.channel.messages import Propose

@@ -11,9 +11,9 @@ from consensus.records import Invite
 from daemon.desk import Desk
 from daemon.keys import KeyHolder
 from daemon.membership import from_welcome
-from mesh.admission import VerifiedJoin
 from mesh.errors import RefusedError
-from mesh.identity import create_identity
+from mesh.peers.join import VerifiedJoin
+from mesh.security.identity import create_identity
 from tests.unit.consensus.test_ledger import mesh_of, soon
 from tests.unit.mesh.test_admission import profile_of
 

@@ -14,8 +14,8 @@ from consensus.ledger import Ledger
 from daemon.headroom import HAND_OVER_S, LOOK_S, MIB, WATCH_S, DiskUse, Headroom, disk_in_use
 from daemon.home import Home
 from daemon.limits import NodeLimits, limits_of
-from mesh.allocator import memory_in_use
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError, UsageError
+from mesh.loop.allocator import memory_in_use
 from tests.unit.consensus.memory_disk import MemoryDisk
 from tests.unit.consensus.test_host import lone_ledger
 

@@ -13,9 +13,9 @@ from consensus.records import BootMark, MeshRecord
 from daemon.hearsay import Hearsay
 from daemon.standing import Standing
 from mesh.errors import FreecloudError
-from mesh.last_word import LastWord, Reason
+from mesh.link.close_reason import LastWord, Reason
 from mesh.names import MeshId, NodeId
-from mesh.trust import TrustedPeer, TrustStore
+from mesh.security.trust import TrustedPeer, TrustStore
 
 EPOCH, APPLIED = 2, 10
 

@@ -15,7 +15,7 @@ from daemon.home import Home
 from daemon.in_step import InStep
 from daemon.membership import MeshFile, load_mesh_file, save_mesh_file, trusted_peers
 from gossip.events import MemberAlive
-from mesh.trust import TrustStore
+from mesh.security.trust import TrustStore
 from tests.unit.consensus.test_ledger import mesh_of, soon, token
 from tests.unit.consensus.test_ledger_state import member
 

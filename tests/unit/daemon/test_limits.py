@@ -11,9 +11,9 @@ from daemon.events import EventLog
 from daemon.limits import LIMITS, NodeLimits, limits_of
 from daemon.mesh_limits import for_handshakes, for_ledger, for_links
 from daemon.serving_limits import for_archives, for_ingress, for_replicas, hit_in_ingress
-from mesh.budget import HandshakeLimits
 from mesh.errors import UsageError
-from mesh.mux_events import MuxConfig
+from mesh.link.mux_events import MuxConfig
+from mesh.security.handshake_limits import HandshakeLimits
 from scheduler.archive import Limits
 from scheduler.ingress.accounts import IngressStatistics
 from scheduler.ingress.ingress import IngressConfig

@@ -11,10 +11,10 @@ import trio
 from daemon.documents.status import RefusalKind
 from daemon.refusals import SETTLING_S, TELL_EVERY_S, WHAT, Refusals
 from mesh.errors import ExhaustedError, RefusedError, UsageError
-from mesh.frame_rate import AT_ONCE_MAX
-from mesh.framing import HEADER_BYTES, FrameKind, encode_frame
 from mesh.http.server import HttpStatistics
-from mesh.lanes import Lane
+from mesh.link.frame_rate import AT_ONCE_MAX
+from mesh.link.framing import HEADER_BYTES, FrameKind, encode_frame
+from mesh.link.priorities import Lane
 from mesh.transports.tcp import dial_tcp
 from tests.unit.mesh.test_lines import linked, until
 

@@ -10,7 +10,7 @@ from typing import Any
 from consensus.records import SecretRecord
 from daemon.keys import DATA, KeyHolder, new_generation, open_secret, seal_secret
 from daemon.sealed_secrets import SealedSecrets
-from mesh.identity import create_identity
+from mesh.security.identity import create_identity
 from tests.unit.consensus.test_ledger_state import member
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from consensus.ledger_entries import ChangeMember
 from daemon.sponsoring import news_of
-from mesh.hello import Hello
+from mesh.link.hello import Hello
 from mesh.names import MeshId
 from tests.unit.consensus.test_ledger_state import member
 

@@ -14,8 +14,8 @@ from daemon.pulse import Pulse
 from daemon.succession import HandedOver, Succession
 from mesh.errors import RefusedError
 from mesh.names import NodeId
-from mesh.peers import Peers
-from mesh.rpc import RpcServer
+from mesh.peers.peers import Peers
+from mesh.rpc.server import RpcServer
 from tests.unit.consensus.test_ledger_state import member
 
 OTHER = NodeId("other")

@@ -11,8 +11,8 @@ import pytest
 from daemon.config import DEFAULT_ADDRESS, Config
 from daemon.within_reach import FROM_HERE_ONLY, check_within_reach, explained, invite_notices, own_address_towards
 from mesh.errors import UnreachableError, UsageError
-from mesh.invite import InvitePin, InviteToken
 from mesh.names import MeshId
+from mesh.security.invite import InvitePin, InviteToken
 
 HERE = "127.0.0.1:6700"
 CONFIG = Config(Path("/nowhere"), "a")

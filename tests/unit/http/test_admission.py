@@ -20,7 +20,7 @@ from mesh.http.exchange import Exchange
 from mesh.http.http1 import RequestReader
 from mesh.http.limits import HttpLimits
 from mesh.http.server import HttpServer
-from mesh.identity import create_identity
+from mesh.security.identity import create_identity
 from tests.unit.http.served import wire_to
 
 GET = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"

@@ -16,7 +16,7 @@ from mesh.http.exchange import Exchange, Handler
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
 from mesh.http.messages import HttpRefused, PeerGone
 from mesh.http.server import HttpServer
-from mesh.identity import create_identity
+from mesh.security.identity import create_identity
 from tests.unit.http.served import END, wire_to
 
 GET = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"

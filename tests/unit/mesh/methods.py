@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from mesh.names import Role
-from mesh.rpc import Lane, Method, Shape
+from mesh.rpc.server import Lane, Method, Shape
 from mesh.versioned import Codec
 
 TEST = Codec()

@@ -11,15 +11,15 @@ from pathlib import Path
 
 import trio
 
-from mesh.hello import Hello
-from mesh.identity import Identity, create_identity
-from mesh.last_word import Reason
+from mesh.link.close_reason import Reason
+from mesh.link.hello import Hello
 from mesh.names import MeshId, NodeId
-from mesh.peers import LinkClosed, LinkEvent, LinkOpened, Peers
-from mesh.rpc import RpcServer
+from mesh.peers.peers import LinkClosed, LinkEvent, LinkOpened, Peers
+from mesh.rpc.server import RpcServer
+from mesh.security.identity import Identity, create_identity
+from mesh.security.trust import TrustedPeer, TrustStore
 from mesh.transports.stream import Dialler
 from mesh.transports.tcp import dial_tcp
-from mesh.trust import TrustedPeer, TrustStore
 
 MESH = MeshId("a" * 26)
 

@@ -7,7 +7,7 @@ import socket
 import trio
 import trio.testing
 
-from mesh.accepting import accept_all
+from mesh.loop.accepting import accept_all
 
 TRIES = 64
 """trio runs the tasks of one turn in either order."""

@@ -10,11 +10,11 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.admission import JoinProfile, VerifiedJoin, join
 from mesh.errors import ConflictError, InviteRefused, NoQuorumError, RefusedError, UnreachableError
-from mesh.identity import Identity, create_identity
-from mesh.invite import InvitePin, InviteToken, invite_signing_key
 from mesh.names import MeshId
+from mesh.peers.join import JoinProfile, VerifiedJoin, join
+from mesh.security.identity import Identity, create_identity
+from mesh.security.invite import InvitePin, InviteToken, invite_signing_key
 from mesh.transports.stream import Losses, Stream
 from mesh.transports.tcp import dial_tcp
 from tests.unit.mesh.nodes import MESH, Node, make_nodes, running, soon

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from mesh.allocator import GROWN_BYTES, Tidier, unfilled
+from mesh.loop.allocator import GROWN_BYTES, Tidier, unfilled
 
 MIB = 1 << 20
 LOOK_S = 10.0
@@ -58,7 +58,7 @@ def test_the_system_gets_it() -> None:
     """In a process of its own, whose heap nobody else has shaped."""
     script = """
 import gc
-from mesh.allocator import give_back, memory_in_use, use_one_arena
+from mesh.loop.allocator import give_back, memory_in_use, use_one_arena
 use_one_arena()
 pieces = [[bytes(3000)] for _ in range(10_000)]
 for piece in pieces:

@@ -10,8 +10,8 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.arrivals import Arrivals
-from mesh.clock import NodeClock
+from mesh.loop.clock import NodeClock
+from mesh.loop.poller import Arrivals
 
 
 @contextmanager

@@ -14,9 +14,9 @@ import pytest
 import trio
 import trio.testing
 
-from mesh import bridge, ways
 from mesh.errors import ExhaustedError, ProtocolError, RefusedError, UnreachableError
-from mesh.rpc import Caller
+from mesh.peers import dialer, relay
+from mesh.rpc.server import Caller
 from mesh.transports.stream import Losses, Stream
 from mesh.transports.tcp import dial_tcp
 from tests.unit.mesh.methods import COUNT, ECHO, LARGE, TRUSTED_ECHO, Bytes, Text
@@ -190,7 +190,7 @@ async def test_over_who_is_not_trusted_nobody_is_reached_and_it_is_asked_for_not
         with pytest.raises(RefusedError, match="is not trusted"):
             await one.peers.call(guest.id, ECHO, Text("x"), deadline=soon())
         with pytest.raises(RefusedError, match="is not trusted"):
-            await one.peers.open_tunnel(guest.id, bridge.BRIDGE, other.id.encode(), deadline=soon())
+            await one.peers.open_tunnel(guest.id, relay.BRIDGE, other.id.encode(), deadline=soon())
         with pytest.raises(RefusedError, match="is not trusted"):
             async with one.peers.stream(guest.id, COUNT, Text("x"), deadline=soon()):
                 pass
@@ -226,7 +226,7 @@ async def test_another_takes_over_when_the_helper_is_gone(tmp_path: Path) -> Non
 async def test_the_straight_way_is_taken_again_once_there_is_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ways, "STRAIGHTEN_S", 0.05)
+    monkeypatch.setattr(dialer, "STRAIGHTEN_S", 0.05)
     async with mesh(tmp_path, 3) as ((one, other, between), cuts):
         cuts.cut(one, other)
         await one.peers.call(between.id, ECHO, Text("x"), deadline=soon())
@@ -247,7 +247,7 @@ async def test_whoever_has_no_way_does_not_keep_others_from_being_asked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The nearest are mostly on this side of the cut; and one may say that it has a way, and carry nothing."""
-    monkeypatch.setattr(ways, "OVER_ONE_S", 0.2)
+    monkeypatch.setattr(dialer, "OVER_ONE_S", 0.2)
     async with mesh(tmp_path, 7) as ((one, other, useful, idle, *useless), cuts):
         cuts.cut(one, other)
         for node in useless:
@@ -257,7 +257,7 @@ async def test_whoever_has_no_way_does_not_keep_others_from_being_asked(
             await tunnel.accept()
             await trio.sleep_forever()
 
-        idle.server._tunnels[bridge.BRIDGE] = (idle.server._tunnels[bridge.BRIDGE][0], carry_nothing)
+        idle.server._tunnels[relay.BRIDGE] = (idle.server._tunnels[relay.BRIDGE][0], carry_nothing)
         for node in (*useless, idle, useful):
             await one.peers.call(node.id, ECHO, Text("x"), deadline=soon())
         await useful.peers.call(other.id, ECHO, Text("x"), deadline=soon())
@@ -303,17 +303,17 @@ async def test_it_leads_to_members_alone_and_not_for_everybody(tmp_path: Path, m
         await other.peers.call(between.id, ECHO, Text("x"), deadline=soon())
         for wanted, error in ((b"127.0.0.1:22", UnreachableError), (b"\xff", ProtocolError)):
             with pytest.raises(error):
-                await one.peers.open_tunnel(between.id, bridge.BRIDGE, wanted, deadline=soon())
+                await one.peers.open_tunnel(between.id, relay.BRIDGE, wanted, deadline=soon())
         with pytest.raises(RefusedError, match="itself"):
-            await one.peers.open_tunnel(between.id, bridge.BRIDGE, one.id.encode(), deadline=soon())
+            await one.peers.open_tunnel(between.id, relay.BRIDGE, one.id.encode(), deadline=soon())
         for limit in ("CARRIED_MAX", "CARRIED_FOR_ONE_MAX"):
             with monkeypatch.context() as patched:
-                patched.setattr(bridge, limit, 0)
+                patched.setattr(relay, limit, 0)
                 with pytest.raises(ExhaustedError):
-                    await one.peers.open_tunnel(between.id, bridge.BRIDGE, other.id.encode(), deadline=soon())
+                    await one.peers.open_tunnel(between.id, relay.BRIDGE, other.id.encode(), deadline=soon())
         between.knows(between.member(), other.member(), one.member(trusted=False))
         with pytest.raises(RefusedError):
-            await one.peers.open_tunnel(between.id, bridge.BRIDGE, other.id.encode(), deadline=soon())
+            await one.peers.open_tunnel(between.id, relay.BRIDGE, other.id.encode(), deadline=soon())
 
 
 async def test_a_stranger_is_no_less_strange_for_having_come_through_a_member(tmp_path: Path) -> None:

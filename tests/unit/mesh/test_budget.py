@@ -9,8 +9,16 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from mesh.budget import FAILED_S, PLACES_A_SECOND, HandshakeLimits, Place, Progress, Repute, UnauthenticatedBudget
 from mesh.names import NodeId
+from mesh.security.handshake_limits import (
+    FAILED_S,
+    PLACES_A_SECOND,
+    HandshakeLimits,
+    Place,
+    Progress,
+    Repute,
+    UnauthenticatedBudget,
+)
 
 pytestmark = pytest.mark.autojump
 

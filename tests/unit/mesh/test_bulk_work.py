@@ -9,8 +9,8 @@ import pytest
 import trio
 import trio.testing
 
-from mesh import clock
-from mesh.bulk_work import ROOMS_MAX, Rooms, bulk_turn, shared_rooms
+from mesh.link.bulk_work import ROOMS_MAX, Rooms, bulk_turn, shared_rooms
+from mesh.loop import clock
 
 
 def test_who_is_alone_with_a_large_message_waits_for_nothing() -> None:

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 from cryptography.x509.oid import NameOID
 
-from mesh.tls import ALPN_MESH
+from mesh.security.tls import ALPN_MESH
 from tests.unit.mesh.nodes import Node, make_nodes, running
 
 Key = Ed25519PrivateKey

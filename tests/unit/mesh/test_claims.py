@@ -10,7 +10,9 @@ from hypothesis import strategies as st
 
 from consensus.apply_members import free_name
 from consensus.ledger_facts import Facts
-from mesh.claims import (
+from mesh.errors import UsageError
+from mesh.names import NodeId
+from mesh.security.validation import (
     LABELS_MAX,
     NAME_CHARS_MAX,
     check_address,
@@ -20,8 +22,6 @@ from mesh.claims import (
     is_host,
     labels_of,
 )
-from mesh.errors import UsageError
-from mesh.names import NodeId
 from mesh.transports.tcp import split_address
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from mesh.clock import Alarm, NodeClock, boottime
+from mesh.loop.clock import Alarm, NodeClock, boottime
 
 ROOT = Path(__file__).parents[3]
 ROUNDED_UP_S = 1e-9
@@ -137,7 +137,7 @@ def test_a_node_tells_time_by_the_clock_that_goes_on_in_suspend() -> None:
     far = ["unshare", "--time", "--boottime", "50000", "--fork"]
     if subprocess.run([*far, "true"], capture_output=True, check=False).returncode:
         pytest.skip("this machine makes no time namespace")
-    read = "import time, inspect; from mesh.clock import NodeClock as C; "
+    read = "import time, inspect; from mesh.loop.clock import NodeClock as C; "
     read += "print(inspect.signature(C).parameters['read'].default() - time.monotonic())"
     ahead = subprocess.run([*far, sys.executable, "-c", read], capture_output=True, text=True, check=True, cwd=ROOT)
     assert float(ahead.stdout) > 49_000

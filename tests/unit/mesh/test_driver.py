@@ -7,7 +7,7 @@ from math import inf
 import pytest
 import trio
 
-from mesh.driver import Driver
+from mesh.loop.driver import Driver
 
 
 class Countdown:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from mesh.guesses import Guesses
+from mesh.security.auth_throttle import Guesses
 
 
 def test_the_pauses_double_up_to_the_longest_and_end_a_minute_after_the_last_wrong_guess() -> None:

@@ -12,14 +12,14 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from mesh.errors import DamagedError, MissingError, ProtocolError
-from mesh.identity import (
+from mesh.names import node_id_of
+from mesh.security.identity import (
     certificate_public_key,
     create_identity,
     load_identity,
     seal_to,
     verify_signature,
 )
-from mesh.names import node_id_of
 
 
 def test_an_identity_is_read_back_as_it_was_made_and_only_its_owner_can_read_the_file(tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ import string
 import pytest
 
 from mesh.errors import InviteRefused
-from mesh.invite import InvitePin, InviteToken, decode_token, encode_token, invite_signing_key
 from mesh.names import MeshId
+from mesh.security.invite import InvitePin, InviteToken, decode_token, encode_token, invite_signing_key
 
 TOKEN = InviteToken(
     MeshId("m" * 26),

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from mesh.errors import DamagedError, FreecloudError, RefusedError
-from mesh.identity import KEY_FILE, create_identity, load_identity
+from mesh.security.identity import KEY_FILE, create_identity, load_identity
 
 WORDS = b"correct horse battery staple"
 

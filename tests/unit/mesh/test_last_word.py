@@ -11,9 +11,9 @@ import trio
 import trio.testing
 
 from mesh.errors import FreecloudError, ProtocolError, UpgradeNeeded
-from mesh.last_word import WORDS, LastWord, Reason, last_word_frame, read_last_word
+from mesh.link.clones import older_stays
+from mesh.link.close_reason import WORDS, LastWord, Reason, last_word_frame, read_last_word
 from mesh.names import NodeId
-from mesh.twins import older_stays
 from tests.unit.mesh.methods import ECHO, Text
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon, wait_linked, wait_unlinked
 from tests.unit.mesh.test_peers import echo

@@ -13,13 +13,14 @@ import pytest
 import trio
 import trio.testing
 
-from mesh import line_service, lines
-from mesh.bulk_line import CALL_BYTES_MAX, BulkLine, begin_line, call_head
 from mesh.errors import DeadlineError, FreecloudError, MissingError, OutcomeUnknown, RefusedError, UnreachableError
-from mesh.lanes import Lane
-from mesh.methods import ANSWER, FAILURE, FOREVER
-from mesh.rpc import Caller
-from mesh.tls import ALPN_BULK, ALPN_MESH, TlsContexts, TlsStream
+from mesh.link import bulk_pool
+from mesh.link.bulk_conn import CALL_BYTES_MAX, BulkLine, begin_line, call_head
+from mesh.link.methods import ANSWER, FAILURE, FOREVER
+from mesh.link.priorities import Lane
+from mesh.rpc import bulk_server
+from mesh.rpc.server import Caller
+from mesh.security.tls import ALPN_BULK, ALPN_MESH, TlsContexts, TlsStream
 from mesh.transports.stream import BulkStream, Stream
 from mesh.transports.tcp import dial_tcp
 from tests.unit.mesh.methods import ECHO, LARGE, Bytes, Text
@@ -106,14 +107,14 @@ async def test_large_calls_share_a_few_lines_and_small_ones_need_none(tmp_path: 
         async with trio.open_nursery() as nursery:
             for _ in range(20):
                 nursery.start_soon(ask, first, second)
-        assert lines_of(first) == lines_of(second) == lines.LINES_MAX
+        assert lines_of(first) == lines_of(second) == bulk_pool.LINES_MAX
         await ask(second, first)
-        assert lines_of(first) == lines_of(second) == lines.LINES_MAX + 1
+        assert lines_of(first) == lines_of(second) == bulk_pool.LINES_MAX + 1
         assert len(first.peers.statistics().links) == 1
 
 
 async def test_a_line_that_nobody_uses_is_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lines, "IDLE_S", 0.05)
+    monkeypatch.setattr(bulk_pool, "IDLE_S", 0.05)
     async with linked(tmp_path) as (first, second):
         await ask(first, second)
         await until(lambda: lines_of(first) == lines_of(second) == 0)
@@ -434,11 +435,11 @@ async def test_a_line_has_the_methods_for_it_alone_and_their_roles(tmp_path: Pat
 
 async def test_a_peer_has_only_so_many_lines(tmp_path: Path) -> None:
     async with linked(tmp_path) as (first, second):
-        opened = [await line_by_hand(first, second) for _ in range(line_service.SERVED_MAX)]
+        opened = [await line_by_hand(first, second) for _ in range(bulk_server.SERVED_MAX)]
         with pytest.raises(UnreachableError):
             await line_by_hand(first, second)
         await opened[0].aclose()
-        await until(lambda: lines_of(second) == line_service.SERVED_MAX - 1)
+        await until(lambda: lines_of(second) == bulk_server.SERVED_MAX - 1)
         await line_by_hand(first, second)
 
 

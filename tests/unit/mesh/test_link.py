@@ -10,21 +10,21 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.batch import Batch
-from mesh.calls import call_on
 from mesh.errors import DeadlineError, OutcomeUnknown, RefusedError
-from mesh.framing import FrameDecoder, FrameKind, encode_frame
-from mesh.hello import Greeted, Hello
-from mesh.lanes import Lane
-from mesh.link import Link, LinkOver
-from mesh.link_streams import MuxStream, StreamBroken
-from mesh.methods import FAILURE, RPC, Call, rebuilt
-from mesh.mux_events import MuxConfig
+from mesh.link.framing import FrameDecoder, FrameKind, encode_frame
+from mesh.link.hello import Greeted, Hello
+from mesh.link.link import Link, LinkOver
+from mesh.link.link_streams import MuxStream, StreamBroken
+from mesh.link.methods import FAILURE, RPC, Call, rebuilt
+from mesh.link.mux_events import MuxConfig
+from mesh.link.priorities import Lane
+from mesh.link.unary import Question, Questions
+from mesh.loop.batch import Batch
 from mesh.names import MeshId, NodeId
-from mesh.questions import Question, Questions
-from mesh.rpc import Caller, Method, RpcServer
+from mesh.rpc.client import call_on
+from mesh.rpc.server import Caller, Method, RpcServer
+from mesh.security.trust import TrustedPeer, TrustStore
 from mesh.transports.stream import RECEIVE_BYTES, Losses
-from mesh.trust import TrustedPeer, TrustStore
 from tests.unit.mesh.methods import BEAT, COUNT, ECHO, LARGE, VOTER_ECHO, Bytes, Text
 
 HERE, THERE = NodeId("here"), NodeId("there")

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from mesh.linux_calls import memory_file, process_descriptor
+from mesh.loop.linux_calls import memory_file, process_descriptor
 
 NAMES = ("memfd_create", "pidfd_open")
 

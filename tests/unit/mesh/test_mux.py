@@ -8,7 +8,7 @@ from math import inf
 import pytest
 
 from mesh.errors import ExhaustedError, ProtocolError
-from mesh.framing import (
+from mesh.link.framing import (
     END,
     FRAME_BYTES_MAX,
     PAYLOAD_BYTES_MAX,
@@ -17,10 +17,9 @@ from mesh.framing import (
     FrameKind,
     encode_frame,
 )
-from mesh.lanes import Lane
-from mesh.link import STREAMS_OF_LANE
-from mesh.mux import Mux
-from mesh.mux_events import (
+from mesh.link.link import STREAMS_OF_LANE
+from mesh.link.mux import Mux
+from mesh.link.mux_events import (
     MESSAGE_BYTES_MAX,
     CloseWanted,
     LinkEnd,
@@ -34,6 +33,7 @@ from mesh.mux_events import (
     StreamReset,
     StreamWritable,
 )
+from mesh.link.priorities import Lane
 
 EVERYTHING = 1 << 30
 FULL_WINDOWS = MuxConfig(first_window_bytes=256 * 1024)

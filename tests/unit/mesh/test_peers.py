@@ -11,12 +11,12 @@ import trio
 import trio.testing
 
 from mesh.errors import OutcomeUnknown, RefusedError, UnreachableError
-from mesh.hello import Hello
-from mesh.identity import create_identity
-from mesh.link_table import newer_wins
+from mesh.link.hello import Hello
+from mesh.link.link_table import newer_wins
 from mesh.names import MeshId
-from mesh.peers import LinkClosed, LinkOpened
-from mesh.rpc import Caller
+from mesh.peers.peers import LinkClosed, LinkOpened
+from mesh.rpc.server import Caller
+from mesh.security.identity import create_identity
 from tests.unit.mesh.methods import BEAT, ECHO, Text
 from tests.unit.mesh.nodes import Node, make_nodes, next_event, running, soon, wait_linked
 

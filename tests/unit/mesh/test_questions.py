@@ -10,16 +10,16 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.batch import Batch
-from mesh.calls import call_on
 from mesh.errors import DeadlineError, ExhaustedError, OutcomeUnknown, ProtocolError, UnreachableError
-from mesh.framing import FrameDecoder, FrameKind, encode_frame
-from mesh.lanes import Lane
-from mesh.methods import Method
+from mesh.link.framing import FrameDecoder, FrameKind, encode_frame
+from mesh.link.methods import Method
+from mesh.link.priorities import Lane
+from mesh.link.unary import ANSWER_BYTES_MAX, QUESTION_BYTES_MAX, UNANSWERED_MAX
+from mesh.loop.batch import Batch
+from mesh.loop.own_thread import OwnThread
 from mesh.names import Role
-from mesh.own_thread import OwnThread
-from mesh.questions import ANSWER_BYTES_MAX, QUESTION_BYTES_MAX, UNANSWERED_MAX
-from mesh.rpc import Caller, Shape
+from mesh.rpc.client import call_on
+from mesh.rpc.server import Caller, Shape
 from tests.unit.mesh.methods import BEAT, ECHO, TEST, Text
 from tests.unit.mesh.test_link import End, echo, ended, hang, link_pair
 

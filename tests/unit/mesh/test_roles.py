@@ -12,9 +12,9 @@ import trio
 
 from mesh.errors import RefusedError
 from mesh.names import NodeId, Role
-from mesh.rpc import Caller, Method, RpcServer, Shape
-from mesh.trust import TrustedPeer, TrustStore
-from mesh.tunnel import Tunnel, local_tunnel
+from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.rpc.tunnel import Tunnel, local_tunnel
+from mesh.security.trust import TrustedPeer, TrustStore
 from tests.tools.declared import methods, tunnels
 from tests.tools.examples import example_of
 from tests.unit.mesh.nodes import make_nodes, running

@@ -22,10 +22,10 @@ from mesh.errors import (
     OutcomeUnknown,
     RefusedError,
 )
-from mesh.methods import HEARD_MAX, SHORT_BYTES
+from mesh.link.methods import HEARD_MAX, SHORT_BYTES
 from mesh.names import Role
-from mesh.rpc import Caller, Lane, Method, RpcServer, Shape
-from mesh.tunnel import Tunnel
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.tunnel import Tunnel
 from tests.unit.mesh.methods import (
     BEAT,
     COUNT,

@@ -8,7 +8,7 @@ from math import inf
 import pytest
 import trio
 
-from mesh.sleep import Sleep, beat, next_beat
+from mesh.loop.sleep import Sleep, beat, next_beat
 
 
 @pytest.mark.autojump

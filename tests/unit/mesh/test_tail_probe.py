@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from mesh.link.tail_probe import BUSY_S, LOSSY_S, WAIT_S_MIN, TailProbe
 from mesh.machine import ASLEEP
-from mesh.tail_probe import BUSY_S, LOSSY_S, WAIT_S_MIN, TailProbe
 from mesh.transports.stream import Losses
 
 

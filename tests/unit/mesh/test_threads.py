@@ -7,7 +7,7 @@ import threading
 import pytest
 import trio
 
-from mesh.threads import Threads
+from mesh.loop.threads import Threads
 from tests.unit.mesh.test_arrivals import Turns
 
 

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from mesh import identity
 from mesh.errors import ProtocolError, RefusedError, UnreachableError, UsageError
-from mesh.identity import create_identity
-from mesh.tls import STRANGER, TlsContexts, TlsStream, join_context
+from mesh.security import identity
+from mesh.security.identity import create_identity
+from mesh.security.tls import STRANGER, TlsContexts, TlsStream, join_context
+from mesh.security.trust import TrustStore
 from mesh.transports.stream import Stream
 from mesh.transports.tcp import TCP_INFO, TCP_RTO_MAX_MS, TcpStream, dial_tcp, split_address
-from mesh.trust import TrustStore
 from tests.unit.mesh.nodes import Node
 from tests.unit.mesh.stream_suite import check_stream
 

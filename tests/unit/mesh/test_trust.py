@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from mesh.budget import source_of
-from mesh.dialling import DialState, backoff_s
 from mesh.errors import UnreachableError
 from mesh.names import NodeId, Role
-from mesh.trust import TrustedPeer, TrustStore
+from mesh.peers.backoff import DialState, backoff_s
+from mesh.security.handshake_limits import source_of
+from mesh.security.trust import TrustedPeer, TrustStore
 
 
 def peer(name: str, *, trusted: bool = True, voter: bool = True) -> TrustedPeer:

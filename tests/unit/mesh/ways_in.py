@@ -1,4 +1,6 @@
-"""Each way in which a call comes over the wire, taken by hand: who means harm does not choose as `mesh.calls` does."""
+"""Each way in which a call comes over the wire, taken by hand: who means harm does not choose as `mesh.rpc.client`
+does.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +9,13 @@ from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from mesh.bulk_line import BulkLine, begin_line, call_head
-from mesh.calls import _ask, _ask_at_length
-from mesh.lanes import Lane
-from mesh.link import Link
-from mesh.methods import FAILURE, FOREVER, Method, Shape, rebuilt
+from mesh.link.bulk_conn import BulkLine, begin_line, call_head
+from mesh.link.link import Link
+from mesh.link.methods import FAILURE, FOREVER, Method, Shape, rebuilt
+from mesh.link.priorities import Lane
 from mesh.names import NodeId
-from mesh.tls import ALPN_BULK, TlsContexts, TlsStream
+from mesh.rpc.client import _ask, _ask_at_length
+from mesh.security.tls import ALPN_BULK, TlsContexts, TlsStream
 from mesh.transports.tcp import dial_tcp
 from tests.unit.mesh.nodes import Node, soon
 

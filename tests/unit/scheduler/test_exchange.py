@@ -11,7 +11,7 @@ import trio
 
 from mesh.errors import UnavailableError
 from mesh.names import NodeId
-from mesh.rpc import Caller
+from mesh.rpc.server import Caller
 from scheduler.bundles import BundleStore
 from scheduler.exchange import FETCH, BundleExchange, BundlePiece, FetchBundle
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon

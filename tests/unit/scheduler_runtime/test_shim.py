@@ -18,7 +18,7 @@ import pytest
 import trio
 
 from mesh.errors import FailedError
-from mesh.linux_calls import process_descriptor
+from mesh.loop.linux_calls import process_descriptor
 from scheduler.runtimes import process, procfs, shim
 from scheduler.runtimes.logs import LOG_FILE_BYTES_MAX, LOG_FILES, LOG_LINE_BYTES_MAX, read_tail
 from scheduler.runtimes.process import ProcessRuntime, read_record, sweep

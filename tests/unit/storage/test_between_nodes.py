@@ -15,8 +15,8 @@ import trio.testing
 from consensus.disk import NoSpace
 from consensus.layout.table import COPIES
 from mesh.errors import DiskError, UnavailableError
-from mesh.failures import leaves_of
 from mesh.job import Jobs
+from mesh.rpc.failures import leaves_of
 from storage import content as content_module
 from storage import copies as copies_module
 from storage import objects as objects_module

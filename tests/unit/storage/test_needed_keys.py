@@ -20,8 +20,8 @@ from consensus.ledger_state import LedgerState
 from daemon.bucket_keys import SealedBucketKeys, reseal
 from daemon.keys import DATA, KeyHolder, new_generation
 from daemon.sealed_secrets import SealedSecrets
-from mesh.identity import create_identity
 from mesh.job import Jobs
+from mesh.security.identity import create_identity
 from storage.index_entries import (
     FILES,
     Change,

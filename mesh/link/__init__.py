@@ -1,0 +1,1 @@
+"""One authenticated connection between two nodes: framing, multiplexing and bulk transfers."""

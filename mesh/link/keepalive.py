@@ -1,0 +1,84 @@
+"""Is the peer still there, and how far away: a machine that pings when it is silent and measures the round trip."""
+
+from __future__ import annotations
+
+from collections import deque
+from math import inf
+
+from mesh.link.mux_events import ANSWERING_S, MuxConfig
+from mesh.machine import BEAT_S, on_beat
+
+ANSWER_S = 0.5
+"""More than any round trip; this node may have stood still itself, and the answer wait to be read."""
+
+SECOND = 1.25
+"""How much more patient than the first the second side is."""
+
+TRIPS = 3
+"""So many were measured last, and the shortest counts. A ping that waited out a cut, a pause of the peer, or the start
+of both says nothing of the way; and what it is taken for decides how long voters wait for a leader.
+Source: the windowed minimum of BBR (Cardwell et al., "BBR: Congestion-Based Congestion Control", 2016)."""
+
+
+class KeepAlive:
+    """The time of one link.
+
+    Whoever takes a frame sets `last_heard`: whatever it was, the peer lives. `answered` is told of pongs.
+
+    Args:
+        config: The intervals.
+        now: Seconds on the machine's clock.
+        first: Whether this side asks first. The other hears that, and asks only if it does not: were both equally
+            patient, both would ask each time.
+    """
+
+    def __init__(self, config: MuxConfig, now: float, *, first: bool) -> None:
+        self._config = config
+        self._patience_s = config.keepalive_s * (1 if first else SECOND)
+        self.last_heard = now
+        self._asked: tuple[bytes, float] | None = None  # the ping that is under way
+        self._last_measured = now - config.measure_every_s
+        self._count = 0
+        self._trips_s: deque[float] = deque(maxlen=TRIPS)
+        self.rtt_s = inf
+
+    def answered(self, now: float, payload: bytes) -> None:
+        """A pong arrived; one that nobody asked for is passed over."""
+        if self._asked is None or self._asked[0] != payload:
+            return
+        self._trips_s.append(max(now - self._asked[1], 0.0))
+        self._asked = None
+        self._last_measured = now
+        self.rtt_s = min(self._trips_s)
+
+    def tick(self, now: float) -> bytes | None:
+        """The payload of a ping to be sent now, or None."""
+        if now - self.next_deadline() > self._config.overslept_s:
+            self.last_heard = max(self.last_heard, now - self._patience_s)
+            self._asked = None
+        if self.is_dead(now) or self._asked is not None or now < self._ask_at():
+            return None
+        self._count += 1
+        payload = self._count.to_bytes(8, "big")
+        self._asked = (payload, now)
+        return payload
+
+    def is_dead(self, now: float) -> bool:
+        """Silent for too long; ask after `tick`, which knows whether it was us who slept."""
+        return now >= self._dead_at()
+
+    def doubtful_at(self) -> float:
+        """When its silence begins to mean something: it was asked, and had time to answer."""
+        return inf if self._asked is None else max(self.last_heard + ANSWERING_S, self._asked[1] + ANSWER_S)
+
+    def next_deadline(self) -> float:
+        """When `tick` has something to do."""
+        return self._dead_at() if self._asked is not None else min(self._dead_at(), self._ask_at())
+
+    def _dead_at(self) -> float:
+        return self.last_heard + self._config.silence_s
+
+    def _ask_at(self) -> float:
+        every_s = BEAT_S if 0 < len(self._trips_s) < TRIPS else self._config.measure_every_s
+        due = min(self.last_heard + self._patience_s, self._last_measured + every_s)
+        return due if self.rtt_s == inf else on_beat(due)  # how far a new peer is, is asked at once

@@ -1,0 +1,433 @@
+"""One link: a mux over a TLS stream, driven by three tasks.
+
+The reader feeds what arrives to the mux and hands its events out; the writer takes a little from the mux at a time,
+so that what is urgent goes ahead of all that was not taken; the third task keeps the mux's time, because the writer
+may be stuck behind a peer that does not read, which is just when time matters.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from math import inf
+from typing import Any, Protocol
+
+import trio
+
+from mesh.dataclass import dataclass
+from mesh.errors import ProtocolError, UpgradeNeeded
+from mesh.link.bulk_pool import Lines
+from mesh.link.close_reason import LastWord, read_last_word
+from mesh.link.frame_rate import FrameRate
+from mesh.link.framing import PAYLOAD_BYTES_MAX, Frame, FrameKind, encode_frame
+from mesh.link.hello import Greeted, Hello
+from mesh.link.link_streams import LongCalls, MuxStream
+from mesh.link.methods import Caller
+from mesh.link.mux import Mux
+from mesh.link.mux_events import (
+    CloseWanted,
+    LinkEnd,
+    MuxConfig,
+    MuxEvent,
+    MuxStatistics,
+    NoticeReceived,
+    PeerRetired,
+    StreamData,
+    StreamOpened,
+    StreamReset,
+    StreamWritable,
+)
+from mesh.link.priorities import Lane
+from mesh.link.tail_probe import TailProbe
+from mesh.link.unary import Question, Questions
+from mesh.loop.batch import Batch
+from mesh.loop.clock import reader
+from mesh.loop.sleep import Sleep
+from mesh.machine import on_beat
+from mesh.transports.stream import Stream
+
+WRITE_BYTES = 32 * 1024
+"""Taken from the mux at a time: what becomes urgent waits for this and what the kernel holds (`NOTSENT_LOWAT`)."""
+
+_CLOSE_S = 1.0
+_PROBE = encode_frame(FrameKind.PONG, bytes(8))  # one that nobody has asked for is passed over
+
+# Calls of ours at once on a link; together half of the mux's streams. Each lane has its own, or bulk would take all.
+STREAMS_OF_LANE = {Lane.CONSENSUS: 32, Lane.CONTROL: 96, Lane.BULK: 512}
+
+
+@dataclass(frozen=True, slots=True)
+class LinkOver:
+    """How a link ended. `by_kernel`: the peer's kernel closed it (FIN or RST), so its process is likely gone."""
+
+    by_kernel: bool
+    why: str
+    fault: str = ""  # the error's code, if the peer broke the protocol
+
+
+def _refused(error: ProtocolError | UpgradeNeeded) -> LinkOver:
+    """To be of a newer version is no fault."""
+    return LinkOver(False, str(error), "" if isinstance(error, UpgradeNeeded) else error.stable_code)
+
+
+class LinkUser(Protocol):
+    """Who answers what the peer asks on a link."""
+
+    async def serve_stream(self, link: Link, stream: MuxStream) -> None:
+        """Answer a stream that the peer opened; cancelled when the link ends."""
+
+    def take_notice(self, peer: Caller, lane: Lane, payload: bytes) -> None:
+        """Handle a notice at once."""
+
+    def take_question(self, peer: Caller, questions: Questions, question: Question) -> None:
+        """Answer a short call by its link's `questions`, now or later."""
+
+    def take_last_word(self, link: Link, word: LastWord) -> None:
+        """The peer has said why it closes the link."""
+
+    def link_retired(self, link: Link) -> None:
+        """The peer opens no more streams here, and we must not either."""
+
+    def link_silent(self, link: Link) -> None:
+        """The peer was asked, and has not answered; told again for as long as that lasts."""
+
+
+class Link:
+    """One authenticated connection to one member, from the exchange of hellos to its end.
+
+    Args:
+        stream: The TLS stream, after its handshake.
+        certificate: What the peer showed, found in the trust store.
+        greeted: What the exchange of hellos left.
+        dialled: Whether this side opened the connection.
+        batch: Around what each read brings; the same for all links of a node.
+    """
+
+    def __init__(
+        self, stream: Stream, *, certificate: bytes, greeted: Greeted, dialled: bool, config: MuxConfig, batch: Batch
+    ) -> None:
+        self.hello: Hello = greeted.hello
+        self._peer = Caller(self.hello.node_id, inf)  # as those who take its notices know it
+        self.certificate = certificate
+        self.dialled = dialled
+        self.is_bridged = False  # it goes through another node
+        self.frame_rate: FrameRate | None = None  # of a peer that is not trusted
+        self._now = reader()
+        self.opened_at = self._now()
+        self.mux = Mux(config, dialled=dialled, now=self.opened_at)
+        self.assembled_bytes = 0
+        self._slots = {lane: trio.Semaphore(count) for lane, count in STREAMS_OF_LANE.items()}
+        self.long_calls = LongCalls()
+        self._stream = stream
+        self._batch = batch
+        self._greeted = greeted
+        self._keepalive_s = config.keepalive_s
+        self._streams: dict[int, MuxStream] = {}
+        self.questions = Questions(self)
+        self.lines = Lines(self)
+        self.lines_served = 0  # that the peer has opened
+        self._woken = trio.Event()
+        self._parked = False  # the writer waits to be woken, and has not been
+        self._is_due = False  # something waits for the end of the batch to be sent
+        self._owes = False  # to the stream: the rest of what it took at once
+        self._scope = trio.CancelScope()
+        self._over: LinkOver | None = None
+        self._user: LinkUser  # while it runs
+        self._nursery: trio.Nursery | None = None
+        self._closing = False
+        self._last_word = b""  # ours: the last frame of the link
+        self._pings: list[bytes] = []  # pings of `prove` that have not left yet
+        self._proofs: dict[bytes, trio.Event] = {}
+        self._tail = TailProbe()
+        self._tail_sleep: Sleep | None = None  # of a fourth task, from the first lost packet on
+
+    @property
+    def open(self) -> bool:
+        """Whether calls may be made on it."""
+        return self._over is None and not self.mux.retiring
+
+    async def run(self, user: LinkUser) -> LinkOver:
+        """Carry the link until it ends. Errors of handlers that are not ours to judge go on to the caller."""
+        self._user = user
+        try:
+            with self._scope:
+                async with trio.open_nursery() as nursery:
+                    self._nursery = nursery
+                    nursery.start_soon(self._read)
+                    nursery.start_soon(self._write)
+                    nursery.start_soon(self._keep_time)
+        finally:
+            if self._over is None:
+                self._over = LinkOver(by_kernel=False, why="this node is stopping")
+            await self._clean_up()
+        return self._over
+
+    async def acquire(self, lane: Lane) -> None:
+        """Wait for the right to have one more call on this lane; `release` gives it back."""
+        await trio.lowlevel.checkpoint_if_cancelled()  # whoever is cancelled sends nothing
+        try:
+            self._slots[lane].acquire_nowait()
+        except trio.WouldBlock:
+            await self._slots[lane].acquire()
+
+    def release(self, lane: Lane) -> None:
+        self._slots[lane].release()
+
+    def open_stream(self, lane: Lane, header: bytes) -> MuxStream:
+        """A new stream of ours. The link has to be `open`."""
+        number = self.mux.open_stream(lane, header)
+        stream = MuxStream(self, number, lane, header)
+        self._streams[number] = stream
+        self.wake()
+        return stream
+
+    def notify(self, lane: Lane, payload: bytes) -> bool:
+        """Queue a notice; False when the link is ending or the lane's queue is full."""
+        if self._over is not None or self.mux.retiring:
+            return False
+        if self._parked and not self._is_due and len(payload) <= PAYLOAD_BYTES_MAX:
+            # Nothing waits that it could overtake: a heartbeat needs neither a queue nor two turns of the loop.
+            if not self._stream.try_send(encode_frame(FrameKind.NOTICE, payload, flags=lane)):
+                self._owe()
+            elif self._tail.is_lossy:
+                self._note_tail()
+            return True
+        if not self.mux.notice(lane, payload):
+            return False
+        self.wake()
+        return True
+
+    def close(self, why: str) -> None:
+        """End it at once; streams break, handlers are cancelled."""
+        self._end(LinkOver(by_kernel=False, why=why))
+
+    def dismiss(self, frame: bytes, why: str) -> None:
+        """`close`, with a last frame that says why (`mesh.link.close_reason`), if the peer still takes it."""
+        if self._over is None:
+            self._last_word = frame
+        self.close(why)
+
+    async def prove(self, within_s: float) -> bool:
+        """Whether the peer's process answers now; what it sent before the question proves nothing."""
+        if self._over is not None:
+            return False
+        question = secrets.token_bytes(8)
+        answered = self._proofs[question] = trio.Event()
+        self._pings.append(question)
+        self.wake()
+        with trio.move_on_after(within_s):
+            await answered.wait()
+        del self._proofs[question]
+        return answered.is_set() and self._over is None
+
+    def retire(self) -> None:
+        """Let running calls finish and then close; for a link that another has replaced."""
+        self.mux.retire()
+        self._hand_out()
+        self.wake()
+
+    def spawn(self, run: Callable[..., Awaitable[Any]], *arguments: Any) -> None:
+        """Run a task that ends with the link at the latest."""
+        if self._nursery is None:
+            raise AssertionError("frames are read only while the link runs")
+        self._nursery.start_soon(run, *arguments)
+
+    def wake(self) -> None:
+        """Something waits to be sent."""
+        if self._batch.later(self._answer):
+            self._is_due = True
+        else:
+            self._rouse()
+
+    def _rouse(self) -> None:
+        """Have the writer look at the mux again."""
+        self._parked = False
+        self._woken.set()
+
+    def forget(self, number: int) -> None:
+        """The stream's user has done with it."""
+        self._streams.pop(number, None)
+
+    def statistics(self) -> MuxStatistics:
+        return self.mux.statistics()
+
+    async def _read(self) -> None:
+        try:
+            for frame in self._greeted.early:
+                self._take_frame(trio.current_time(), frame)
+            self._greeted.early.clear()
+            self._hand_out()
+            await self._stream.receive_each(self._arrived)
+            self._end(LinkOver(by_kernel=not self.mux.retiring, why="the peer closed the connection"))
+        except trio.BrokenResourceError as error:
+            self._end(LinkOver(by_kernel=True, why=str(error)))
+        except (ProtocolError, UpgradeNeeded) as error:
+            self._end(_refused(error))
+
+    def _arrived(self, received: bytes) -> None:
+        now, are_notices = self._now(), True
+        for frame in self._greeted.decoder.feed(received):
+            if self.frame_rate is not None:
+                self.frame_rate.take(now, len(frame.payload))
+            if frame.kind == FrameKind.NOTICE:
+                self.mux.receive(now, frame)
+            else:
+                self._take_frame(now, frame)
+                are_notices = False
+        self._hand_out()
+        if not are_notices:  # others the mux may answer by itself
+            self._answer()
+
+    def _take_frame(self, now: float, frame: Frame) -> None:
+        if frame.kind == FrameKind.LAST_WORD:
+            self._user.take_last_word(self, read_last_word(frame.payload))
+            self._end(LinkOver(by_kernel=False, why="the peer closed the link for good"))
+            return
+        if frame.kind == FrameKind.PONG and frame.payload in self._proofs:
+            self._proofs[frame.payload].set()
+        self.mux.receive(now, frame)
+
+    async def _write(self) -> None:
+        try:
+            while True:
+                self._woken = trio.Event()
+                if self.mux.retiring:
+                    self._hand_out()  # the end of a call may be the last one's
+                frames = self.mux.take_frames(WRITE_BYTES)
+                if self._pings:
+                    frames += b"".join(encode_frame(FrameKind.PING, ping) for ping in self._pings)
+                    self._pings.clear()
+                if frames or self._owes:
+                    self._owes = False
+                    await self._stream.send_all(frames)
+                    if frames and self._tail.is_lossy:
+                        self._note_tail()
+                    self._hand_out()
+                elif self._closing:
+                    self._end(LinkOver(by_kernel=False, why="replaced by another link"))
+                    return
+                else:
+                    self._parked = True
+                    await self._woken.wait()
+        except trio.BrokenResourceError:
+            # The peer has closed its end. What it sent before, answers perhaps, is still to be read: the reader
+            # meets the end of it and says so; were it never to, the silence would.
+            return
+
+    def _answer(self) -> None:
+        """Send what waits, as far as that takes no waiting."""
+        self._is_due = False
+        if self._over is not None or not self._parked:
+            return  # a writer that is not parked looks at the mux before it is
+        if frames := self.mux.take_frames(WRITE_BYTES):
+            if not self._stream.try_send(frames):
+                self._owe()
+            elif self._tail.is_lossy:
+                self._note_tail()
+            self._hand_out()
+        if len(frames) >= WRITE_BYTES or self._pings or self._closing or self.mux.retiring:
+            self._rouse()
+
+    def _owe(self) -> None:
+        """What was sent in a parked writer's place did not leave whole: the rest is the writer's."""
+        self._owes = True
+        self._rouse()
+
+    def _note_tail(self) -> None:
+        self._tail.sent(self._now())
+        if self._tail_sleep is not None:
+            self._tail_sleep.move(self._tail.next_deadline())
+
+    async def _probe_tails(self, sleep: Sleep) -> None:
+        while True:
+            await sleep.until(self._tail.next_deadline())
+            if self._tail.tick(self._now()) and self._parked and not self._stream.try_send(_PROBE):
+                self._owe()
+
+    async def _keep_time(self) -> None:
+        sleep = Sleep(patient=True)
+        while True:
+            # A pong brings the next ping nearer while this waits, hence never longer than one interval.
+            now = trio.current_time()
+            later = on_beat(now + self._keepalive_s)
+            doubtful_at = self.mux.time.doubtful_at()
+            if now < doubtful_at < inf:
+                later = min(later, on_beat(doubtful_at))
+            await sleep.until(min(self.mux.next_deadline(), later))
+            now = trio.current_time()
+            self.mux.tick(now)
+            self._tail.observe(now, self._stream.losses())
+            if self._tail.is_lossy and self._tail_sleep is None:
+                self._tail_sleep = Sleep()
+                self.spawn(self._probe_tails, self._tail_sleep)
+            if self.open and now >= self.mux.time.doubtful_at():
+                self._user.link_silent(self)
+            self._hand_out()
+            self._answer()
+
+    def _hand_out(self) -> None:
+        mux = self.mux
+        while (mux.events or mux.retiring) and (events := mux.take_events()):
+            with self._batch:
+                if len(events) > 1:
+                    self.wake()  # so what is answered at once leaves together
+                try:
+                    for event in events:
+                        if not isinstance(event, NoticeReceived):
+                            self._hand_on(event)
+                        elif event.payload[0]:
+                            self._user.take_notice(self._peer, event.lane, event.payload)
+                        elif (question := self.questions.take(event.lane, event.payload)) is not None:
+                            self._user.take_question(self._peer, self.questions, question)
+                except (ProtocolError, UpgradeNeeded) as error:  # whichever task met it, and for whatever link's sake
+                    self._end(_refused(error))
+
+    def _hand_on(self, event: MuxEvent) -> None:
+        match event:
+            case StreamData():
+                if (stream := self._streams.get(event.stream)) is not None:
+                    stream.arrived(event)
+            case StreamOpened():
+                self._serve(event)
+            case StreamWritable():
+                if (stream := self._streams.get(event.stream)) is not None:
+                    stream.writable()
+            case StreamReset():
+                if (stream := self._streams.pop(event.stream, None)) is not None:
+                    stream.broke(event.reason, f"the peer ended the stream (reason {event.reason})")
+            case PeerRetired():
+                self._user.link_retired(self)
+            case CloseWanted(reason=LinkEnd.DRAINED):
+                self._closing = True
+                self.wake()
+            case CloseWanted():
+                fault = "limit.unread-frames" if event.reason is LinkEnd.FLOODED else ""
+                self._end(LinkOver(by_kernel=False, why=f"the peer is {event.reason.value}", fault=fault))
+
+    def _serve(self, event: StreamOpened) -> None:
+        stream = MuxStream(self, event.stream, event.lane, event.header)
+        self._streams[event.stream] = stream
+        if event.header[:1] == b"\0":
+            self.questions.take_stream(stream)
+        else:
+            self.spawn(self._user.serve_stream, self, stream)
+
+    def _end(self, over: LinkOver) -> None:
+        if self._over is None:
+            self._over = over
+            for proof in self._proofs.values():
+                proof.set()  # nobody has to wait for an answer any more
+            self._scope.cancel()
+
+    async def _clean_up(self) -> None:
+        why = self._over.why if self._over is not None else ""
+        streams, self._streams = self._streams, {}
+        for stream in streams.values():
+            stream.broke(None, f"the link is gone: {why}")
+        self.questions.broke(f"the link is gone: {why}")
+        with trio.move_on_after(_CLOSE_S, shield=True):
+            if self._last_word:
+                with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+                    await self._stream.send_all(self._last_word)
+            await self._stream.aclose()

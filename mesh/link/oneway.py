@@ -1,0 +1,57 @@
+"""The notices of one lane: whole messages without a stream, cut into frames to be sent and put together again."""
+
+from __future__ import annotations
+
+from collections import deque
+
+from mesh.errors import ExhaustedError, ProtocolError
+from mesh.link.framing import MORE, PAYLOAD_BYTES_MAX, FrameKind, encode_frame
+from mesh.link.mux_events import MESSAGE_BYTES_MAX, MuxConfig
+from mesh.link.priorities import Lane
+
+
+class Notices:
+    """A bounded queue out, and at most one incomplete message in."""
+
+    def __init__(self, lane: Lane, config: MuxConfig) -> None:
+        self._lane = lane
+        self._config = config
+        self.queue: deque[memoryview] = deque()  # what is to be sent
+        self.arriving = bytearray()  # the beginning of a message in several frames
+        self.queued_bytes = 0
+        self.queued = 0  # messages since the beginning
+        self.sent = 0
+
+    def put(self, payload: bytes) -> bool:
+        """Queue a message; False when the queue is full, and nothing was queued."""
+        if len(payload) > MESSAGE_BYTES_MAX:
+            raise ExhaustedError(f"a message of {len(payload)} bytes", why=f"the limit is {MESSAGE_BYTES_MAX}")
+        full = len(self.queue) >= self._config.notices_max
+        if full or self.queued_bytes + len(payload) > self._config.notice_bytes_max:
+            return False
+        self.queue.append(memoryview(payload))
+        self.queued_bytes += len(payload)
+        self.queued += 1
+        return True
+
+    def next_frame(self) -> bytes:
+        """The next frame to be sent; only when there is one."""
+        view = self.queue.popleft()
+        if len(view) <= PAYLOAD_BYTES_MAX:
+            self.sent += 1
+            self.queued_bytes -= len(view)
+            return encode_frame(FrameKind.NOTICE, view, flags=self._lane)
+        self.queue.appendleft(view[PAYLOAD_BYTES_MAX:])
+        self.queued_bytes -= PAYLOAD_BYTES_MAX
+        return encode_frame(FrameKind.NOTICE, view[:PAYLOAD_BYTES_MAX], flags=self._lane | MORE)
+
+    def arrived(self, payload: bytes, flags: int) -> bytes | None:
+        """The message that this frame completes, or None; a frame that is all of one need not be shown."""
+        if len(self.arriving) + len(payload) > MESSAGE_BYTES_MAX:
+            raise ProtocolError("a message without end", why=f"the limit is {MESSAGE_BYTES_MAX} bytes")
+        if flags & MORE:
+            self.arriving += payload
+            return None
+        message = bytes(self.arriving) + payload
+        self.arriving.clear()
+        return message

@@ -1,0 +1,1 @@
+"""The event loop: clocks, threads, polling and the driver of state machines."""

@@ -1,0 +1,1 @@
+"""The set of links to other nodes: listening, dialing, joining and relaying."""

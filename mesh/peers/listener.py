@@ -1,0 +1,115 @@
+"""The mesh port: from a connection that anybody may have opened to a link, a line or a joiner's welcome."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from math import inf
+
+import trio
+
+from mesh.errors import ExhaustedError, FreecloudError, ProtocolError
+from mesh.link.bulk_conn import BulkLine
+from mesh.link.link import Link
+from mesh.loop.accepting import accept_chosen
+from mesh.names import NodeId
+from mesh.peers.handshake import Greeter
+from mesh.rpc.bulk_server import LineService
+from mesh.security.handshake_limits import Place, Progress, UnauthenticatedBudget
+from mesh.security.tls import ALPN_BULK, ALPN_JOIN, ALPN_MESH, TlsContexts, TlsStream
+from mesh.security.trust import TrustStore
+from mesh.transports.stream import Stream
+from mesh.transports.tcp import TcpStream
+
+
+class Port:
+    """Serves the connections that others open.
+
+    Args:
+        carry: Runs a link to its end.
+        join: Answers a joiner, and calls its second argument once that one has proved to be invited.
+        failed: Told why a connection came to nothing.
+    """
+
+    def __init__(
+        self,
+        budget: UnauthenticatedBudget,
+        trust: TrustStore,
+        contexts: TlsContexts,
+        greeter: Greeter,
+        lines: LineService,
+        *,
+        carry: Callable[[Link], Awaitable[None]],
+        join: Callable[[TlsStream, Callable[[], None]], Awaitable[None]],
+        failed: Callable[[FreecloudError], None],
+    ) -> None:
+        self._budget = budget
+        self._trust = trust
+        self._contexts = contexts
+        self._greeter = greeter
+        self._lines = lines
+        self._carry = carry
+        self._join = join
+        self._failed = failed
+        self.garbled = 0
+        """Connections that spoke something else than is spoken here."""
+
+    async def listen(self, listener: trio.SocketListener) -> None:
+        """Until cancelled; the listener is closed at the end."""
+        async with trio.open_nursery() as nursery:
+            await accept_chosen(
+                listener, self._budget.enter, lambda sock, place: nursery.start_soon(self._serve_socket, sock, place)
+            )
+
+    async def serve_bridged(self, stream: Stream, helper: NodeId) -> None:
+        """Somebody who does not reach the mesh port has come through another member."""
+        if (place := self._budget.enter(helper)) is None:
+            what = "too many have come through this node, and not said who they are"
+            raise ExhaustedError(what, code="limit.handshakes-an-address")
+        await self._serve(stream, place, None)
+
+    async def _serve_socket(self, sock: trio.socket.SocketType, place: Place) -> None:
+        stream = TcpStream(sock)
+        try:
+            await self._serve(stream, place, sock)
+        finally:
+            with trio.move_on_after(1.0, shield=True):
+                await stream.aclose()
+
+    async def _serve(self, stream: Stream, place: Place, sock: trio.socket.SocketType | None) -> None:
+        proven: Link | tuple[Link, BulkLine] | None = None
+        try:
+            with place.scope:
+                if sock is not None:
+                    await trio.lowlevel.wait_readable(sock)  # who says nothing costs no TLS
+                place.progress = Progress.SPOKE
+                tls = TlsStream(stream, self._contexts.server(), server_side=True)
+                await tls.handshake()
+                place.progress = Progress.SECURED
+                proven = await self._prove(tls, place)
+        except FreecloudError as error:
+            self.garbled += isinstance(error, ProtocolError)
+            self._failed(error)
+        finally:
+            self._budget.leave(place)
+        if isinstance(proven, Link):
+            proven.is_bridged = sock is None
+            await self._carry(proven)
+        elif proven is not None:
+            await self._lines.serve(tls, *proven)
+
+    async def _prove(self, tls: TlsStream, place: Place) -> Link | tuple[Link, BulkLine] | None:
+        """A link or a line that is to be served; with anybody else all is done."""
+        if tls.protocol() == ALPN_MESH:
+            link = await self._greeter.greet(tls, self._trust.by_certificate(tls.peer_certificate() or b""), False)
+            self._budget.proved(place, link.hello.node_id)
+            return link
+        if tls.protocol() == ALPN_BULK:
+            link, line = await self._lines.admit(tls)
+            self._budget.proved(place, link.hello.node_id)
+            return link, line
+        if tls.protocol() == ALPN_JOIN:
+            place.scope.deadline = inf  # joining has its own, and tells the joiner when it has passed
+            await self._join(tls, lambda: self._budget.proved(place))
+        elif not tls.peer_certificate():  # a member of a newer version may well ask
+            raise ProtocolError("the peer names no protocol that is spoken here")
+        return None

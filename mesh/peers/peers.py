@@ -1,0 +1,425 @@
+"""The other members, as this node reaches them: links that are dialled when wanted, and calls over them.
+
+A link is opened by whoever first has something to say, and kept. There is at most one a peer (`mesh.link.link_table`);
+one port takes members' links and joiners alike, told apart by ALPN. A peer is never trusted for how it was reached:
+only for its certificate, which has to be in the trust store, at the handshake and for as long as the link lives.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractContextManager, aclosing, asynccontextmanager
+from dataclasses import replace
+
+import trio
+
+from mesh.errors import FreecloudError, RefusedError, UnreachableError
+from mesh.link.close_reason import Dismissed, LastWord, Reason
+from mesh.link.hello import Hello
+from mesh.link.link import Link, LinkOver
+from mesh.link.link_streams import MuxStream
+from mesh.link.link_table import LinkClosed as LinkClosed
+from mesh.link.link_table import LinkEvent as LinkEvent
+from mesh.link.link_table import LinkOpened as LinkOpened
+from mesh.link.link_table import LinksLagged as LinksLagged
+from mesh.link.link_table import LinkTable
+from mesh.link.methods import Caller, Method, RequestT, ResponseT
+from mesh.link.mux_events import MuxConfig
+from mesh.link.priorities import Lane
+from mesh.link.unary import Question, Questions
+from mesh.loop.batch import Batch
+from mesh.names import NodeId
+from mesh.peers.dialer import Ways
+from mesh.peers.handshake import Greeter
+from mesh.peers.join import AdmissionDesk, serve_join
+from mesh.peers.listener import Port
+from mesh.peers.peer_statistics import PeersStatistics, PeerStatistics
+from mesh.peers.relay import Bridge
+from mesh.rpc.bulk_server import LineService
+from mesh.rpc.client import LinkWentAway, call_on, stream_on, tunnel_on
+from mesh.rpc.server import RpcServer
+from mesh.rpc.tunnel import Tunnel, local_tunnel
+from mesh.security.handshake_limits import HandshakeLimits, UnauthenticatedBudget
+from mesh.security.identity import Identity
+from mesh.security.tls import STRANGER, TlsContexts, TlsStream
+from mesh.security.trust import TrustStore
+from mesh.transports.stream import Dialler
+from mesh.transports.tcp import dial_tcp
+
+
+class Peers:
+    """Links to the other members, and the mesh port.
+
+    Args:
+        identity: This node's.
+        trust: The members; after each `update` of it, call `trust_changed`.
+        server: What this node answers.
+        hello: What this node says of itself at the moment.
+        rng: For the jitter of back-offs.
+        desk: Admits joiners; without one they are turned away.
+        on_last_word: Called when a peer has closed a link for good, and said why.
+        on_stranger: Called when either end of a connection was a stranger to the other, which may mean that this
+            node's ledger is behind. The callee limits the rate.
+        dial: The transport.
+        config: Of every link.
+        handshakes: Of connections that have not proved whose they are.
+    """
+
+    def __init__(
+        self,
+        identity: Identity,
+        trust: TrustStore,
+        server: RpcServer,
+        hello: Callable[[], Hello],
+        *,
+        rng: random.Random,
+        desk: AdmissionDesk | None = None,
+        on_stranger: Callable[[], None] = lambda: None,
+        on_last_word: Callable[[NodeId, LastWord], None] = lambda node_id, word: None,
+        dial: Dialler = dial_tcp,
+        config: MuxConfig | None = None,
+        handshakes: HandshakeLimits | None = None,
+    ) -> None:
+        self._identity = identity
+        self._trust = trust
+        self._server = server
+        self._hello = hello
+        self.desk = desk
+        self._on_stranger = on_stranger
+        self._on_last_word = on_last_word
+        self._config = config or MuxConfig()
+        self._contexts = TlsContexts(identity, trust)
+        self._links = LinkTable(identity.node_id)
+        self.batch = Batch()
+        self._greeter = Greeter(trust, self._links, lambda: self._hello(), self._config, self.batch)
+        self._line_service = LineService(trust, self._links, self._answer_on_line)
+        self._budget = UnauthenticatedBudget(handshakes or HandshakeLimits())
+        self._port = self._make_port()
+        self._nursery: trio.Nursery | None = None
+        self._bridge = Bridge(
+            identity.node_id,
+            self._links,
+            trust,
+            server,
+            land=self._port.serve_bridged,
+            reach=lambda node_id: self._ways.start(node_id, by_itself=True),
+        )
+        self._ways = Ways(
+            trust,
+            self._links,
+            self._contexts,
+            self._greeter,
+            self._bridge,
+            rng=rng,
+            dial=dial,
+            carry=self._carry,
+            refused=self._note_refusal,
+        )
+        self._strangers_refused = 0
+        self._joins_admitted = 0
+        self._joins_refused = 0
+        self._notices_unsent = self._notices_dropped = 0
+        self._calls_refused = 0  # on links that are over
+        self._faults: Counter[str] = Counter()
+
+    def _make_port(self) -> Port:
+        return Port(
+            self._budget,
+            self._trust,
+            self._contexts,
+            self._greeter,
+            self._line_service,
+            carry=self._carry_accepted,
+            join=self._serve_joiner,
+            failed=self._note_stranger,
+        )
+
+    async def run(
+        self,
+        listeners: Sequence[trio.SocketListener],
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Serve the mesh port and carry the links until cancelled."""
+        async with trio.open_nursery() as nursery:
+            self._nursery = self._ways.nursery = nursery
+            try:
+                for listener in listeners:
+                    nursery.start_soon(self._port.listen, listener)
+                task_status.started()
+                await trio.sleep_forever()
+            finally:
+                self._nursery = self._ways.nursery = None
+
+    def set_addresses(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
+        """Where the peer listens, as `host:port`; changed addresses are tried without waiting for a back-off."""
+        self._ways.state(node_id).set_addresses(tuple(addresses))
+        self._budget.expect(node_id, addresses)
+
+    def peer_seen(self, node_id: NodeId) -> None:
+        """Something was heard of the peer just now: the next attempt need not wait."""
+        self._ways.state(node_id).seen(trio.current_time())
+
+    def reach(self, node_id: NodeId) -> None:
+        """Have a link to this peer as soon as it can be had, though nothing is to be said to it yet."""
+        if self._links.get(node_id) is None:
+            self._ways.start(node_id)
+
+    def linked(self) -> frozenset[NodeId]:
+        """The peers with a link that calls can be made on."""
+        return self._links.linked()
+
+    def link_to(self, node_id: NodeId) -> Link | None:
+        """For whoever asks so much that a task a call is too much (`Link.questions`); there is none to a guest."""
+        return None if self._is_guest(node_id) else self._links.get(node_id)
+
+    def hello_of(self, node_id: NodeId) -> Hello | None:
+        """What a linked peer said of itself when the link was opened."""
+        link = self._links.get(node_id)
+        return link.hello if link else None
+
+    def rtt_s(self, node_id: NodeId) -> float:
+        """The round trip to a peer in seconds, `inf` when it is not linked or not measured yet."""
+        link = self._links.get(node_id)
+        return link.mux.time.rtt_s if link else float("inf")
+
+    def silent_s(self, node_id: NodeId) -> float:
+        """How long ago something came over the link to a peer, `inf` when it is not linked.
+
+        A link on which nobody has anything to say is silent for `MuxConfig.keepalive_s`, and then asks.
+        """
+        link = self._links.get(node_id)
+        return trio.current_time() - link.mux.time.last_heard if link else float("inf")
+
+    def straight_silent_s(self, node_id: NodeId) -> float:
+        """`silent_s`; `inf` also when the link goes through another node, for that says nothing of the way between."""
+        link = self._links.get(node_id)
+        return self.silent_s(node_id) if link is not None and not link.is_bridged else float("inf")
+
+    def watch_links(self) -> AbstractContextManager[trio.MemoryReceiveChannel[LinkEvent]]:
+        """A bounded channel of `LinkOpened`, `LinkClosed` and, for one that lags, `LinksLagged`."""
+        return self._links.watch()
+
+    def trust_changed(self) -> None:
+        """Close at once every link whose certificate the trust store no longer has (attack 6)."""
+        for link in self._links.everyone():
+            if self._trust.by_certificate(link.certificate) is None:
+                why = "the peer is no longer a member"
+                if self._trust.was_removed(link.certificate):
+                    link.dismiss(self._greeter.last_word(Reason.REMOVED), why)
+                link.close(why)
+        self._ways.trust_changed()
+        self._budget.keep_only(lambda node_id: self._trust.get(node_id) is not None)
+
+    async def call(
+        self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
+    ) -> ResponseT:
+        """Ask a peer (or this node itself) and wait for its answer.
+
+        Args:
+            deadline: Absolute trio time; what is left of it travels with the call.
+
+        Raises:
+            UnreachableError: Nothing was sent.
+            DeadlineError: No answer in time. Once sent, the call may have happened.
+            OutcomeUnknown: It was sent and the link was lost.
+            FreecloudError: What the handler raised.
+        """
+        if node_id == self._identity.node_id:
+            return await self._server.call_here(self._trust, Caller(node_id, deadline), method, request)
+        self._check_asked(node_id, method)
+        while True:
+            link = await self._ways.link_to(node_id, deadline)
+            try:
+                return await call_on(link, method, request, deadline)
+            except LinkWentAway:
+                continue
+
+    @asynccontextmanager
+    async def stream(
+        self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
+    ) -> AsyncIterator[AsyncIterator[ResponseT]]:
+        """Ask a peer for many answers: `async with peers.stream(…) as answers: async for answer in answers: …`.
+
+        Leaving the block cancels what still runs at the peer. Raises like `call`, here or while iterating.
+        """
+        if node_id == self._identity.node_id:
+            answers = self._server.stream_here(self._trust, Caller(node_id, deadline), method, request)
+            async with aclosing(answers):
+                yield answers
+            return
+        self._check_asked(node_id, method)
+        entered = False
+        while not entered:
+            link = await self._ways.link_to(node_id, deadline)
+            try:
+                async with stream_on(link, method, request, deadline) as remote:
+                    entered = True
+                    yield remote
+            except LinkWentAway:
+                if entered:
+                    raise
+
+    def notify(self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT) -> bool:
+        """Send without waiting for anything; it may be lost.
+
+        Returns:
+            False when it was not sent: no link (then one is being dialled), or too much waits on its lane.
+        """
+        if node_id == self._identity.node_id:
+            self._server.notice_here(self._trust, Caller(node_id, float("inf")), method, request)
+            return True
+        link = self._links.current.get(node_id)
+        return (link is not None and link.notify(method.lane, method.encode_notice(request))) or self._unsent(node_id)
+
+    def notify_all(self, peers: Sequence[NodeId], method: Method[RequestT, ResponseT], request: RequestT) -> int:
+        """`notify` each of these other nodes; returns to how many it was not sent."""
+        payload = method.encode_notice(request)
+        unsent = 0
+        for node_id in peers:
+            link = self._links.current.get(node_id)
+            if link is None or not link.notify(method.lane, payload):
+                self._unsent(node_id)
+                unsent += 1
+        return unsent
+
+    def _unsent(self, node_id: NodeId) -> bool:
+        """A notice was not sent."""
+        self._notices_unsent += 1
+        if (link := self._links.get(node_id)) is None:
+            self._ways.start(node_id)
+        elif link.open:
+            self._notices_dropped += 1
+        return False
+
+    async def open_tunnel(self, node_id: NodeId, kind: str, header: bytes, *, deadline: float) -> Tunnel:
+        """A byte stream to the peer's handler of that kind, once it has accepted; raises like `call`.
+
+        The deadline is for the opening alone. The caller closes the tunnel.
+        """
+        if node_id == self._identity.node_id:
+            return await self._open_local_tunnel(kind, header, deadline)
+        self._check_asked(node_id)
+        while True:
+            link = await self._ways.link_to(node_id, deadline)
+            try:
+                return await tunnel_on(link, kind, header, deadline)
+            except LinkWentAway:
+                continue
+
+    def _is_guest(self, node_id: NodeId) -> bool:
+        peer = self._trust.get(node_id)
+        return peer is not None and not peer.trusted
+
+    def _check_asked(self, node_id: NodeId, method: Method[RequestT, ResponseT] | None = None) -> None:
+        """Raises RefusedError before a member that is not trusted is asked what others go by (rule T4)."""
+        if (method is None or not method.for_guests) and self._is_guest(node_id):
+            raise RefusedError(f"{node_id} is not trusted, and is not asked for that", code="member.untrusted")
+
+    def statistics(self) -> PeersStatistics:
+        now = trio.current_time()
+        return PeersStatistics(
+            links=tuple(
+                PeerStatistics(
+                    link.hello.node_id,
+                    link.dialled,
+                    now - link.opened_at,
+                    link.statistics(),
+                    link.lines.open + link.lines_served,
+                )
+                for link in self._links.everyone()
+            ),
+            strangers=self._budget.statistics(),
+            strangers_refused=self._strangers_refused + self._port.garbled,
+            dials=self._ways.made,
+            dials_failed=self._ways.failed,
+            joins_admitted=self._joins_admitted,
+            joins_refused=self._joins_refused,
+            notices_unsent=self._notices_unsent,
+            carried=self._bridge.carried,
+            notices_dropped=self._notices_dropped,
+            calls_refused=self._calls_refused + sum(link.mux.over_limit for link in self._links.everyone()),
+            faults=tuple(sorted((self._faults + self._line_service.faults).items())),
+        )
+
+    # What a link asks of its user.
+
+    async def serve_stream(self, link: Link, stream: MuxStream) -> None:
+        await self._server.serve(self._trust, link.hello.node_id, stream)
+
+    def take_notice(self, peer: Caller, lane: Lane, payload: bytes) -> None:
+        self._server.take_notice(self._trust, peer, lane, payload)
+
+    def take_question(self, peer: Caller, questions: Questions, question: Question) -> None:
+        self._server.take_question(self._trust, peer, questions, question)
+
+    async def _answer_on_line(self, link: Link, question: Question) -> bytes:
+        return await self._server.answer_on_line(self._trust, link.hello.node_id, question)
+
+    def take_last_word(self, link: Link, word: LastWord) -> None:
+        self._on_last_word(link.hello.node_id, word)
+
+    def link_retired(self, link: Link) -> None:
+        self._links.retired(link)
+        link.retire()  # and say so, or it would never be closed: this end may have met the new link only after this
+
+    def link_silent(self, link: Link) -> None:
+        if self._links.get(link.hello.node_id) is link:
+            self._ways.start(link.hello.node_id)
+
+    # Connections that others open.
+
+    async def _carry_accepted(self, link: Link) -> None:
+        if link.is_bridged:
+            self._ways.straighten(link)
+        await self._carry(link)
+
+    async def _serve_joiner(self, tls: TlsStream, proved: Callable[[], None]) -> None:
+        if self.desk is None:
+            return
+        if await serve_join(tls, self.desk, self._identity, proved):
+            self._joins_admitted += 1
+        else:
+            self._joins_refused += 1
+
+    def _note_refusal(self, node_id: NodeId, error: FreecloudError) -> None:
+        self._note_stranger(error)
+        if isinstance(error, Dismissed):
+            self._on_last_word(node_id, error.word)
+
+    def _note_stranger(self, error: FreecloudError) -> None:
+        if error.stable_code == STRANGER:
+            self._strangers_refused += 1
+            self._on_stranger()
+
+    async def _carry(self, link: Link) -> LinkOver:
+        """Have the link in the table for as long as it lives."""
+        node_id = link.hello.node_id
+        if not link.is_bridged:
+            link.lines.open_line = lambda: self._ways.open_line(link, self._hello().boot_nonce)
+        kept = self._links.add(link, trio.current_time())
+        over = LinkOver(by_kernel=False, why="this node is stopping")
+        if kept:
+            self._ways.state(node_id).wake()
+        else:
+            link.retire()
+        try:
+            over = await link.run(self)
+            self._calls_refused += link.mux.over_limit
+            if over.fault:
+                self._faults[over.fault] += 1
+            if link.is_bridged:
+                over = replace(over, by_kernel=False)  # it was the helper's that closed it
+        finally:
+            self._links.remove(link, by_kernel=over.by_kernel)
+        return over
+
+    async def _open_local_tunnel(self, kind: str, header: bytes, deadline: float) -> Tunnel:
+        if self._nursery is None:
+            raise UnreachableError("this node is stopping")
+        ours, theirs = local_tunnel()
+        caller = Caller(self._identity.node_id, deadline)
+        await self._nursery.start(self._server.serve_tunnel_here, self._trust, caller, kind, header, theirs)
+        return ours

@@ -1,0 +1,127 @@
+"""What a node answers on the lines that its peers open (`mesh.link.bulk_conn`)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import trio
+
+from mesh.errors import ProtocolError, RefusedError
+from mesh.link.bulk_conn import CALL_BYTES_MAX, SERVED, AlteredError, BulkLine, read_call, read_opening
+from mesh.link.bulk_pool import LINES_MAX
+from mesh.link.link import Link
+from mesh.link.link_table import LinkTable
+from mesh.link.methods import deadline_in
+from mesh.link.priorities import Lane
+from mesh.link.unary import Question
+from mesh.security.tls import STRANGER, TlsStream
+from mesh.security.trust import TrustStore
+
+SERVED_MAX = 2 * LINES_MAX
+"""Of one peer: it may have closed some whose end has not come here yet."""
+
+SILENT_S = 360.0
+"""From one request to the end of the next: longer than any call may take, and its caller keeps a line that is idle."""
+
+NO_LINK = "line.no-link"
+
+Answer = Callable[[Link, Question], Awaitable[bytes]]
+
+
+class LineService:
+    """Serves the lines of linked peers, each as long as its link lives.
+
+    Args:
+        trust: The members.
+        links: Theirs; whoever has one was looked at when it was opened, and is looked at while it lives.
+        answer: What a call comes to; it raises nothing.
+    """
+
+    def __init__(self, trust: TrustStore, links: LinkTable, answer: Answer) -> None:
+        self._trust = trust
+        self._links = links
+        self._answer = answer
+        self.faults: Counter[str] = Counter()
+        """Lines that were closed for what came over them, by the error's code."""
+
+    async def admit(self, tls: TlsStream) -> tuple[Link, BulkLine]:
+        """The line that somebody wants, and the link that it belongs to; the caller's cancel scope is the limit.
+
+        Raises:
+            RefusedError: `STRANGER`: no member. `NO_LINK`: this start of it has no link here, or lines enough.
+            UnreachableError, ProtocolError: As `read_opening`.
+        """
+        peer = self._trust.by_certificate(tls.peer_certificate() or b"")
+        if peer is None:
+            raise RefusedError("the peer is no member that this node knows", code=STRANGER)
+        nonce, theirs, mine = await read_opening(tls)
+        link = self._links.get(peer.node_id)
+        if link is None or link.certificate != peer.certificate or link.hello.boot_nonce != nonce:
+            raise RefusedError("a line needs a link", code=NO_LINK)
+        stream = tls.carry_bulk()
+        if link.lines_served >= SERVED_MAX or stream is None:
+            raise RefusedError("there are lines enough", code=NO_LINK)
+        return link, BulkLine(stream, mine, theirs)
+
+    async def serve(self, tls: TlsStream, link: Link, line: BulkLine) -> None:
+        """Say that it is served, and answer until the line or its link ends. The link is open."""
+        ended = trio.Event()
+        link.lines_served += 1
+        try:
+            link.spawn(self._serve, tls, link, line, ended)
+            await ended.wait()
+        finally:
+            link.lines_served -= 1
+
+    async def _serve(self, tls: TlsStream, link: Link, line: BulkLine, ended: trio.Event) -> None:
+        try:
+            async with trio.open_nursery() as nursery:
+                with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+                    await tls.send_all(SERVED)
+                    try:
+                        await self._read(link, line, nursery)
+                    except ProtocolError as error:
+                        self.faults[error.stable_code] += 1
+                    except AlteredError:
+                        self.faults[ProtocolError.code] += 1
+                nursery.cancel_scope.cancel()  # the caller is gone, or has given its call up
+        finally:
+            ended.set()
+
+    async def _read(self, link: Link, line: BulkLine, nursery: trio.Nursery) -> None:
+        """Read on while a call is answered, to notice when its caller goes; at most one request ahead."""
+        answered = trio.Event()
+        answered.set()
+        while (question := await self._next_question(line, answered)) is not None:
+            answered = trio.Event()
+            nursery.start_soon(self._reply, link, line, question, answered, nursery.cancel_scope)
+
+    async def _next_question(self, line: BulkLine, answered: trio.Event) -> Question | None:
+        """The next call, once the one before it is answered; None when the line has to end."""
+        with trio.move_on_after(SILENT_S):
+            length = await line.next_length()
+            if length is None:
+                return None
+            if length > CALL_BYTES_MAX:
+                raise ProtocolError(
+                    f"a call of {length} bytes", why=f"the limit is {CALL_BYTES_MAX}", code="limit.frame"
+                )
+            message = await line.message(length)
+            if message is None:
+                return None
+            remaining_ms, method, request = read_call(message)
+            await answered.wait()
+            return Question(0, Lane.BULK, deadline_in(remaining_ms), method, request)
+        return None
+
+    async def _reply(
+        self, link: Link, line: BulkLine, question: Question, answered: trio.Event, line_scope: trio.CancelScope
+    ) -> None:
+        reply = await self._answer(link, question)
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError), trio.move_on_after(SILENT_S):
+            await line.send(b"", reply)
+            answered.set()
+            return
+        line_scope.cancel()

@@ -1,0 +1,1 @@
+"""Node identity, certificates, invite tokens and limits on unauthenticated peers."""

@@ -24,7 +24,7 @@ from bench.failover import ATTEMPT_S, write
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
 from bench.meshes import deploy, healthy_on, leader_of, mesh, mesh_of_machines, moment, pid_of, scratch
 from bench.samples import NotMeasuredError, median, percentile
-from consensus.slowness import HEALTHY_S
+from consensus.replica.slowness import HEALTHY_S
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.mounts import PowerDisk
 from tests.e2e.starved import starved

@@ -20,7 +20,7 @@ from time import monotonic
 from bench.harness import Claim, Figure, Peer, Run, main
 from bench.meshes import scratch
 from bench.processes import pss_mib
-from consensus.ledger_facts import Context
+from consensus.ledger.ledger_facts import Context
 from mesh.names import NodeId
 from storage.chunks import ChunkCipher, ChunkRef
 from storage.content import pack_refs

@@ -20,10 +20,10 @@ from pathlib import Path
 import trio
 
 from bench.samples import percentile
-from consensus.ledger_entries import LEDGER, Done, OpenSession, PutSecret
-from consensus.proposals import PROPOSE
-from consensus.proposing import NO_SESSION, Answer, Applied, ProposeAnswers, ProposeRequest, ProposeRequests
-from consensus.records import SecretRecord
+from consensus.ledger.ledger_entries import LEDGER, Done, OpenSession, PutSecret
+from consensus.ledger.records import SecretRecord
+from consensus.proposals.messages import NO_SESSION, Answer, Applied, ProposeAnswers, ProposeRequest, ProposeRequests
+from consensus.proposals.proposals import PROPOSE
 from daemon.home import Home
 from mesh.link import unary
 from mesh.link.framing import PAYLOAD_BYTES_MAX, FrameDecoder, FrameKind, encode_frame

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 
-from consensus.disk import NoSpace, disk_failure, is_disk_failure
+from consensus.log.disk import NoSpace, disk_failure, is_disk_failure
 from daemon.api.problems import problem
 from daemon.config import SETTINGS, Config, load_config
 from daemon.ready import say

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import PutSecret, RemoveSecret
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from daemon.documents.database import QueryResult
 from daemon.sealed_secrets import SealedSecrets
 from daemon.sql_access import OWNER

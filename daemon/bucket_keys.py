@@ -17,9 +17,9 @@ import struct
 from collections.abc import Container, Mapping
 from functools import lru_cache
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import PutSecret, RemoveSecret
-from consensus.records import SecretRecord
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
+from consensus.ledger.records import SecretRecord
 from daemon.keys import DATA, KEY_BYTES
 from daemon.sealed_secrets import SealedSecrets
 from mesh.errors import MissingError

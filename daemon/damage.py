@@ -8,7 +8,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from consensus.disk import disk_failure
+from consensus.log.disk import disk_failure
 from daemon.home import Home
 from daemon.membership import load_mesh_file, others_in
 from daemon.standing import Aside, move_aside

@@ -21,10 +21,10 @@ from subprocess import DEVNULL
 
 import trio
 
-from consensus.disk import NoSpace
-from consensus.ledger import Ledger
-from consensus.read_indexes import PROMISING
-from consensus.sqlite_part import SqlitePart
+from consensus.fsm.sqlite_part import SqlitePart
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import NoSpace
+from consensus.proposals.read_indexes import PROMISING
 from daemon.child_env import child_env
 from daemon.headroom import spared_bytes
 from daemon.limits import NodeLimits

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import trio
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import Admit
-from consensus.records import BootMark, Member, MemberStatus
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import Admit
+from consensus.ledger.records import BootMark, Member, MemberStatus
 from daemon.keys import KeyHolder
 from daemon.membership import WELCOME, Welcome, own_shares, told_to_guests
 from mesh.errors import RefusedError

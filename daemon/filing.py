@@ -7,11 +7,11 @@ from collections.abc import Callable
 
 import trio
 
+from consensus.fsm.part_checks import PartChecks
+from consensus.fsm.parts import StoredPart
 from consensus.groups.service import Groups
-from consensus.ledger import Ledger
-from consensus.ledger_entries import ChangeMember
-from consensus.part_checks import PartChecks
-from consensus.parts import StoredPart
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import ChangeMember
 from daemon.api.answers import when
 from daemon.api.clock import wall_ms
 from daemon.bucket_keys import SealedBucketKeys

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import secrets
 
-from consensus.ledger_entries import CreateMesh
-from consensus.records import BootMark, Member, MemberStatus, MeshRecord
+from consensus.ledger.ledger_entries import CreateMesh
+from consensus.ledger.records import BootMark, Member, MemberStatus, MeshRecord
 from daemon.config import Config
 from daemon.keys import DATA, GOSSIP, new_generation
 from daemon.version import FEATURE_LEVEL

@@ -12,8 +12,8 @@ from dataclasses import replace
 
 import trio
 
-from consensus.boot import next_boot
-from consensus.disk import RealDisk
+from consensus.ledger.boot import next_boot
+from consensus.log.disk import RealDisk
 from daemon.api.clock import wall_ms
 from daemon.config import Config
 from daemon.events import EventLog

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from daemon.home import Home
 from daemon.limits import NodeLimits
 from mesh.dataclass import dataclass

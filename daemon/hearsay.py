@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from daemon.standing import Standing, beside_another, removed, replaced
 from mesh.errors import FreecloudError
 from mesh.link.close_reason import LastWord, Reason

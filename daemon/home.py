@@ -32,7 +32,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from consensus.disk import disk_failure
+from consensus.log.disk import disk_failure
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, RefusedError, UsageError
 

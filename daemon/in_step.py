@@ -9,10 +9,10 @@ from collections.abc import Callable
 
 import trio
 
-from consensus.beginnings import epoch_number, term_in_epoch
-from consensus.disk import NoSpace
-from consensus.ledger import Ledger
-from consensus.records import MemberStatus
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.records import MemberStatus
+from consensus.log.disk import NoSpace
+from consensus.replica.epochs import epoch_number, term_in_epoch
 from daemon.events import EventLog
 from daemon.home import Home
 from daemon.keys import GOSSIP, KeyHolder

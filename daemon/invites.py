@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import secrets
 
-from consensus.apply_members import INVITE_LIFE_MS_MAX, INVITE_USES_MAX
-from consensus.records import Invite, Labels
+from consensus.ledger.apply_members import INVITE_LIFE_MS_MAX, INVITE_USES_MAX
+from consensus.ledger.records import Invite, Labels
 from daemon.services import Services
 from gossip.members import MemberState
 from mesh.errors import UnavailableError, UsageError

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import trio
 
-from consensus.records import BootMark
+from consensus.ledger.records import BootMark
 from daemon.config import Config
 from daemon.home import Home
 from daemon.membership import MeshFile, check_token, from_welcome, load_mesh_file, save_mesh_file

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from consensus.records import KeyGeneration, KeyShare, Member
+from consensus.ledger.records import KeyGeneration, KeyShare, Member
 from mesh.errors import DamagedError, FailedError
 from mesh.names import NodeId
 from mesh.security.identity import Identity, seal_to

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from consensus.ledger_entries import CreateMesh, RaiseFeatureLevel, Result
-from consensus.ledger_facts import Context, Facts, Snapshot
-from consensus.ledger_state import APPLY, LedgerState
-from consensus.parts import Part
-from consensus.records import MeshRecord
+from consensus.fsm.parts import Part
+from consensus.ledger.ledger_entries import CreateMesh, RaiseFeatureLevel, Result
+from consensus.ledger.ledger_facts import Context, Facts, Snapshot
+from consensus.ledger.ledger_state import APPLY, LedgerState
+from consensus.ledger.records import MeshRecord
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import UpgradeNeeded
 

@@ -1,8 +1,8 @@
 """What the clock of the mesh's leader says: API tokens live by it, wherever they are made and asked for.
 
-The ledger has their ends in the leader's time (`consensus.apply_credentials`), and two machines' clocks may differ by
-hours. The leader is asked when somebody comes with a token, once a minute at most; in between, and while there is no
-leader, a clock of this machine that nobody can set counts on from what it said.
+The ledger has their ends in the leader's time (`consensus.ledger.apply_credentials`), and two machines' clocks may
+differ by hours. The leader is asked when somebody comes with a token, once a minute at most; in between, and while
+there is no leader, a clock of this machine that nobody can set counts on from what it said.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from contextlib import suppress
 
 import trio
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from daemon.api.clock import deadline_in
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError

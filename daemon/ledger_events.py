@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from consensus.ledger_entries import (
+from consensus.fsm.parts import Part
+from consensus.ledger.ledger_entries import (
     Admit,
     Assign,
     Entry,
@@ -18,10 +19,9 @@ from consensus.ledger_entries import (
     SetApp,
     Unassign,
 )
-from consensus.ledger_facts import Context, Facts
-from consensus.ledger_state import APPLY, LedgerState, is_done
-from consensus.parts import Part
-from consensus.records import App, ReleaseState
+from consensus.ledger.ledger_facts import Context, Facts
+from consensus.ledger.ledger_state import APPLY, LedgerState, is_done
+from consensus.ledger.records import App, ReleaseState
 from daemon.known_levels import KnownLevels
 from mesh.names import NodeId
 

@@ -6,8 +6,8 @@ import os
 import time
 from collections.abc import Iterator
 
-from consensus.disk import is_disk_failure
 from consensus.groups.directory import SLOTS
+from consensus.log.disk import is_disk_failure
 from daemon.api.clock import wall_ms
 from daemon.config import Config
 from daemon.damage import MEMORY_DAMAGED, give_up

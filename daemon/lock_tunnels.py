@@ -15,7 +15,7 @@ from math import inf
 
 import trio
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, FreecloudError, UnavailableError
 from mesh.names import NodeId, Role

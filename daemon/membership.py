@@ -11,7 +11,7 @@ from dataclasses import replace
 from hashlib import blake2b
 from pathlib import Path
 
-from consensus.records import BootMark, KeyGeneration, Member
+from consensus.ledger.records import BootMark, KeyGeneration, Member
 from daemon.home import Home, write_atomically
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError, RefusedError

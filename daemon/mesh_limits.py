@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from consensus.group_effects import GroupConfig
 from consensus.raft.config import RaftConfig
+from consensus.replica.group_effects import GroupConfig
 from daemon.limits import NodeLimits
 from mesh.link.mux_events import MuxConfig
 from mesh.security.handshake_limits import HandshakeLimits

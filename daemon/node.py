@@ -14,17 +14,17 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.boot import mark_of
-from consensus.disk import RealDisk
-from consensus.duty_loop import DutyLoop
+from consensus.fsm.parts import RestingPart
 from consensus.groups.directory import GroupRecord
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
-from consensus.leader_duties import KeyMaker
-from consensus.ledger import Ledger
-from consensus.log_store import LogStore
-from consensus.parts import RestingPart
-from consensus.snapshot_store import SnapshotStore
+from consensus.ledger.boot import mark_of
+from consensus.ledger.duty_loop import DutyLoop
+from consensus.ledger.leader_duties import KeyMaker
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import RealDisk
+from consensus.log.log_store import LogStore
+from consensus.log.snapshot_store import SnapshotStore
 from daemon.api.clock import wall_ms
 from daemon.bucket_keys import reseal
 from daemon.config import Config

@@ -22,7 +22,7 @@ import struct
 import zlib
 from pathlib import Path
 
-from consensus.disk import disk_failure
+from consensus.log.disk import disk_failure
 from daemon.home import Home, place_of
 
 RESERVED_BYTES = 256 * 1024

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from daemon.config import Config
 from daemon.documents.status import Addresses
 from daemon.version import FEATURE_LEVEL, VERSION

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from daemon.api.clock import wall_ms
 from gossip.service import Gossip
 from mesh.errors import FreecloudError

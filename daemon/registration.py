@@ -8,11 +8,11 @@ from contextlib import suppress
 
 import trio
 
-from consensus.boot import Doubt, boot_counter, next_start, note_registered
-from consensus.disk import NoSpace, RealDisk
-from consensus.ledger import Ledger
-from consensus.log_store import LogStore
-from consensus.records import Member
+from consensus.ledger.boot import Doubt, boot_counter, next_start, note_registered
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.records import Member
+from consensus.log.disk import NoSpace, RealDisk
+from consensus.log.log_store import LogStore
 from daemon.damage import kept_damaged
 from daemon.home import Home
 from daemon.origin import original_place, record_origin

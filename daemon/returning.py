@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger_entries import ChangeMember
-from consensus.records import Member, MemberStatus
+from consensus.ledger.ledger_entries import ChangeMember
+from consensus.ledger.records import Member, MemberStatus
 from daemon.config import Config
 from daemon.home import Home, write_atomically
 from daemon.version import FEATURE_LEVEL

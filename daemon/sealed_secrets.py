@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from consensus.ledger import Ledger
-from consensus.records import SecretRecord
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.records import SecretRecord
 from daemon.api.clock import wall_ms
 from daemon.keys import DATA, KeyHolder, open_secret, seal_secret
 from mesh.errors import DamagedError, MissingError

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from daemon.app_databases import AppDatabases
 from daemon.config import Config
 from daemon.database import Database

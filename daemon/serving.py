@@ -12,10 +12,10 @@ from functools import partial
 
 import trio
 
+from consensus.fsm.sqlite_part import SqlitePart
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
-from consensus.ledger import Ledger
-from consensus.sqlite_part import SqlitePart
+from consensus.ledger.ledger import Ledger
 from daemon.api.app import Api
 from daemon.api.clock import wall_ms
 from daemon.app_databases import AppDatabases

@@ -7,8 +7,8 @@ from contextlib import suppress
 
 import trio
 
-from consensus.ledger import Ledger
-from consensus.outcomes import Committed
+from consensus.ledger.ledger import Ledger
+from consensus.proposals.outcomes import Committed
 from mesh.errors import DeadlineError, FreecloudError
 from mesh.loop.clock import reader
 from query.channel.line import Line

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consensus.leader_duties import GroupFacts, Seen, Sight
+from consensus.ledger.leader_duties import GroupFacts, Seen, Sight
+from consensus.ledger.records import Member
 from consensus.raft.outputs import RaftStatus
-from consensus.records import Member
 from gossip.service import Gossip
 from mesh.names import NodeId
 

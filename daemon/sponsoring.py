@@ -13,9 +13,9 @@ from math import inf
 
 import trio
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import ChangeMember, MarkSeen
-from consensus.records import Member
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import ChangeMember, MarkSeen
+from consensus.ledger.records import Member
 from daemon.documents.nodes import NodeState
 from daemon.membership import told_to_guests
 from mesh.dataclass import dataclass

@@ -11,8 +11,8 @@ import hmac
 
 import trio
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import PutSecret
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import PutSecret
 from daemon.keys import DATA, KeyHolder
 from daemon.sealed_secrets import SealedSecrets
 from mesh.errors import DamagedError, FreecloudError, MissingError

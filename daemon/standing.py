@@ -13,10 +13,10 @@ from enum import Enum
 
 import trio
 
-from consensus.boot import Doubt, Start
-from consensus.ledger import Ledger
-from consensus.ledger_entries import ChangeMember, RegisterBoot
-from consensus.records import BootMark, Member, MemberStatus
+from consensus.ledger.boot import Doubt, Start
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import ChangeMember, RegisterBoot
+from consensus.ledger.records import BootMark, Member, MemberStatus
 from daemon.home import Home, sync_folder, write_atomically
 from daemon.pulse import Pulse
 from daemon.returning import SelfPortrait, news

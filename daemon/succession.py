@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import trio
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import ChangeMember
-from consensus.records import Member
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import ChangeMember
+from consensus.ledger.records import Member
 from daemon.pulse import Pulse
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UnavailableError

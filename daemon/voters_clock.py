@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import trio
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from daemon.leaders_clock import ASK_S, READ_CLOCK, ReadClock
 from mesh.errors import FreecloudError
 from mesh.names import NodeId

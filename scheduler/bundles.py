@@ -18,7 +18,7 @@ from blake3 import blake3
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from consensus.disk import disk_failure
+from consensus.log.disk import disk_failure
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ExhaustedError, MissingError, UsageError
 from scheduler.archive import LIMITS, Limits, extract, inspect

@@ -6,7 +6,7 @@ by themselves; a new deploy spreads them.
 
 from __future__ import annotations
 
-from consensus.records import App, ReleaseState
+from consensus.ledger.records import App, ReleaseState
 from scheduler.filters import Wish
 from scheduler.manifest import Spread, decode_manifest
 from scheduler.model import ClusterView

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import field
 
-from consensus.records import Member, MemberStatus, Out
+from consensus.ledger.records import Member, MemberStatus, Out
 from gossip.members import MemberState
 from gossip.record import NodeRecord
 from mesh.dataclass import dataclass

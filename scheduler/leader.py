@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 import trio
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from gossip.view import MemberView
 from mesh.errors import FreecloudError
 from mesh.names import NodeId

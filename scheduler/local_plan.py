@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Mapping
 
-from consensus.records import Assignment, Memory
+from consensus.ledger.records import Assignment, Memory
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.model import is_of_another_memory

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_state import LedgerState
 from gossip.view import MemberView
 from mesh.names import NodeId
 from scheduler.model import LONG_SEEN, ClusterView, NodeFacts, Sightings

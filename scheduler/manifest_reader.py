@@ -27,7 +27,7 @@ TEXT_BYTES_MAX = 64 * 1024
 """The longest text the ledger's codec takes; a real manifest has one or two KiB."""
 
 REPLICAS_MAX = 1_000
-"""The ledger's own bound (consensus.apply_apps)."""
+"""The ledger's own bound (consensus.ledger.apply_apps)."""
 
 GIB = 1024**3
 RUNTIMES = ("process",)

@@ -11,8 +11,8 @@ from dataclasses import field
 from enum import Enum
 from math import inf
 
-from consensus.ledger_entries import Entry
-from consensus.records import App, Assignment, Member, MemberStatus, Memory, Out, Release
+from consensus.ledger.ledger_entries import Entry
+from consensus.ledger.records import App, Assignment, Member, MemberStatus, Memory, Out, Release
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass

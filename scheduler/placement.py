@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from consensus.records import Assignment
+from consensus.ledger.records import Assignment
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.filters import NodeRoom, Wish, refusal

@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from math import inf
 
-from consensus.ledger_entries import Assign, Entry, Unassign
-from consensus.records import App, Assignment, ReleaseState
+from consensus.ledger.ledger_entries import Assign, Entry, Unassign
+from consensus.ledger.records import App, Assignment, ReleaseState
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.filters import STAYING, Wish, refusal

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_state import LedgerState
 from gossip.view import MemberView
 from mesh.names import NodeId
 from scheduler.looking import look

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.records import Assignment, Release
+from consensus.ledger.records import Assignment, Release
 from mesh.errors import FreecloudError
 from scheduler.health_gate import START_S_MAX
 from scheduler.manifest import decode_manifest

@@ -18,8 +18,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from consensus.ledger_entries import SetApp
-from consensus.records import App, ReleaseState
+from consensus.ledger.ledger_entries import SetApp
+from consensus.ledger.records import App, ReleaseState
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest import Manifest, Rollout

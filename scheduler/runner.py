@@ -20,8 +20,8 @@ from typing import Any, Protocol
 
 import trio
 
-from consensus.ledger_state import LedgerState
-from consensus.records import Assignment
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Assignment
 from gossip.record import ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError
@@ -47,7 +47,7 @@ STOP_IDLE_S = 2.0
 
 
 class Ledger(Protocol):
-    """What the runner needs of `consensus.ledger.Ledger`."""
+    """What the runner needs of `consensus.ledger.ledger.Ledger`."""
 
     @property
     def state(self) -> LedgerState: ...

@@ -12,9 +12,9 @@ from math import inf
 
 import trio
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import PutRelease, RemoveApp, ScaleApp, SetApp
-from consensus.records import App, Assignment, Release, ReleaseState
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import PutRelease, RemoveApp, ScaleApp, SetApp
+from consensus.ledger.records import App, Assignment, Release, ReleaseState
 from gossip.members import MemberState
 from gossip.view import MemberView
 from mesh.dataclass import dataclass

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consensus.records import Assignment, ReleaseState
+from consensus.ledger.records import Assignment, ReleaseState
 from gossip.members import MemberState
 from mesh.names import NodeId
 from scheduler.model import (

@@ -9,7 +9,7 @@ from typing import Protocol
 
 import trio
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError, UnavailableError
 from storage.chunks import ChunkCipher

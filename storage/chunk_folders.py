@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Protocol
 
-from consensus.disk import Disk, RealDisk, disk_failure
+from consensus.log.disk import Disk, RealDisk, disk_failure
 
 FOLDERS = 256
 DAMAGED = ".damaged"

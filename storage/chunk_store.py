@@ -23,7 +23,7 @@ from functools import partial
 from itertools import takewhile
 from pathlib import Path
 
-from consensus.disk import NoSpace
+from consensus.log.disk import NoSpace
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, DiskError, FreecloudError, MissingError
 from storage.chunk_folders import FOLDERS, ChunkFolders, RealFolders

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import trio
 
-from consensus.disk import NoSpace
+from consensus.log.disk import NoSpace
 from mesh.job import Jobs
 from storage.shelf import Shelf
 

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from mesh.errors import FreecloudError, MissingError
 from mesh.job import Job, Jobs
 from storage.discretion import short_id, without_names

@@ -14,8 +14,8 @@ from functools import partial
 
 import trio
 
-from consensus.ledger import Ledger
-from consensus.outcomes import Committed
+from consensus.ledger.ledger import Ledger
+from consensus.proposals.outcomes import Committed
 from mesh.errors import (
     ConflictError,
     DeadlineError,

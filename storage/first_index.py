@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import hashlib
 
-from consensus.ledger_entries import Done, encode_result
-from consensus.sqlite_state import SqliteState, Value
+from consensus.fsm.sqlite_state import SqliteState, Value
+from consensus.ledger.ledger_entries import Done, encode_result
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
 from mesh.versioned import Codec

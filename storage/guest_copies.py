@@ -21,7 +21,7 @@ from math import inf
 
 import trio
 
-from consensus.disk import NoSpace
+from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError, FreecloudError, MissingError
 from mesh.job import Jobs
 from mesh.names import NodeId

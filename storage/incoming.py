@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator
 
-from consensus.ledger_entries import Refused
+from consensus.ledger.ledger_entries import Refused
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, Kind, rebuild
 from storage.index_buckets import BucketFacts

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from contextlib import closing
 
-from consensus.sqlite_state import SqliteState, Value
+from consensus.fsm.sqlite_state import SqliteState, Value
 from mesh.dataclass import dataclass
 from storage.index_entries import INDEX, BucketRecord, BucketSettings, Past, opened
 from storage.index_rules import size_of, weight_of

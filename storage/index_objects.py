@@ -12,7 +12,7 @@ from collections.abc import Generator
 from contextlib import closing
 from itertools import chain, islice
 
-from consensus.sqlite_state import SqliteState, Value
+from consensus.fsm.sqlite_state import SqliteState, Value
 from mesh.dataclass import dataclass
 from storage.index_buckets import BucketFacts
 from storage.index_entries import INDEX, WITHIN, Content, DeleteMarker, Past, StoredObject, Version, opened

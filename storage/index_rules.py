@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from consensus.ledger_entries import Refused
-from consensus.ledger_facts import conflict, usage
+from consensus.ledger.ledger_entries import Refused
+from consensus.ledger.ledger_facts import conflict, usage
 from mesh.errors import Kind
 from storage.index_entries import Past, StoredObject, Versioning
 

@@ -10,12 +10,12 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from consensus.fsm.sqlite_part import ANSWER_TABLES, SqlitePart
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.fsm.state_head import Tables
 from consensus.groups.directory import GROUPS_LEVEL
-from consensus.ledger_entries import Result
-from consensus.ledger_facts import Context, conflict, done, missing, refused, usage
-from consensus.sqlite_part import ANSWER_TABLES, SqlitePart
-from consensus.sqlite_state import SqliteState
-from consensus.state_head import Tables
+from consensus.ledger.ledger_entries import Result
+from consensus.ledger.ledger_facts import Context, conflict, done, missing, refused, usage
 from mesh.errors import MissingError, ProtocolError
 from storage.index_buckets import CREATE_BUCKETS, CREATE_SETTINGS, BucketFacts, Buckets
 from storage.index_entries import (

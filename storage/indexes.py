@@ -14,18 +14,18 @@ from math import inf
 
 import trio
 
-from consensus.apply_credentials import OLD_SEAL
+from consensus.fsm.sqlite_part import SqlitePart
 from consensus.groups.directory import GROUPS_LEVEL, SLOTS
 from consensus.groups.hosted import HostedGroup
 from consensus.groups.placement import ARC
 from consensus.groups.service import Groups
 from consensus.groups.steward import seals_of
 from consensus.layout.table import partition_of
-from consensus.ledger import Ledger
-from consensus.ledger_entries import ForPart
-from consensus.outcomes import Committed
+from consensus.ledger.apply_credentials import OLD_SEAL
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import ForPart
+from consensus.proposals.outcomes import Committed
 from consensus.raft.quorum import is_quorum
-from consensus.sqlite_part import SqlitePart
 from mesh.errors import FreecloudError, UnavailableError
 from storage.incoming import error_of
 from storage.index_buckets import FOUND_MAX, BucketFacts

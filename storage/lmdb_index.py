@@ -24,7 +24,7 @@ from pathlib import Path
 import lmdb
 from blake3 import blake3
 
-from consensus.disk import FILE_MODE, NoSpace, RealDisk, read_file, replace_file
+from consensus.log.disk import FILE_MODE, NoSpace, RealDisk, read_file, replace_file
 from mesh.errors import DiskError, MissingError
 from storage.chunk_index import ChunkEntry, ChunkTotals, Place
 from storage.chunks import NAME_BYTES

@@ -17,7 +17,7 @@ import trio
 
 from consensus.layout.state import Arrived, for_layout
 from consensus.layout.table import Layout
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from mesh.errors import DiskError, FreecloudError
 from mesh.job import Job, Jobs
 from mesh.names import NodeId

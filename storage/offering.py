@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from consensus.disk import NoSpace
 from consensus.layout.state import FEATURE_LEVEL, Offer, for_layout
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import NoSpace
 from mesh.errors import FreecloudError
 from mesh.loop.sleep import next_beat
 from mesh.names import NodeId

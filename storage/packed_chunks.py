@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from consensus.disk import NoSpace
+from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError
 from storage.chunk_index import ChunkEntry, ChunkIndex, NewChunk, Place
 from storage.packed_records import Record, State

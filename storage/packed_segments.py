@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
-from consensus.disk import Disk, File, NoSpace, is_unreadable
+from consensus.log.disk import Disk, File, NoSpace, is_unreadable
 from mesh.errors import DiskError, MissingError
 from storage.chunk_index import NewChunk, Place
 from storage.chunks import BLOCK_BYTES, damaged, name_of

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from consensus.layout.table import COPIES, PARTITION_BITS, Layout
-from consensus.ledger_state import LedgerState
-from consensus.records import MemberStatus
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import MemberStatus
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from storage.holders import Holder, ranked

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from consensus.disk import Disk, NoSpace, is_unreadable, read_file
+from consensus.log.disk import Disk, NoSpace, is_unreadable, read_file
 from mesh.errors import DamagedError, DiskError, MissingError
 from storage.chunk_folders import (
     DAMAGED,

@@ -13,8 +13,8 @@ from typing import Protocol
 
 import trio
 
-from consensus.disk import NoSpace
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import NoSpace
 from mesh.errors import FreecloudError, MissingError
 from mesh.job import Job, Jobs
 from storage.bucket_keys import BucketKeys

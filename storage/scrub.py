@@ -12,7 +12,7 @@ from itertools import islice
 
 import trio
 
-from consensus.disk import NoSpace
+from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError, MissingError, UnavailableError
 from mesh.job import Jobs
 from storage.copies import Copies

@@ -17,9 +17,9 @@ from math import inf
 
 import trio
 
-from consensus.disk import NoSpace
 from consensus.layout.table import COPIES
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError, FreecloudError, MissingError
 from mesh.job import Jobs
 from mesh.names import NodeId

@@ -38,7 +38,8 @@ BULK = Method("group.bulk", *_SHAPE, Lane.BULK, Shape.UNARY, early=True, answers
 
 
 class GroupCalls:
-    """How the shells of one group ask and answer: `asking.Asking` and `asking.Answering`.
+    """How the shells of one group ask and answer: `consensus.replica.transport.Asking` and
+    `consensus.replica.transport.Answering`.
 
     Args:
         number: The group's.

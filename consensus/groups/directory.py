@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
-from consensus.beginnings import EPOCH_MARK_BITS, epoch_of
-from consensus.ledger_entries import ForPart, Result
-from consensus.ledger_facts import Context, done, missing, refused
+from consensus.ledger.ledger_entries import ForPart, Result
+from consensus.ledger.ledger_facts import Context, done, missing, refused
+from consensus.replica.epochs import EPOCH_MARK_BITS, epoch_of
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError
 from mesh.names import NodeId
@@ -75,7 +75,7 @@ def for_directory(change: FoundGroup | NoteEpoch) -> ForPart:
 
 
 class Directory:
-    """The agreed directory at one moment; see `parts.Part`."""
+    """The agreed directory at one moment; see `consensus.fsm.parts.Part`."""
 
     name = PART
 

@@ -7,20 +7,20 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from consensus.boot import fenced_error
-from consensus.group_effects import Fenced, GroupOutput, Mode, Settled
+from consensus.fsm.part_copies import PartCopies
 from consensus.groups.calls import GroupCalls
 from consensus.groups.directory import GroupRecord
 from consensus.groups.placement import wished_voters
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.steward import TOKEN, Steward
-from consensus.host import Seat
-from consensus.ledger import OWN_WRITE_S, RETRY_S, Ledger
-from consensus.ledger_entries import Entry
-from consensus.outcomes import Committed, Quorum, committed, no_quorum
-from consensus.part_copies import PartCopies
-from consensus.proposals import Proposals
-from consensus.read_indexes import ReadIndexes
+from consensus.ledger.boot import fenced_error
+from consensus.ledger.ledger import OWN_WRITE_S, RETRY_S, Ledger
+from consensus.ledger.ledger_entries import Entry
+from consensus.proposals.outcomes import Committed, Quorum, committed, no_quorum
+from consensus.proposals.proposals import Proposals
+from consensus.proposals.read_indexes import ReadIndexes
+from consensus.replica.group_effects import Fenced, GroupOutput, Mode, Settled
+from consensus.replica.host import Seat
 from mesh.link.mux_events import ANSWERING_S
 from mesh.names import NodeId
 from mesh.peers.peers import Peers

@@ -15,8 +15,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from math import floor
 
-from consensus.group_effects import Mode
 from consensus.groups.sleeping import SleepingGroup
+from consensus.replica.group_effects import Mode
 from mesh.dataclass import dataclass
 from mesh.machine import ASLEEP
 from mesh.names import NodeId

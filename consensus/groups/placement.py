@@ -11,8 +11,8 @@ from collections.abc import Container, Iterator
 
 from consensus.groups.directory import SLOTS
 from consensus.layout.table import PARTITIONS
-from consensus.ledger_state import LedgerState
-from consensus.voters import is_eligible, voter_count
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.voters import is_eligible, voter_count
 from mesh.names import NodeId
 
 ARC = PARTITIONS // len(SLOTS)

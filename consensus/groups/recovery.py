@@ -12,15 +12,15 @@ from contextlib import suppress
 
 import trio
 
-from consensus.beginnings import epoch_number
 from consensus.groups.directory import NoteEpoch, for_directory
 from consensus.groups.hosted import HostedGroup
 from consensus.groups.service import Groups
-from consensus.ledger import RETRY_S, Ledger
+from consensus.ledger.ledger import RETRY_S, Ledger
+from consensus.ledger.recovery import ASK_S
 from consensus.raft import quorum
 from consensus.raft.messages import Configuration
 from consensus.raft.outputs import Busy, Refusal
-from consensus.recovery import ASK_S
+from consensus.replica.epochs import epoch_number
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingError
 from mesh.names import NodeId, Role
@@ -50,7 +50,7 @@ class Remains:
 
     @property
     def rank(self) -> tuple[int, bool, int, int, NodeId]:
-        """As `recovery.Survivor`."""
+        """As `consensus.ledger.recovery.Survivor`."""
         return (self.epoch, self.is_complete, self.term, self.index, self.node_id)
 
 

@@ -15,11 +15,7 @@ from operator import itemgetter
 
 import trio
 
-from consensus.beginnings import LEDGER_GROUP
-from consensus.boot import fenced_error
-from consensus.disk import NoSpace
-from consensus.group_core import FULL_RETRY_S
-from consensus.group_effects import Fenced, GroupConfig
+from consensus.fsm.parts import RestingPart
 from consensus.groups.calls import GroupCalls, Switchboard
 from consensus.groups.directory import FoundGroup, GroupRecord, for_directory
 from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
@@ -27,11 +23,15 @@ from consensus.groups.liveness import LIVENESS, Liveness, Notice
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState, for_group
 from consensus.groups.steward import seals_of
-from consensus.ledger import Ledger
-from consensus.log_records import Recovered
-from consensus.parts import RestingPart
+from consensus.ledger.boot import fenced_error
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import NoSpace
+from consensus.log.log_records import Recovered
 from consensus.raft import quorum
 from consensus.raft.messages import ReplicaMark
+from consensus.replica.epochs import LEDGER_GROUP
+from consensus.replica.group_core import FULL_RETRY_S
+from consensus.replica.group_effects import Fenced, GroupConfig
 from mesh.errors import DeadlineError, FreecloudError
 from mesh.loop.allocator import give_back
 from mesh.loop.sleep import Sleep

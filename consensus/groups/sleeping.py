@@ -12,15 +12,15 @@ import random
 from collections.abc import Mapping
 from dataclasses import replace
 
-from consensus.beginnings import epoch_of
-from consensus.group import Group
-from consensus.group_effects import GroupConfig, GroupOutput
 from consensus.groups.directory import GroupRecord
 from consensus.groups.state import GroupState, enrolled, genesis
-from consensus.log_records import Recovered
-from consensus.pull import PullAnswer, PullRequest
+from consensus.log.log_records import Recovered
 from consensus.raft.messages import Envelope, ReadRequest, ReplicaMark, SnapshotMeta, size_of
 from consensus.raft.outputs import Beat, ReadRefused, Refusal
+from consensus.replica.epochs import epoch_of
+from consensus.replica.group import Group
+from consensus.replica.group_effects import GroupConfig, GroupOutput
+from consensus.replica.pull import PullAnswer, PullRequest
 from mesh.errors import UnavailableError
 from mesh.machine import ASLEEP
 from mesh.names import MeshId, NodeId

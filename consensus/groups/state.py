@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 from contextlib import AbstractContextManager
 
-from consensus.apply_credentials import OLD_SEAL
-from consensus.group_effects import PeerFact, PeerFacts, StateMachine
+from consensus.fsm.part_batch import PartBatch
+from consensus.fsm.parts import CHECK, StoredPart
 from consensus.groups.directory import GroupRecord, Stores
-from consensus.ledger_entries import LEDGER, ForPart, OpenSession, Proposal, Result, encode_result
-from consensus.ledger_facts import Context, done, refused
-from consensus.part_batch import PartBatch
-from consensus.parts import CHECK, StoredPart
+from consensus.ledger.apply_credentials import OLD_SEAL
+from consensus.ledger.ledger_entries import LEDGER, ForPart, OpenSession, Proposal, Result, encode_result
+from consensus.ledger.ledger_facts import Context, done, refused
+from consensus.ledger.records import Session
+from consensus.ledger.sessions import answer_without_running, open_in, remember
 from consensus.raft.messages import LogEntry, ReplicaMark, SnapshotMeta, configuration_of
-from consensus.records import Session
-from consensus.sessions import answer_without_running, open_in, remember
+from consensus.replica.group_effects import PeerFact, PeerFacts, StateMachine
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
 from mesh.names import NodeId

@@ -13,15 +13,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from math import inf
 
-from consensus.group_core import HAND_OVER_S, HAND_OVER_S_MAX
 from consensus.groups.placement import wished_voters
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import Enrol, Seals, for_group
-from consensus.ledger_entries import LEDGER, Proposal
-from consensus.ledger_state import LedgerState
-from consensus.proposing import NO_SESSION
+from consensus.ledger.ledger_entries import LEDGER, Proposal
+from consensus.ledger.ledger_state import LedgerState
+from consensus.proposals.messages import NO_SESSION
 from consensus.raft.messages import Configuration
 from consensus.raft.outputs import RaftStatus
+from consensus.replica.group_core import HAND_OVER_S, HAND_OVER_S_MAX
 from mesh.dataclass import dataclass
 from mesh.machine import ASLEEP
 from mesh.names import NodeId

@@ -1,7 +1,7 @@
 """What the leader owes the layout: the next table when the members, or what they offer, have become others (rule C6).
 
-A machine, a part of `consensus.leader_duties`. It proposes nothing but what follows from the ledger and from how long
-things have been so: who is down keeps its partitions for ten minutes, who was removed loses them at once.
+A machine, a part of `consensus.ledger.leader_duties`. It proposes nothing but what follows from the ledger and from how
+long things have been so: who is down keeps its partitions for ten minutes, who was removed loses them at once.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from collections.abc import Collection
 from consensus.layout.change import Holder, next_layout
 from consensus.layout.state import FEATURE_LEVEL, Abandon, Moves, SetLayout, for_layout
 from consensus.layout.table import COPIES, Layout
-from consensus.ledger_entries import Entry
-from consensus.ledger_state import LedgerState
-from consensus.records import MemberStatus
+from consensus.ledger.ledger_entries import Entry
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import MemberStatus
 from mesh.names import NodeId
 
 MOVED_AFTER_S = 600.0

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 
 from consensus.layout.table import PARTITIONS, Layout
-from consensus.ledger_entries import ForPart, Result
-from consensus.ledger_facts import Context, conflict, done, refused
+from consensus.ledger.ledger_entries import ForPart, Result
+from consensus.ledger.ledger_facts import Context, conflict, done, refused
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError
 from mesh.names import NodeId

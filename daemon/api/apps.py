@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable
 
 import trio
 
-from consensus.records import App, Assignment, ReleaseState
+from consensus.ledger.records import App, Assignment, ReleaseState
 from daemon.api.answers import LINES, Emit, Lines, when
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in, wall_ms

@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Mapping
 from functools import lru_cache
 
-from consensus.records import ApiToken
+from consensus.ledger.records import ApiToken
 from daemon.documents.credentials import Scope
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, RefusedError

@@ -11,7 +11,7 @@ from typing import Any
 from urllib.parse import unquote_to_bytes
 
 from consensus.layout.table import COPIES, PARTITIONS, Layout
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_state import LedgerState
 from daemon.api.answers import CONTENT, Content, when
 from daemon.api.auth import check_alive
 from daemon.api.body import check, json_of

@@ -10,8 +10,8 @@ import trio
 from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
 from consensus.groups.placement import wished_voters
 from consensus.layout.table import COPIES
-from consensus.ledger_entries import RemoveMember
-from consensus.records import Member, MemberStatus
+from consensus.ledger.ledger_entries import RemoveMember
+from consensus.ledger.records import Member, MemberStatus
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in

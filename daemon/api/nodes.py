@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from consensus.ledger_entries import AddInvite, ChangeMember
-from consensus.records import Labels, Member, MemberStatus
+from consensus.ledger.ledger_entries import AddInvite, ChangeMember
+from consensus.ledger.records import Labels, Member, MemberStatus
 from daemon.api.answers import when
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in

@@ -10,10 +10,10 @@ from collections.abc import Collection
 
 import trio
 
-from consensus.beginnings import epoch_number, term_in_epoch
 from consensus.groups.directory import SLOT_BITS, SLOTS
 from consensus.groups.recovery import Remains
-from consensus.recovery import Survivor
+from consensus.ledger.recovery import Survivor
+from consensus.replica.epochs import epoch_number, term_in_epoch
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema

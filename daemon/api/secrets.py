@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from consensus.ledger_entries import PutSecret, RemoveSecret
-from consensus.records import SecretRecord
+from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
+from consensus.ledger.records import SecretRecord
 from daemon.api.answers import when
 from daemon.api.body import json_of
 from daemon.api.clock import wall_ms

@@ -8,9 +8,9 @@ from math import inf
 
 import trio
 
-from consensus.beginnings import epoch_number
+from consensus.ledger.records import Member, MemberStatus, ReleaseState
 from consensus.raft.quorum import is_quorum
-from consensus.records import Member, MemberStatus, ReleaseState
+from consensus.replica.epochs import epoch_number
 from daemon.api.operations import Call, Operation
 from daemon.api.views import app_summary, living_in, observed, state_of
 from daemon.documents.apps import AppSummary

@@ -6,8 +6,8 @@ import trio
 
 from consensus.groups.directory import SLOTS
 from consensus.groups.placement import wished_voters
-from consensus.ledger_entries import ChangeMember
-from consensus.records import MemberStatus
+from consensus.ledger.ledger_entries import ChangeMember
+from consensus.ledger.records import MemberStatus
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consensus.ledger_entries import PutApiToken, RevokeApiToken
-from consensus.records import ApiToken
+from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
+from consensus.ledger.records import ApiToken
 from daemon.api.answers import when
 from daemon.api.auth import SCOPES, make_token
 from daemon.api.body import json_of

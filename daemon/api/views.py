@@ -10,7 +10,7 @@ from typing import Literal
 
 import trio
 
-from consensus.records import Assignment, Member, MemberStatus
+from consensus.ledger.records import Assignment, Member, MemberStatus
 from daemon.api.answers import when
 from daemon.documents.apps import App, AppSummary, Health, Release, Replica
 from daemon.documents.nodes import Node, NodeState

@@ -16,7 +16,7 @@ from typing import Any
 
 import apsw
 
-from consensus.sealed_sqlite import connect_to_read
+from consensus.fsm.sealed_sqlite import connect_to_read
 from query.spill.files import MIB, Spill, SpillFile
 
 RUN_BYTES = 4 * MIB

@@ -10,12 +10,12 @@ from pathlib import Path
 import apsw
 import trio
 
-from consensus.group_effects import Unfinished
-from consensus.ledger_entries import Refused, Result, decode_result, encode_result
-from consensus.ledger_facts import Context
-from consensus.sealed_sqlite import KEY_BYTES
-from consensus.sqlite_part import SqlitePart
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sealed_sqlite import KEY_BYTES
+from consensus.fsm.sqlite_part import SqlitePart
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.ledger.ledger_entries import Refused, Result, decode_result, encode_result
+from consensus.ledger.ledger_facts import Context
+from consensus.replica.group_effects import Unfinished
 from mesh.errors import FreecloudError, Kind, rebuild
 from mesh.names import NodeId
 from query.spill.connections import Connections

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 import apsw
 
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
 from query.definitions import ForeignKey, Index, Key, Sequence, Table
 from query.store.catalog import Catalog, Change

@@ -27,9 +27,9 @@ from functools import partial
 
 import apsw
 
-from consensus import sealed_sqlite
-from consensus.sqlite_state import SqliteState
-from consensus.state_copies import StateView
+from consensus.fsm import sealed_sqlite
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.fsm.state_copies import StateView
 from mesh.dataclass import dataclass
 from query.definitions import Table
 from query.store.catalog import Catalog

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import count
 
-from consensus.sqlite_state import SqliteState
-from consensus.state_copies import LEAVING
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.fsm.state_copies import LEAVING
 from query.store.schema_edits import edit_schema
 from query.store.weights import rows_of_a_step
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import ForPart
-from consensus.outcomes import Committed, committed
-from consensus.proposer import Outcome
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import ForPart
+from consensus.proposals.outcomes import Committed, committed
+from consensus.proposals.proposer import Outcome
 from mesh.errors import FreecloudError, RefusedError
 from query.store.entries import BEHIND, FEATURE_LEVEL, FRAGMENTS_LEVEL, PART
 

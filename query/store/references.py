@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sqlite_state import SqliteState
 from query.definitions import ForeignKey, Table
 from query.store import shown
 from query.store.catalog import Catalog

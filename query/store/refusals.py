@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import re
 
-from consensus.ledger_entries import Refused
-from consensus.ledger_facts import refused
+from consensus.ledger.ledger_entries import Refused
+from consensus.ledger.ledger_facts import refused
 from mesh.errors import FreecloudError
 from query.errors import SqlError
 from query.limits import Limit

@@ -14,7 +14,7 @@ from typing import Any
 import apsw
 import msgpack
 
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
 from query.definitions import Table
 from query.store.catalog import Catalog

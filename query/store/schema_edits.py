@@ -5,7 +5,7 @@ Source: sqlite.org/lang_altertable.html, section 7.
 
 from __future__ import annotations
 
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sqlite_state import SqliteState
 
 
 def edit_schema(state: SqliteState, old_name: str, **columns: str) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sqlite_state import SqliteState
 from query.definitions import FIRST_OID, Sequence
 from query.store.catalog import Catalog
 from query.store.entries import Reserve, SetSequence

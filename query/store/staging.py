@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from consensus.ledger_facts import Context
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.ledger.ledger_facts import Context
 from mesh.errors import ProtocolError
 from query.store.entries import JOINED, SQL, Commit, Fragment, Stage, TableChanges
 from query.store.refusals import NotApplied, stale

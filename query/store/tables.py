@@ -15,11 +15,11 @@ from pathlib import Path
 import apsw
 import msgpack
 
-from consensus.ledger_entries import Done, Result
-from consensus.ledger_facts import Context, done, refused
-from consensus.sqlite_part import ANSWER_TABLES, SqlitePart
-from consensus.sqlite_state import SqliteState
-from consensus.state_head import Tables
+from consensus.fsm.sqlite_part import ANSWER_TABLES, SqlitePart
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.fsm.state_head import Tables
+from consensus.ledger.ledger_entries import Done, Result
+from consensus.ledger.ledger_facts import Context, done, refused
 from mesh.errors import ProtocolError
 from query.definitions import CATALOG, Index, Object, Table
 from query.store.altering import Altering

@@ -6,7 +6,7 @@ second is refused. See decisions/locks-at-the-leader.md.
 
 from __future__ import annotations
 
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sqlite_state import SqliteState
 from query.store.entries import NO_TENURE, Reliance
 from query.store.refusals import stale
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError
 from query.definitions import Column, Index, Key, Table

@@ -12,9 +12,9 @@ from functools import partial
 
 import trio
 
-from consensus.disk import NoSpace
-from consensus.sqlite_part import SqlitePart
-from consensus.sqlite_state import SETTLE_PAGES
+from consensus.fsm.sqlite_part import SqlitePart
+from consensus.fsm.sqlite_state import SETTLE_PAGES
+from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError
 from query.store.duplicates import Duplicates
 from query.store.filling import FIRST, Unfilled

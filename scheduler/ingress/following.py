@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 import trio
 
-from consensus.records import App, Assignment
+from consensus.ledger.records import App, Assignment
 from gossip.members import MemberState
 from gossip.record import ReplicaReport
 from gossip.view import MemberView
@@ -29,7 +29,7 @@ class AgreedApps(Protocol):
 
 
 class FollowedLedger(Protocol):
-    """What of `consensus.ledger.Ledger` is needed."""
+    """What of `consensus.ledger.ledger.Ledger` is needed."""
 
     @property
     def state(self) -> AgreedApps: ...

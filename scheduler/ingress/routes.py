@@ -15,7 +15,7 @@ from dataclasses import field
 from functools import lru_cache
 from typing import NamedTuple
 
-from consensus.records import App, Assignment
+from consensus.ledger.records import App, Assignment
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.names import NodeId

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from bench.meshes import manifest_with
-from consensus.leader_duties import OUT_AFTER_S
+from consensus.ledger.leader_duties import OUT_AFTER_S
 from gossip.judgement import STILL_TOLD_S
 from gossip.profiles import LAN
 from scheduler.model import EXCLUSIVE_WAIT_S

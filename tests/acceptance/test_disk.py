@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.segments import MARK_BYTES
+from consensus.log.segments import MARK_BYTES
 from daemon.damage import kept_damaged
 from daemon.home import Home
 from mesh.errors import FreecloudError, Kind

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from consensus.groups.directory import SLOTS
-from consensus.voters import voter_count
+from consensus.ledger.voters import voter_count
 from tests.e2e.cluster import Cluster, Daemon, cluster, forget, wait_until
 from tests.e2e.filer import Filer
 from tests.e2e.groups import BUCKETS, are_at_rest, found_all, get, groups_of, led_by, open_indexes, put

@@ -21,16 +21,16 @@ from typing import Any
 
 import pytest
 
-from consensus import boot
-from consensus.beginnings import LEDGER_GROUP
-from consensus.disk import RealDisk
+from consensus.fsm.parts import CHECK
 from consensus.groups.directory import GROUPS_LEVEL
-from consensus.ledger_facts import Context
-from consensus.ledger_state import LedgerState
-from consensus.log_store import LogStore
-from consensus.parts import CHECK
+from consensus.ledger import boot
+from consensus.ledger.ledger_facts import Context
+from consensus.ledger.ledger_state import LedgerState
+from consensus.log.disk import RealDisk
+from consensus.log.log_store import LogStore
+from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import EntryKind
-from consensus.snapshot_store import SnapshotStore
+from consensus.replica.epochs import LEDGER_GROUP
 from daemon.home import Home, load_ports, place_of
 from daemon.keys import KeyHolder
 from daemon.membership import load_mesh_file

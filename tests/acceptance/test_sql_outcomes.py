@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from bench.meshes import scratch
-from consensus.deferred_commits import DEFERRED_S
+from consensus.fsm.deferred_commits import DEFERRED_S
 from query.execution.proposing import COMMIT_S
 from query.locking.permits import STREAM
 from tests.acceptance.test_sql_locks import leader_first

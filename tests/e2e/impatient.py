@@ -10,8 +10,8 @@ import sys
 from typing import Any, cast
 
 import daemon.mesh_limits
-from consensus.group_effects import GroupConfig
-from consensus.log_store import LogOptions, LogStore
+from consensus.log.log_store import LogOptions, LogStore
+from consensus.replica.group_effects import GroupConfig
 from daemon.__main__ import main
 
 SNAPSHOT_ENTRIES = 5

@@ -7,16 +7,16 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from consensus.beginnings import LEDGER_GROUP
-from consensus.disk import RealDisk
-from consensus.group_effects import StateMachine
+from consensus.fsm.parts import CHECK, Context
+from consensus.fsm.sqlite_part import SqlitePart
 from consensus.groups.state import GroupState, genesis
-from consensus.ledger_state import LedgerState
-from consensus.log_store import LogStore
-from consensus.parts import CHECK, Context
+from consensus.ledger.ledger_state import LedgerState
+from consensus.log.disk import RealDisk
+from consensus.log.log_store import LogStore
+from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import EntryKind
-from consensus.snapshot_store import SnapshotStore
-from consensus.sqlite_part import SqlitePart
+from consensus.replica.epochs import LEDGER_GROUP
+from consensus.replica.group_effects import StateMachine
 from daemon.bucket_keys import SealedBucketKeys
 from daemon.home import Home
 from daemon.keys import KeyHolder

@@ -13,8 +13,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from consensus.log_records import STORED, GroupLog, StoredEntries, StoredHardState
-from consensus.segments import (
+from consensus.log.log_records import STORED, GroupLog, StoredEntries, StoredHardState
+from consensus.log.segments import (
     _CRC,
     _SEGMENT,
     HEADER_BYTES,
@@ -371,8 +371,8 @@ TARGETS = (
         RECORDS,
         (b"|", b"\x80", *(bytes((number, 1, 1)) for number in range(len(KINDS)))),
         {
-            "consensus/segments.py": "",
-            "consensus/log_records.py": (
+            "consensus/log/segments.py": "",
+            "consensus/log/log_records.py": (
                 "GroupWrite GroupLog.small_records GroupLog.carried GroupLog.note _runs _entry_record"
             ),
         },

@@ -17,7 +17,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.segments import HEADER_BYTES, SegmentHeader, decode_header, encode_header
+from consensus.log.segments import HEADER_BYTES, SegmentHeader, decode_header, encode_header
 from daemon.client import _parsed, problem_to_error
 from daemon.config import load_config
 from daemon.home import Home, load_ports

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from consensus.beginnings import LEDGER_GROUP, founding_write
-from consensus.boot import Doubt, mark_of, next_start, note_registered
-from consensus.disk import NoSpace
-from consensus.group import Group
-from consensus.ledger_state import LedgerState
-from consensus.log_store import LogOptions, LogStore
-from consensus.parts import StoredPart
+from consensus.fsm.parts import StoredPart
+from consensus.ledger.boot import Doubt, mark_of, next_start, note_registered
+from consensus.ledger.ledger_state import LedgerState
+from consensus.log.disk import NoSpace
+from consensus.log.log_store import LogOptions, LogStore
+from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.outputs import Refusal
-from consensus.snapshot_store import SnapshotStore
+from consensus.replica.epochs import LEDGER_GROUP, founding_write
+from consensus.replica.group import Group
 from mesh.names import NodeId
 from tests.sim.group_config import group_config
 from tests.sim.host import Host

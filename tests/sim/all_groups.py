@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from consensus.groups.directory import GroupRecord
 from consensus.groups.placement import wished_voters
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_state import LedgerState
 from tests.sim.agreeing import SEGMENTS_MAX
 from tests.sim.checkers.liveness import CoreView, check_alive, unfinished
 from tests.sim.core_choice import bears, is_quorum

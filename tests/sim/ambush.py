@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable
 from itertools import cycle
 
-from consensus.ledger_entries import LEDGER, ForPart, Proposal
+from consensus.ledger.ledger_entries import LEDGER, ForPart, Proposal
 from query.store.entries import PART
 from tests.sim.disk import ProcessDied
 from tests.sim.faults.chance import outage

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from consensus.ledger_entries import Entry
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_entries import Entry
+from consensus.ledger.ledger_state import LedgerState
 from mesh.names import NodeId
 from scheduler.manifest import Manifest, Resources
 from tests.sim.checkers.gossip import disagreements

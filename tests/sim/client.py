@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
-from consensus.ledger_entries import Entry
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_entries import Entry
+from consensus.ledger.ledger_state import LedgerState
 from tests.sim.history import History, Operation, Outcome
 from tests.sim.host import Host
 from tests.sim.world import World

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from consensus.beginnings import LEDGER_GROUP
-from consensus.ledger_entries import (
+from consensus.ledger.ledger_entries import (
     LEDGER,
     AddInvite,
     Admit,
@@ -23,9 +22,10 @@ from consensus.ledger_entries import (
     RemoveSecret,
     RevokeApiToken,
 )
-from consensus.ledger_state import LedgerState
-from consensus.records import Invite, KeyGeneration, KeyShare, Member, MeshRecord, Release
-from consensus.voters import voter_count
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Invite, KeyGeneration, KeyShare, Member, MeshRecord, Release
+from consensus.ledger.voters import voter_count
+from consensus.replica.epochs import LEDGER_GROUP
 from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART
 from storage import index_rules

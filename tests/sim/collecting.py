@@ -33,7 +33,7 @@ import trio
 import trio.testing
 
 from consensus.layout.table import COPIES
-from consensus.ledger_entries import ForPart
+from consensus.ledger.ledger_entries import ForPart
 from mesh.errors import FreecloudError
 from storage.chunks import ChunkCipher
 from storage.holders import ranked

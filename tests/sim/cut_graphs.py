@@ -2,7 +2,7 @@
 
 What theory allows: no write is acknowledged outside a connected part that holds a majority. Among five, such a part
 always has somebody who is linked with a majority, itself included, and so can lead. So all of that part can be served,
-if others bring their writes to the leader (`consensus.detours`), and nobody else.
+if others bring their writes to the leader (`consensus.proposals.forwarding`), and nobody else.
 
 What is checked: every node writes at the moment of the cut, and exactly those are acknowledged within ten election
 timeouts. There is one leader, and it keeps its term for ten timeouts more; then the same nodes are served again. Where

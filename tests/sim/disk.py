@@ -1,4 +1,4 @@
-"""The simulator's `consensus.disk.Disk`: a process's open files on a platter that outlives it, and their faults.
+"""The simulator's `consensus.log.disk.Disk`: a process's open files on a platter that outlives it, and their faults.
 
 Faults are set on the `DiskFaults` of the machine, not of the process: a full disk is full for the next process too.
 Every call that changes something is an *effect*; a fuse counts them down and ends the process there, half of a write
@@ -10,7 +10,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-from consensus.disk import File, NoSpace
+from consensus.log.disk import File, NoSpace
 from mesh.errors import DiskError, MissingError
 from tests.sim.platter import Inode, Platter
 

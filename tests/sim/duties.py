@@ -1,17 +1,17 @@
 """A simulated leader's duties: the real `Duties`, asked when a daemon would, carried out through the node's own client.
 
-What `consensus/duty_loop.py` does with trio; entries one after another, then the step of the configuration.
+What `consensus/ledger/duty_loop.py` does with trio; entries one after another, then the step of the configuration.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from consensus.duty_loop import PROPOSE_S, RETRY_S
-from consensus.leader_duties import Duties, GroupFacts, KeyMaker, Seen, Sight
-from consensus.ledger_entries import Entry
+from consensus.ledger.duty_loop import PROPOSE_S, RETRY_S
+from consensus.ledger.leader_duties import Duties, GroupFacts, KeyMaker, Seen, Sight
+from consensus.ledger.ledger_entries import Entry
+from consensus.ledger.records import KeyGeneration, KeyShare, Member, SecretRecord
 from consensus.raft.outputs import Refusal
-from consensus.records import KeyGeneration, KeyShare, Member, SecretRecord
 from daemon.pulse import Pulse
 from daemon.sights import group_facts
 from mesh.names import NodeId

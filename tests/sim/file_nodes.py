@@ -22,8 +22,8 @@ from trio._core import _run as trio_scheduler
 from consensus.layout.change import Holder as Member
 from consensus.layout.change import next_layout
 from consensus.layout.table import COPIES, Layout
-from consensus.ledger_entries import ForPart
-from consensus.outcomes import Committed
+from consensus.ledger.ledger_entries import ForPart
+from consensus.proposals.outcomes import Committed
 from mesh.errors import DeadlineError, FreecloudError, OutcomeUnknown, UnreachableError
 from mesh.job import Jobs
 from mesh.loop.future import Waiting

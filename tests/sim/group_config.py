@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from consensus.group_effects import GroupConfig
 from consensus.raft.config import RaftConfig
+from consensus.replica.group_effects import GroupConfig
 from tests.sim.options import Options
 
 ENTRY_BYTES_MAX = 16 * 1024

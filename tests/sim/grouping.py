@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from consensus.beginnings import LEDGER_GROUP
-from consensus.boot import fenced_error
-from consensus.group_effects import Fenced
 from consensus.groups.directory import FoundGroup, NoteEpoch, for_directory
 from consensus.groups.liveness import Liveness, Notice
 from consensus.groups.recovery import NOTE_S
 from consensus.groups.state import GroupState
-from consensus.ledger_entries import Entry, ForPart
+from consensus.ledger.boot import fenced_error
+from consensus.ledger.ledger_entries import Entry, ForPart
 from consensus.raft.messages import Envelope
+from consensus.replica.epochs import LEDGER_GROUP
+from consensus.replica.group_effects import Fenced
 from mesh.machine import ASLEEP
 from mesh.names import NodeId
 from storage.index_entries import FILES, MakeBucket

@@ -10,8 +10,8 @@ import random
 from collections.abc import Callable
 from functools import partial
 
-from consensus.ledger_entries import Entry
-from consensus.proposer import Attempt, Proposer
+from consensus.ledger.ledger_entries import Entry
+from consensus.proposals.proposer import Attempt, Proposer
 from mesh.names import NodeId
 from tests.sim.client import Answer
 from tests.sim.identities import node_id

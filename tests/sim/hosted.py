@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from consensus.boot import mark_of
-from consensus.group_effects import Mode
 from consensus.groups.directory import GroupRecord
 from consensus.groups.hosted import ROUSE_EVERY_S
 from consensus.groups.placement import wished_voters
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState
 from consensus.groups.steward import Steward
-from consensus.ledger_entries import Entry
-from consensus.pull import STALE_S, PullAnswer
+from consensus.ledger.boot import mark_of
+from consensus.ledger.ledger_entries import Entry
+from consensus.replica.group_effects import Mode
+from consensus.replica.pull import STALE_S, PullAnswer
 from mesh.names import NodeId
 from tests.sim.agreeing import Agreeing
 from tests.sim.client import Answer
@@ -163,7 +163,7 @@ class Hosted(Seated):
         self.perform()
 
     def _is_worth_waiting(self, found: PullAnswer) -> bool:
-        """As `consensus.host_pulls`: not at a copy that is out of touch, as a sleeping observer is."""
+        """As `consensus.replica.host_pulls`: not at a copy that is out of touch, as a sleeping observer is."""
         return super()._is_worth_waiting(found) and found.heard_ms_ago <= STALE_S * 1000
 
     # --- whom to ask ------------------------------------------------------------------------------------------

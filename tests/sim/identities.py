@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from nacl.signing import SigningKey
 
-from consensus.records import BootMark, Member, MemberStatus
+from consensus.ledger.records import BootMark, Member, MemberStatus
 from mesh.names import NodeId, node_id_of
 
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import hashlib
 
-from consensus.ledger_state import LedgerState
-from consensus.records import KeyGeneration
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import KeyGeneration
 from gossip.seal import GossipKey, KeyRing
 from mesh.names import NodeId
 from tests.sim.gossiping import Gossiping

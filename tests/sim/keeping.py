@@ -12,7 +12,7 @@ from itertools import chain
 
 from consensus.layout.state import Arrived, Offer, for_layout
 from consensus.layout.table import COPIES
-from consensus.ledger_entries import Entry
+from consensus.ledger.ledger_entries import Entry
 from mesh.names import NodeId
 from storage.places import Places, others_in, partition_of_chunk
 from tests.sim.agreeing import Agreeing

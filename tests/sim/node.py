@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from consensus.beginnings import LEDGER_GROUP
 from consensus.groups.liveness import Notice
-from consensus.ledger_entries import Entry, RegisterBoot
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_entries import Entry, RegisterBoot
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import BootMark, MemberStatus
 from consensus.raft.messages import Envelope
-from consensus.records import BootMark, MemberStatus
+from consensus.replica.epochs import LEDGER_GROUP
 from daemon.pulse import Pulse
 from gossip.record import ReplicaReport
 from mesh.errors import FencedError

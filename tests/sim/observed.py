@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from hashlib import blake2b
 
+from consensus.fsm.parts import Part
 from consensus.groups.state import GroupState
-from consensus.ledger_facts import LedgerLimits
-from consensus.ledger_state import LedgerState
-from consensus.parts import Part
+from consensus.ledger.ledger_facts import LedgerLimits
+from consensus.ledger.ledger_state import LedgerState
 from query.store.entries import PART as SQL
 from tests.sim.checkers.laws import Picture, check_step, picture, picture_of_index
 from tests.sim.oracle import Oracle

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 
 from consensus.groups.directory import SLOTS
-from consensus.ledger_facts import LEDGER_LIMITS, LedgerLimits
+from consensus.ledger.ledger_facts import LEDGER_LIMITS, LedgerLimits
 from tests.sim.network import NetworkOptions
 
 FAULTS = (

@@ -1,7 +1,7 @@
 """The client half of a simulated node: the real `Proposer`, with the world's calls for a network.
 
-What `consensus/proposals.py` does with trio is done here with the agenda: attempts go to whoever leads, by way of
-others if need be, or are taken here; a request that is appended waits for what the group says of it.
+What `consensus/proposals/proposals.py` does with trio is done here with the agenda: attempts go to whoever leads, by
+way of others if need be, or are taken here; a request that is appended waits for what the group says of it.
 """
 
 from __future__ import annotations
@@ -11,12 +11,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from consensus.detours import Detours
-from consensus.group_effects import Mode
-from consensus.ledger_entries import Done, Entry, Refused
-from consensus.proposer import ATTEMPT_S, Attempt, Decided, Expired, Proposer, Rejected, Unknown
-from consensus.proposer import Outcome as Ending
-from consensus.proposing import (
+from consensus.ledger.ledger_entries import Done, Entry, Refused
+from consensus.proposals.forwarding import Detours
+from consensus.proposals.messages import (
     Answer,
     NotTaken,
     ProposeAnswer,
@@ -26,6 +23,9 @@ from consensus.proposing import (
     proposal_of,
     settled_answer,
 )
+from consensus.proposals.proposer import ATTEMPT_S, Attempt, Decided, Expired, Proposer, Rejected, Unknown
+from consensus.proposals.proposer import Outcome as Ending
+from consensus.replica.group_effects import Mode
 from mesh.errors import ExhaustedError
 from mesh.names import NodeId
 from tests.sim import client

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consensus.group_effects import GroupStatus
 from consensus.raft.outputs import BecameFollower, BecameLeader, ConfigurationChanged, LeaderReady, SteppedDown
+from consensus.replica.group_effects import GroupStatus
 from mesh.names import NodeId
 from tests.sim.oracle import Oracle
 from tests.sim.world import World

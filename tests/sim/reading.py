@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from consensus.group_effects import Mode
+from consensus.replica.group_effects import Mode
 from mesh.names import NodeId
 from tests.sim.client import Answer
 from tests.sim.history import Outcome

@@ -10,8 +10,8 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
-from consensus.beginnings import epoch_number
 from consensus.groups.recovery import GroupRecovery, Remains, is_lost
+from consensus.replica.epochs import epoch_number
 from tests.sim.hosted import Hosted
 from tests.sim.node import Node
 from tests.sim.seated import Seated

@@ -9,9 +9,9 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Mapping
 
-from consensus.ledger_entries import Assign, Entry, Unassign
-from consensus.ledger_state import LedgerState
-from consensus.records import Assignment
+from consensus.ledger.ledger_entries import Assign, Entry, Unassign
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Assignment
 from daemon.pulse import Pulse
 from gossip.record import ReplicaReport
 from mesh.errors import FreecloudError

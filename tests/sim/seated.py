@@ -1,8 +1,8 @@
 """One group on a simulated node, the ledger's or another: the real Group over the node's log store and snapshot store.
 
-What `consensus/host.py` does with trio and threads is done here with the agenda, duty for duty (`GroupOutput`): send,
-write, then `written`; save, then `snapshot_saved`; compact; pull. A write takes the disk's time, and while it is under
-way the process may die, at its beginning or at any effect within.
+What `consensus/replica/host.py` does with trio and threads is done here with the agenda, duty for duty (`GroupOutput`):
+send, write, then `written`; save, then `snapshot_saved`; compact; pull. A write takes the disk's time, and while it is
+under way the process may die, at its beginning or at any effect within.
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ from functools import lru_cache
 from hashlib import blake2b
 from math import inf
 
-from consensus.beginnings import LEDGER_GROUP, epoch_number, epoch_of
-from consensus.boot import fenced_error
-from consensus.disk import NoSpace
-from consensus.group import Group
-from consensus.group_effects import Fenced, GroupOutput, SaveSnapshot, Settled
+from consensus.fsm.part_copies import FOREIGN
 from consensus.groups.state import GroupState
-from consensus.host import LAG_S_MAX, ROUND_TRIP_EVERY_S
-from consensus.ledger_state import LedgerState
-from consensus.log_records import GroupWrite
-from consensus.log_store import LogStore
-from consensus.part_copies import FOREIGN
-from consensus.pull import Piece, PieceRequest, Pull, PullAnswer, PullRequest
+from consensus.ledger.boot import fenced_error
+from consensus.ledger.ledger_state import LedgerState
+from consensus.log.disk import NoSpace
+from consensus.log.log_records import GroupWrite
+from consensus.log.log_store import LogStore
+from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import RAFT, EntryKind, Envelope
 from consensus.raft.outputs import Outgoing, ReadReady, Refusal
-from consensus.snapshot_store import SnapshotStore
+from consensus.replica.epochs import LEDGER_GROUP, epoch_number, epoch_of
+from consensus.replica.group import Group
+from consensus.replica.group_effects import Fenced, GroupOutput, SaveSnapshot, Settled
+from consensus.replica.host import LAG_S_MAX, ROUND_TRIP_EVERY_S
+from consensus.replica.pull import Piece, PieceRequest, Pull, PullAnswer, PullRequest
 from mesh.errors import DiskError, FreecloudError, UnavailableError
 from mesh.names import MeshId, NodeId
 from tests.sim.checkers.recovered import HeldLog
@@ -247,7 +247,7 @@ class Seated(ABC):
     # --- recovery (rule T5) -----------------------------------------------------------------------------------
 
     def rank(self) -> tuple[int, bool, int, int, str]:
-        """How far its log reaches, as `consensus.recovery` compares survivors."""
+        """How far its log reaches, as `consensus.ledger.recovery` compares survivors."""
         term, index = self.group.log.last_entry()
         return (self.group.epoch, self.state.is_complete, term, index, node_id(self._host.name))
 
@@ -448,7 +448,7 @@ class Seated(ABC):
         else:
             self._world.later(self._host, 0.0, self._shed)
 
-    # --- the file of a part, as `consensus.part_copies` brings it ----------------------------------------------
+    # --- the file of a part, as `consensus.fsm.part_copies` brings it ----------------------------------------------
 
     def _look_for_copy(self) -> None:
         if self._lacking() is not None and not self._is_fetching:

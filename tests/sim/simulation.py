@@ -6,7 +6,7 @@ import traceback
 from dataclasses import dataclass, field
 from importlib import import_module
 
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_state import LedgerState
 from tests.sim.ambush import Ambush
 from tests.sim.calm_apps import CalmApps
 from tests.sim.checkers.gossip import disagreements

@@ -16,11 +16,11 @@ from hashlib import blake2b
 
 import msgpack
 
-from consensus.disk import NoSpace, read_file, replace_file
-from consensus.group_effects import Unfinished
-from consensus.ledger_entries import Done, Result, decode_result, encode_result
-from consensus.ledger_facts import Context
-from consensus.parts import ReceivedPart
+from consensus.fsm.parts import ReceivedPart
+from consensus.ledger.ledger_entries import Done, Result, decode_result, encode_result
+from consensus.ledger.ledger_facts import Context
+from consensus.log.disk import NoSpace, read_file, replace_file
+from consensus.replica.group_effects import Unfinished
 from mesh.errors import DamagedError
 from tests.sim.disk import SimDisk
 from tests.sim.steps import Step

@@ -9,7 +9,8 @@ from unittest.mock import patch
 
 import pytest
 
-from consensus import apply_credentials, segments
+from consensus.ledger import apply_credentials
+from consensus.log import segments
 from consensus.raft.messages import RAFT, Envelope
 from storage import files
 from tests.earlier import NoHistory
@@ -29,8 +30,14 @@ def old() -> Program:
 
 def test_the_old_program_is_that_commit_and_has_nothing_of_todays(old: Program) -> None:
     assert old.level == 1 < TODAY.level
-    assert "ledger.for-part" not in old.module("consensus.ledger_entries").LEDGER.kinds()
-    for name in ("consensus.group", "consensus.log_store", "consensus.raft.raft", "gossip.swim", "tests.sim.node"):
+    assert "ledger.for-part" not in old.module("consensus.ledger.ledger_entries").LEDGER.kinds()
+    for name in (
+        "consensus.replica.group",
+        "consensus.log.log_store",
+        "consensus.raft.raft",
+        "gossip.swim",
+        "tests.sim.node",
+    ):
         homes = {getattr(each, "__module__", "") for each in vars(old.module(name)).values()}
         assert not [home for home in homes if home.startswith(("mesh.", "gossip.", "consensus.", "daemon."))]
 

@@ -6,7 +6,7 @@ often as a node looks at anything, whether it could have a link with both. Until
 
 from __future__ import annotations
 
-from consensus.records import BootMark
+from consensus.ledger.records import BootMark
 from mesh.errors import FencedError
 from mesh.link.clones import PROOF_S, older_stays, why_not
 from mesh.link.close_reason import Reason

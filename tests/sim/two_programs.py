@@ -20,10 +20,10 @@ from pathlib import Path
 from typing import Any, cast
 
 from consensus.groups.liveness import Notice
-from consensus.ledger_entries import Entry
-from consensus.ledger_state import LedgerState
-from consensus.read_indexes import PROMISING
-from consensus.records import BootMark, Member
+from consensus.ledger.ledger_entries import Entry
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import BootMark, Member
+from consensus.proposals.read_indexes import PROMISING
 from daemon.returning import SelfPortrait, news
 from mesh import errors
 from mesh.names import NodeId
@@ -45,12 +45,16 @@ SHARED = ("tests.sim.checkers.violation", "tests.sim.client", "tests.sim.history
 
 CODECS = (
     ("consensus.raft.messages", "RAFT"),
-    ("consensus.ledger_entries", "LEDGER"),
-    ("consensus.pull", "PULL"),
+    ("consensus.ledger.ledger_entries", "LEDGER"),
+    ("consensus.replica.pull", "PULL"),
     ("gossip.messages", "GOSSIP"),
 )
 
 OLD_NAMES = {
+    "consensus.ledger.ledger_entries": "consensus.ledger_entries",
+    "consensus.log.log_store": "consensus.log_store",
+    "consensus.replica.group": "consensus.group",
+    "consensus.replica.pull": "consensus.pull",
     "mesh.link.methods": "mesh.methods",
 }
 """Modules that the old program has under another name, keyed by the current name."""
@@ -180,7 +184,7 @@ class NewNode(Node):
         self.agreeing.is_newest = partial(self._has_lease, self.agreeing.is_newest)  # type: ignore[method-assign]
 
     def _has_lease(self, is_newest: Callable[[], bool]) -> bool:
-        """As `consensus.read_indexes`: old voters promise nothing."""
+        """As `consensus.proposals.read_indexes`: old voters promise nothing."""
         return self.state.mesh is not None and self.state.mesh.feature_level >= PROMISING and is_newest()
 
     def _register(self) -> None:

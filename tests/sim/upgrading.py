@@ -23,9 +23,9 @@ from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
 from typing import Any
 
-from consensus.disk import NoSpace
 from consensus.groups.directory import SLOTS
-from consensus.ledger_entries import LEDGER, ForPart, Proposal
+from consensus.ledger.ledger_entries import LEDGER, ForPart, Proposal
+from consensus.log.disk import NoSpace
 from mesh.errors import DiskError, RefusedError, UpgradeNeeded
 from storage import files
 from storage.index_entries import MakeBucket

@@ -53,7 +53,7 @@ BUCKETS = ("zebra", "gone", "avocet")
 """Not made in the order of their names, and one is removed again: no snapshot tells either."""
 
 CHANGES = {
-    "consensus/group_effects.py": ("snapshot_entries: int = 10_000", "snapshot_entries: int = 12"),
+    "consensus/replica/group_effects.py": ("snapshot_entries: int = 10_000", "snapshot_entries: int = 12"),
     "storage/rekey.py": ("REST = 1.0", "REST = 1e9"),
 }
 """All that is changed of that program: a snapshot after ten thousand entries would come with a log of megabytes, and
@@ -71,9 +71,9 @@ STATEMENTS = (
 CLOSE_INDEX = """
 import apsw, os, sys
 from pathlib import Path
-from consensus.disk import RealDisk
-from consensus.log_store import LogStore
-from consensus.sealed_sqlite import connect
+from consensus.log.disk import RealDisk
+from consensus.log.log_store import LogStore
+from consensus.fsm.sealed_sqlite import connect
 from mesh.security.identity import load_identity
 from storage.index_tables import open_index
 home = Path(sys.argv[1])

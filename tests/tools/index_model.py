@@ -12,8 +12,8 @@ from types import MappingProxyType
 
 from sortedcontainers import SortedDict
 
-from consensus.ledger_entries import Result
-from consensus.ledger_facts import Context, conflict, done, missing, refused, usage
+from consensus.ledger.ledger_entries import Result
+from consensus.ledger.ledger_facts import Context, conflict, done, missing, refused, usage
 from mesh.errors import DamagedError, ProtocolError
 from mesh.versioned import Codec, Limits
 from storage.index_entries import (

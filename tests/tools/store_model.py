@@ -11,9 +11,9 @@ from typing import Any, cast
 import apsw
 import msgpack
 
-from consensus.ledger_entries import Result
-from consensus.ledger_facts import Context
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.ledger.ledger_entries import Result
+from consensus.ledger.ledger_facts import Context
 from query.store.entries import PART
 from query.store.filling import FIRST, Filling, Unfilled, whole
 from query.store.tables import STORE_TABLES, StoreTables
@@ -69,7 +69,7 @@ class StoreModel:
         self._filled: tuple[Unfilled | None, int] = None, 0  # which index, and up to which row
 
     def run(self, payload: bytes, context: Context) -> Result:
-        """See `consensus.parts.Part`; each entry is a batch of its own."""
+        """See `consensus.fsm.parts.Part`; each entry is a batch of its own."""
         if self._state is None or self._tables is None:
             self._open(STORE_TABLES.create)
         assert self._state is not None and self._tables is not None
@@ -113,7 +113,7 @@ class StoreModel:
             return []
 
     def snapshot(self, at: int) -> bytes:
-        """See `consensus.parts.Part`."""
+        """See `consensus.fsm.parts.Part`."""
         return self.packed()
 
     def packed(self, without: Sequence[str] = ()) -> bytes:

@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from consensus.fsm.parts import Part
 from consensus.layout.state import PART as LAYOUT
 from consensus.layout.table import PARTITIONS
-from consensus.ledger_entries import LEDGER, ForPart, Proposal, Refused
-from consensus.ledger_facts import LedgerLimits
-from consensus.ledger_state import LedgerState
-from consensus.parts import Part
-from consensus.records import MemberStatus, MeshRecord, Session
+from consensus.ledger.ledger_entries import LEDGER, ForPart, Proposal, Refused
+from consensus.ledger.ledger_facts import LedgerLimits
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import MemberStatus, MeshRecord, Session
 from query.store.entries import PART as SQL
 from storage.index_entries import FILES, DeleteVersion, Expire
 from storage.index_rules import PART, is_nameless

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consensus.leader_duties import OUT_AFTER_S
-from consensus.ledger_entries import Entry, Unassign
-from consensus.ledger_state import LedgerState
-from consensus.records import Assignment, MemberStatus
+from consensus.ledger.leader_duties import OUT_AFTER_S
+from consensus.ledger.ledger_entries import Entry, Unassign
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Assignment, MemberStatus
 from gossip.members import MemberState
 from gossip.view import MemberView
 from mesh.names import NodeId

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from consensus.ledger_state import LedgerState
-from consensus.records import Assignment, MemberStatus, ReleaseState
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Assignment, MemberStatus, ReleaseState
 from mesh.names import NodeId
 from scheduler.manifest import Manifest, Spread
 from tests.sim.shims import Run

@@ -13,7 +13,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-from consensus.ledger_entries import OpenEpoch
+from consensus.ledger.ledger_entries import OpenEpoch
 from tests.sim.client import Answer
 from tests.sim.core_choice import bears
 from tests.sim.faults.chance import outage

@@ -13,13 +13,12 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
-from consensus import apply_members, ledger_state
-from consensus.group_core import GroupCore
-from consensus.group_replica import Replica
-from consensus.ledger_entries import encode_result
-from consensus.ledger_facts import Facts
-from consensus.ledger_state import LedgerState
-from consensus.log_store import LogStore, Unit
+from consensus.ledger import apply_members, ledger_state
+from consensus.ledger.ledger_entries import encode_result
+from consensus.ledger.ledger_facts import Facts
+from consensus.ledger.ledger_state import LedgerState
+from consensus.log.log_store import LogStore, Unit
+from consensus.log.segments import SegmentCipher
 from consensus.raft import following, quorum
 from consensus.raft.core import Core
 from consensus.raft.election import Election
@@ -34,7 +33,8 @@ from consensus.raft.messages import (
 from consensus.raft.outputs import LeaderReady, Outgoing, Persist, ReadReady
 from consensus.raft.reads import Reads
 from consensus.raft.replication import Replication
-from consensus.segments import SegmentCipher
+from consensus.replica.group_core import GroupCore
+from consensus.replica.group_replica import Replica
 from mesh.errors import DiskError
 from mesh.names import NodeId
 from tests.sim.mutants.mutant import Mutant, replacing

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from consensus.records import Assignment
+from consensus.ledger.records import Assignment
 from gossip.members import MemberState
 from mesh.names import NodeId
 from scheduler import placement, reconcile

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from consensus.ledger_entries import Result
-from consensus.ledger_facts import Context
+from consensus.ledger.ledger_entries import Result
+from consensus.ledger.ledger_facts import Context
 from query.store.rows import Rows, RowTables
 from query.store.tenures import Tenures
 from storage.index_entries import DeleteObject, Past

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger_entries import (
+from consensus.ledger.ledger_entries import (
     CreateMesh,
     DropKey,
     MarkOut,
@@ -13,7 +13,7 @@ from consensus.ledger_entries import (
     RemoveMember,
     RotateKey,
 )
-from consensus.records import KeyGeneration
+from consensus.ledger.records import KeyGeneration
 from tests.sim.tales.telling import DONE, Scene, Tale, change, newcomer, step
 
 SOME_DAY = 1000

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger_entries import AddInvite, Admit, MarkOut, MarkRelearned, RotateKey, VoidInvite
-from consensus.records import KeyGeneration, KeyShare
+from consensus.ledger.ledger_entries import AddInvite, Admit, MarkOut, MarkRelearned, RotateKey, VoidInvite
+from consensus.ledger.records import KeyGeneration, KeyShare
 from tests.sim.tales.telling import DONE, NOT_TRUSTED, Scene, Tale, change, invites, joins, newcomer, removes, step
 
 YEAR_MS = 365 * 24 * 3600 * 1000

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.ledger_entries import MarkRelearned, RegisterBoot
-from consensus.records import BootMark
+from consensus.ledger.ledger_entries import MarkRelearned, RegisterBoot
+from consensus.ledger.records import BootMark
 from tests.sim.tales.telling import STORE, Scene, Tale, invites, joins, step
 
 OTHER_STORE = bytes(15) + b"\x01"

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from consensus.ledger_entries import AddInvite, Admit, ChangeMember, Entry, RemoveMember
-from consensus.ledger_state import LedgerState
-from consensus.records import BootMark, Invite, KeyShare, Member
+from consensus.ledger.ledger_entries import AddInvite, Admit, ChangeMember, Entry, RemoveMember
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import BootMark, Invite, KeyShare, Member
 from mesh.names import NodeId
 from tests.sim.identities import member, node_id
 

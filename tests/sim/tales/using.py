@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.ledger_entries import (
+from consensus.ledger.ledger_entries import (
     Assign,
     Entry,
     PutApiToken,
@@ -17,7 +17,7 @@ from consensus.ledger_entries import (
     SetApp,
     Unassign,
 )
-from consensus.records import ApiToken, App, Release, ReleaseState, SecretRecord
+from consensus.ledger.records import ApiToken, App, Release, ReleaseState, SecretRecord
 from tests.sim.tales.telling import DONE, Scene, Tale, step
 
 TOO_MUCH = 20_000

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.ledger_entries import Assign, Entry, PutRelease, ScaleApp
-from consensus.ledger_state import LedgerState
-from consensus.records import MemberStatus, Release
+from consensus.ledger.ledger_entries import Assign, Entry, PutRelease, ScaleApp
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import MemberStatus, Release
 from tests.sim.checkers.once import check_once
 from tests.sim.workloads.workload import Workload, pick_weighted
 

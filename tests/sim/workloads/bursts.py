@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_state import LedgerState
 from tests.sim.checkers.violation import Violation
 from tests.sim.client import Clients
 from tests.sim.history import Operation, Outcome

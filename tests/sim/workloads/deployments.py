@@ -10,9 +10,9 @@ import random
 from collections.abc import Callable
 from dataclasses import replace
 
-from consensus.ledger_entries import Entry, PutRelease, RemoveApp, ScaleApp
-from consensus.ledger_state import LedgerState
-from consensus.records import Release
+from consensus.ledger.ledger_entries import Entry, PutRelease, RemoveApp, ScaleApp
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Release
 from scheduler.manifest import Health, Manifest, Resources, Restart, Rollout, Spread, encode_manifest
 from tests.sim.checkers.violation import Violation
 from tests.sim.host import Host

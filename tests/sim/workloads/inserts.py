@@ -12,8 +12,8 @@ from functools import partial
 
 import msgpack
 
-from consensus.ledger_entries import Entry, ForPart
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_entries import Entry, ForPart
+from consensus.ledger.ledger_state import LedgerState
 from query.definitions import CATALOG, Column, Table
 from query.store.entries import JOINED, PART, SQL, Commit, Fragment, ObjectChange, Reserve, Stage, TableChanges
 from query.store.sequences import OIDS

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.ledger_entries import AddInvite, Admit, Entry
-from consensus.ledger_state import LedgerState
-from consensus.records import BootMark, Invite
+from consensus.ledger.ledger_entries import AddInvite, Admit, Entry
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import BootMark, Invite
 from mesh.names import NodeId
 from tests.sim.checkers.invites import check_invites
 from tests.sim.client import Clients

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.ledger_entries import Entry, RemoveMember
-from consensus.ledger_state import LedgerState
-from consensus.records import MemberStatus
+from consensus.ledger.ledger_entries import Entry, RemoveMember
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import MemberStatus
 from mesh.names import NodeId
 from tests.sim.checkers.violation import Violation
 from tests.sim.client import Clients

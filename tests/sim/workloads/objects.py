@@ -17,8 +17,8 @@ from dataclasses import dataclass
 
 from consensus.groups.sleeping import IDLE_ELECTIONS, OBSERVING_S
 from consensus.groups.state import GroupState
-from consensus.ledger_entries import Entry, ForPart
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_entries import Entry, ForPart
+from consensus.ledger.ledger_state import LedgerState
 from storage.index_entries import (
     FILES,
     WITHIN,

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 
 from consensus.layout.state import Offer, for_layout
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_state import LedgerState
 from tests.sim.checkers.violation import Violation
 from tests.sim.client import PATIENCE
 from tests.sim.history import Outcome

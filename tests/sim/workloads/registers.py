@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.ledger_entries import Entry, PutSecret, RemoveSecret
-from consensus.ledger_state import LedgerState
-from consensus.records import SecretRecord
+from consensus.ledger.ledger_entries import Entry, PutSecret, RemoveSecret
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import SecretRecord
 from tests.sim.checkers.witness import ABSENT
 from tests.sim.history import Outcome
 from tests.sim.identities import node_id

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from consensus.ledger_entries import Entry
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_entries import Entry
+from consensus.ledger.ledger_state import LedgerState
 from tests.sim.checkers.violation import Violation
 from tests.sim.client import Clients
 from tests.sim.guest import Guest

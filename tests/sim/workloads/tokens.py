@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.ledger_entries import Entry, PutApiToken, RevokeApiToken
-from consensus.ledger_state import LedgerState
-from consensus.records import ApiToken
+from consensus.ledger.ledger_entries import Entry, PutApiToken, RevokeApiToken
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import ApiToken
 from tests.sim.checkers.witness import ABSENT
 from tests.sim.workloads.workload import Workload, pick_weighted
 

@@ -17,8 +17,8 @@ from itertools import combinations
 
 import msgpack
 
-from consensus.ledger_entries import Entry, ForPart
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_entries import Entry, ForPart
+from consensus.ledger.ledger_state import LedgerState
 from query.definitions import CATALOG, Column, Index, IndexPart, Key, Table
 from query.store.entries import (
     NO_TENURE,

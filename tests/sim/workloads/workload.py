@@ -6,7 +6,7 @@ import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_state import LedgerState
 from tests.sim.client import Clients
 from tests.sim.world import World
 

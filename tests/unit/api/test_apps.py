@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from consensus.records import Assignment
+from consensus.ledger.records import Assignment
 from daemon.api.apps import _chosen, _execute, _is_preparing
 from daemon.services import Services
 from gossip.members import MemberState

@@ -13,7 +13,7 @@ import trio
 
 from consensus.layout.change import Holder, next_layout
 from consensus.layout.table import COPIES, PARTITIONS, Layout
-from consensus.records import Member, MemberStatus
+from consensus.ledger.records import Member, MemberStatus
 from daemon.api.leaving import _follow, _leave_the_files, _leave_the_pieces, _left_on
 from daemon.documents.nodes import NodeLeaving
 from daemon.pulse import Pulse

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from consensus.records import Member
+from consensus.ledger.records import Member
 from daemon.api.nodes import _answers, _find_at
 from daemon.services import Services
 from gossip.messages import StreamAnswer, StreamProbe

@@ -8,8 +8,8 @@ from typing import Any, cast
 import pytest
 
 from cli.status import _quorum
-from consensus.outcomes import Quorum
-from consensus.proposals import ProposalStatistics
+from consensus.proposals.outcomes import Quorum
+from consensus.proposals.proposals import ProposalStatistics
 from daemon.api.status import _trouble, quorum_document
 from daemon.services import Services
 from mesh.names import NodeId

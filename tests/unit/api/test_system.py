@@ -10,8 +10,8 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.ledger_entries import Admit, ChangeMember
-from consensus.records import MemberStatus
+from consensus.ledger.ledger_entries import Admit, ChangeMember
+from consensus.ledger.records import MemberStatus
 from daemon.api.system import _stop
 from daemon.home import Home
 from daemon.pulse import Pulse

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.records import ApiToken
+from consensus.ledger.records import ApiToken
 from daemon.api.tokens import _id_of
 from mesh.errors import UsageError
 

@@ -7,14 +7,14 @@ from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 
-from consensus.beginnings import founding_write
-from consensus.group import Group
-from consensus.group_effects import GroupConfig, GroupOutput, PeerFact, PeerFacts, Settled, StateMachine
-from consensus.log_store import LogOptions, LogStore
-from consensus.pull import Pull, PullRequest
+from consensus.log.log_store import LogOptions, LogStore
+from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import RAFT, Envelope, LogEntry, ReplicaMark
 from consensus.raft.outputs import Outgoing, ReadReady, ReadRefused, Refusal
-from consensus.snapshot_store import SnapshotStore
+from consensus.replica.epochs import founding_write
+from consensus.replica.group import Group
+from consensus.replica.group_effects import GroupConfig, GroupOutput, PeerFact, PeerFacts, Settled, StateMachine
+from consensus.replica.pull import Pull, PullRequest
 from mesh.errors import DamagedError, FreecloudError
 from mesh.names import MeshId, NodeId
 from tests.unit.consensus.memory_disk import MemoryDisk

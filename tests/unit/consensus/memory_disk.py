@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, field
 
-from consensus.disk import File, NoSpace
+from consensus.log.disk import File, NoSpace
 from mesh.errors import DiskError, MissingError
 
 SECTOR = 512

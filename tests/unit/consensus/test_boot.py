@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from consensus.boot import BOOT_FILE, FOLLOWS_MAX, mark_of, next_boot, next_start, note_registered
-from consensus.disk import RealDisk, replace_file
+from consensus.ledger.boot import BOOT_FILE, FOLLOWS_MAX, mark_of, next_boot, next_start, note_registered
+from consensus.log.disk import RealDisk, replace_file
 from mesh.errors import DamagedError, UpgradeNeeded
 from mesh.names import NodeId
 from tests.unit.consensus.memory_disk import MemoryDisk, PowerCut

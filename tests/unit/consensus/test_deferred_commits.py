@@ -10,10 +10,10 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.deferred_commits import DEFERRED_S, DeferredCommits
-from consensus.sealed_sqlite import connect_to_read
-from consensus.sqlite_state import SqliteState
-from consensus.state_head import HEAD_TABLE
+from consensus.fsm.deferred_commits import DEFERRED_S, DeferredCommits
+from consensus.fsm.sealed_sqlite import connect_to_read
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.fsm.state_head import HEAD_TABLE
 from mesh.errors import DiskError
 from tests.unit.consensus.test_sqlite_state import KEY, opened, put, things
 

@@ -7,10 +7,10 @@ from typing import cast
 
 import pytest
 
-from consensus.detours import Detours
-from consensus.group import Group
-from consensus.group_effects import Mode
-from consensus.proposing import NotTaken
+from consensus.proposals.forwarding import Detours
+from consensus.proposals.messages import NotTaken
+from consensus.replica.group import Group
+from consensus.replica.group_effects import Mode
 from mesh.names import NodeId
 
 LEADER, ONE, TWO, FAR = map(NodeId, ("leader", "one", "two", "far"))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.disk import Disk, NoSpace, RealDisk, is_disk_failure, read_file, replace_file
+from consensus.log.disk import Disk, NoSpace, RealDisk, is_disk_failure, read_file, replace_file
 from mesh.errors import DiskError, MissingError
 from tests.unit.consensus.memory_disk import MemoryDisk
 from tests.unit.consensus.page_cache import share_in_memory

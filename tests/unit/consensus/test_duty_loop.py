@@ -8,10 +8,10 @@ from typing import Any
 
 import trio
 
-from consensus.beginnings import epoch_number
-from consensus.duty_loop import DutyLoop
-from consensus.leader_duties import KeyMaker, Plan
-from consensus.ledger_entries import Entry, RemoveMember
+from consensus.ledger.duty_loop import DutyLoop
+from consensus.ledger.leader_duties import KeyMaker, Plan
+from consensus.ledger.ledger_entries import Entry, RemoveMember
+from consensus.replica.epochs import epoch_number
 from daemon.keys import new_generation
 from daemon.sights import group_facts
 from mesh.errors import RefusedError

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.group import Group
-from consensus.group_effects import GroupConfig
 from consensus.raft.config import RaftConfig
 from consensus.raft.outputs import Refusal
+from consensus.replica.group import Group
+from consensus.replica.group_effects import GroupConfig
 from mesh.names import NodeId
 from tests.unit.consensus.cluster import Cluster, Tape, founded
 

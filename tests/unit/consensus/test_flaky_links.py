@@ -7,8 +7,8 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger_entries import AddInvite
-from consensus.records import Invite
+from consensus.ledger.ledger_entries import AddInvite
+from consensus.ledger.records import Invite
 from mesh.errors import OutcomeUnknown, UnavailableError
 from mesh.transports.stream import Stream
 from mesh.transports.tcp import dial_tcp

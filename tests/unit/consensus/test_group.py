@@ -8,9 +8,6 @@ from unittest.mock import patch
 
 import pytest
 
-from consensus.beginnings import EPOCH_TERM_BITS, epoch_number, new_epoch, opening_term, recovering_write
-from consensus.group_effects import Fenced, GroupConfig, Mode, PeerFact, PeerFacts, StateMachine
-from consensus.pull import PieceRequest, PullRequest
 from consensus.raft.config import RaftConfig
 from consensus.raft.messages import (
     Envelope,
@@ -22,6 +19,9 @@ from consensus.raft.messages import (
     VoteRequest,
 )
 from consensus.raft.outputs import ReadReady, Refusal
+from consensus.replica.epochs import EPOCH_TERM_BITS, epoch_number, new_epoch, opening_term, recovering_write
+from consensus.replica.group_effects import Fenced, GroupConfig, Mode, PeerFact, PeerFacts, StateMachine
+from consensus.replica.pull import PieceRequest, PullRequest
 from mesh.names import NodeId
 from tests.unit.consensus.cluster import MESH, Cluster, Node, Tape, founded
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from consensus.group_log import NOTED_AFTER, GroupLog
-from consensus.log_records import GroupWrite, recovered_from
+from consensus.log.log_records import GroupWrite, recovered_from
+from consensus.replica.group_log import NOTED_AFTER, GroupLog
 from tests.unit.consensus.raft.dialogue import entry
 
 NOTE_S = 0.5

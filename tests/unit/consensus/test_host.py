@@ -17,16 +17,16 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.boot import Start
-from consensus.disk import File
-from consensus.group_effects import GroupConfig, SaveSnapshot
-from consensus.ledger import Ledger
-from consensus.ledger_entries import CreateMesh, Noop, PutApiToken
-from consensus.log_store import LogOptions, LogStore
-from consensus.parts import StoredPart
+from consensus.fsm.parts import StoredPart
+from consensus.ledger.boot import Start
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import CreateMesh, Noop, PutApiToken
+from consensus.ledger.records import ApiToken, BootMark, MeshRecord
+from consensus.log.disk import File
+from consensus.log.log_store import LogOptions, LogStore
+from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.config import RaftConfig
-from consensus.records import ApiToken, BootMark, MeshRecord
-from consensus.snapshot_store import SnapshotStore
+from consensus.replica.group_effects import GroupConfig, SaveSnapshot
 from mesh.errors import DiskError, FreecloudError, UnavailableError, UpgradeNeeded
 from tests.unit.consensus.memory_disk import MemoryDisk
 from tests.unit.consensus.test_ledger import LedgerNode, mesh_of

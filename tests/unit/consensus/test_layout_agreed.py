@@ -10,10 +10,10 @@ import pytest
 from consensus.layout.duty import DRAINED_AFTER_S, MOVED_AFTER_S, STEADY_S, LayoutDuty
 from consensus.layout.state import Abandon, Arrived, Change, LayoutState, Offer, SetLayout, for_layout
 from consensus.layout.table import PARTITIONS, Layout
-from consensus.ledger_entries import Done, Entry, ForPart, Refused, Result
-from consensus.ledger_facts import Context
-from consensus.ledger_state import LedgerState
-from consensus.records import Member, MemberStatus, MeshRecord, Out
+from consensus.ledger.ledger_entries import Done, Entry, ForPart, Refused, Result
+from consensus.ledger.ledger_facts import Context
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Member, MemberStatus, MeshRecord, Out
 from mesh.errors import DamagedError
 from mesh.names import MeshId, NodeId
 from tests.unit.consensus.test_ledger_state import NOW, member

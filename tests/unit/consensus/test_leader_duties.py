@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.leader_duties import Duties, GroupFacts, KeyMaker, Plan, Seen, Sight
-from consensus.ledger_entries import (
+from consensus.ledger.leader_duties import Duties, GroupFacts, KeyMaker, Plan, Seen, Sight
+from consensus.ledger.ledger_entries import (
     MarkBack,
     MarkOut,
     MarkRelearned,
@@ -17,9 +17,9 @@ from consensus.ledger_entries import (
     RemoveSecret,
     RotateKey,
 )
-from consensus.ledger_state import LedgerState
-from consensus.records import KeyGeneration, KeyShare, Member, MemberStatus, SecretRecord
-from consensus.voters import Candidate, next_step, voter_count
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import KeyGeneration, KeyShare, Member, MemberStatus, SecretRecord
+from consensus.ledger.voters import Candidate, next_step, voter_count
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import NOW, Script, member
 

@@ -15,22 +15,22 @@ from typing import Any
 import pytest
 import trio
 
-from consensus import read_indexes
-from consensus.beginnings import epoch_number
-from consensus.boot import next_start
-from consensus.disk import RealDisk
-from consensus.group_effects import GroupConfig, Mode
-from consensus.host_pulls import PULL_LOG
-from consensus.ledger import Ledger, LedgerChanged
-from consensus.ledger_entries import AddInvite, Admit, CreateMesh, Noop, PutApiToken
-from consensus.ledger_state import LedgerState
-from consensus.log_store import LogOptions, LogStore
-from consensus.pull import PullRequest
+from consensus.ledger.boot import next_start
+from consensus.ledger.ledger import Ledger, LedgerChanged
+from consensus.ledger.ledger_entries import AddInvite, Admit, CreateMesh, Noop, PutApiToken
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import ApiToken, Invite, Member, MemberStatus, MeshRecord
+from consensus.ledger.recovery import ANNOUNCE, Announcement
+from consensus.ledger.watchers import BURST
+from consensus.log.disk import RealDisk
+from consensus.log.log_store import LogOptions, LogStore
+from consensus.log.snapshot_store import SnapshotStore
+from consensus.proposals import read_indexes
 from consensus.raft.messages import TimeoutNow
-from consensus.records import ApiToken, Invite, Member, MemberStatus, MeshRecord
-from consensus.recovery import ANNOUNCE, Announcement
-from consensus.snapshot_store import SnapshotStore
-from consensus.watchers import BURST
+from consensus.replica.epochs import epoch_number
+from consensus.replica.group_effects import GroupConfig, Mode
+from consensus.replica.host_pulls import PULL_LOG
+from consensus.replica.pull import PullRequest
 from mesh.errors import ConflictError, DeadlineError, NoQuorumError, OutcomeUnknown, RefusedError
 from mesh.names import MeshId, NodeId
 from mesh.rpc.server import RpcServer

@@ -10,13 +10,13 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from consensus.apply_members import INVITE_LIFE_MS_MAX, INVITE_USES_MAX
-from consensus.group_effects import GroupConfig
-from consensus.ledger_entries import AddInvite, Admit, Entry, Noop, PutApiToken, PutRelease, PutSecret, RotateKey
-from consensus.ledger_facts import LedgerLimits
-from consensus.ledger_state import LedgerState
+from consensus.ledger.apply_members import INVITE_LIFE_MS_MAX, INVITE_USES_MAX
+from consensus.ledger.ledger_entries import AddInvite, Admit, Entry, Noop, PutApiToken, PutRelease, PutSecret, RotateKey
+from consensus.ledger.ledger_facts import LedgerLimits
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import ApiToken, KeyGeneration, KeyShare, SecretRecord
 from consensus.raft.config import RaftConfig
-from consensus.records import ApiToken, KeyGeneration, KeyShare, SecretRecord
+from consensus.replica.group_effects import GroupConfig
 from mesh.errors import ExhaustedError
 from tests.unit.consensus.memory_disk import MemoryDisk
 from tests.unit.consensus.test_host import lone_ledger, soon

@@ -7,7 +7,7 @@ from dataclasses import replace
 import msgpack
 import pytest
 
-from consensus.ledger_entries import (
+from consensus.ledger.ledger_entries import (
     LEDGER,
     AddInvite,
     Admit,
@@ -32,9 +32,9 @@ from consensus.ledger_entries import (
     SetApp,
     Unassign,
 )
-from consensus.ledger_facts import LEDGER_LIMITS
-from consensus.ledger_state import APPLY, LedgerState
-from consensus.records import (
+from consensus.ledger.ledger_facts import LEDGER_LIMITS
+from consensus.ledger.ledger_state import APPLY, LedgerState
+from consensus.ledger.records import (
     ApiToken,
     BootMark,
     Invite,

@@ -6,10 +6,10 @@ import random
 
 import pytest
 
-from consensus.log_records import GroupWrite
-from consensus.log_store import LogOptions, LogStore
+from consensus.log.log_records import GroupWrite
+from consensus.log.log_store import LogOptions, LogStore
+from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import Configuration, EntryKind, LogEntry, SnapshotMeta
-from consensus.snapshot_store import SnapshotStore
 from mesh.errors import DiskError
 from tests.sim.disk import DiskCounts, DiskFaults, ProcessDied, SimDisk
 from tests.sim.platter import Platter

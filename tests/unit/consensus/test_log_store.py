@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from consensus.disk import File, NoSpace, RealDisk
-from consensus.log_records import GroupWrite, Recovered
-from consensus.log_store import BALLAST, SPARE, LogOptions, LogStore
+from consensus.log.disk import File, NoSpace, RealDisk
+from consensus.log.log_records import GroupWrite, Recovered
+from consensus.log.log_store import BALLAST, SPARE, LogOptions, LogStore
 from consensus.raft.messages import EntryKind, HardState, LogEntry
 from mesh.errors import DamagedError, DiskError
 from mesh.names import NodeId

@@ -11,10 +11,10 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.disk import File
-from consensus.log_records import GroupWrite
-from consensus.log_store import LogOptions, LogStore
-from consensus.log_writer import FORGIVEN_S, IMPATIENT_S, LogWriter
+from consensus.log.disk import File
+from consensus.log.log_records import GroupWrite
+from consensus.log.log_store import LogOptions, LogStore
+from consensus.log.log_writer import FORGIVEN_S, IMPATIENT_S, LogWriter
 from consensus.raft.messages import EntryKind, LogEntry
 from mesh.errors import DiskError
 from mesh.loop.own_thread import OwnThread
@@ -94,10 +94,10 @@ async def test_a_quick_disk_is_waited_for_and_a_slow_one_is_not(monkeypatch: pyt
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writer.run)
         await trio.testing.wait_all_tasks_blocked()
-        monkeypatch.setattr("consensus.log_writer.PATIENCE_S", 30.0)
+        monkeypatch.setattr("consensus.log.log_writer.PATIENCE_S", 30.0)
         writer.want(0, write(1))
         assert list(writer.begin(may_wait=True)) == [0]
-        monkeypatch.setattr("consensus.log_writer.PATIENCE_S", 0.001)
+        monkeypatch.setattr("consensus.log.log_writer.PATIENCE_S", 0.001)
         released.clear()
         writer.want(0, write(2))
         assert not writer.begin(may_wait=True)
@@ -118,7 +118,7 @@ async def test_a_few_slow_writes_are_forgiven_and_then_one_in_a_while_is_waited_
         return False
 
     monkeypatch.setattr(OwnThread, "do_within", in_vain)
-    monkeypatch.setattr("consensus.log_writer.reader", lambda: lambda: now[0])
+    monkeypatch.setattr("consensus.log.log_writer.reader", lambda: lambda: now[0])
     _, writer, user = writer_on(MemoryDisk())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writer.run)
@@ -159,7 +159,7 @@ async def test_a_compaction_that_is_wanted_during_another_needs_no_write_to_be_d
 
 
 async def test_a_full_disk_is_tried_again_and_nothing_is_said_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consensus.log_writer.FULL_RETRY_S", 0.01)
+    monkeypatch.setattr("consensus.log.log_writer.FULL_RETRY_S", 0.01)
     disk = MemoryDisk()
     _, writer, user = writer_on(disk)
     async with trio.open_nursery() as nursery:
@@ -181,7 +181,7 @@ async def test_a_full_disk_is_tried_again_and_nothing_is_said_meanwhile(monkeypa
 
 
 async def test_it_ends_when_it_is_cancelled_though_each_write_brings_the_next(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consensus.log_writer.PATIENCE_S", 0.0)
+    monkeypatch.setattr("consensus.log.log_writer.PATIENCE_S", 0.0)
     _, writer, user = writer_on(MemoryDisk())
     user.then = lambda: writer.want(0, write(user.writes + 1))
     async with trio.open_nursery() as nursery:

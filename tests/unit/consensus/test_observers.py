@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 import trio
 
-from consensus.group_effects import Mode
-from consensus.ledger_entries import LEDGER, OpenSession
-from consensus.proposals import PROPOSE, Give
-from consensus.proposing import Answer, ProposeRequest
+from consensus.ledger.ledger_entries import LEDGER, OpenSession
+from consensus.proposals.messages import Answer, ProposeRequest
+from consensus.proposals.proposals import PROPOSE, Give
+from consensus.replica.group_effects import Mode
 from mesh.errors import OutcomeUnknown, UpgradeNeeded
 from mesh.names import NodeId
 from mesh.transports.stream import Stream

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.watchers import APART_S, BURST, CHARGED_MAX, TELL_EVERY_S, Pace
+from consensus.ledger.watchers import APART_S, BURST, CHARGED_MAX, TELL_EVERY_S, Pace
 
 
 def told_of(changes: int, *, every_s: float) -> int:

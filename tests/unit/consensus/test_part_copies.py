@@ -12,10 +12,10 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.ledger_entries import Done, Result
-from consensus.ledger_facts import Context
-from consensus.part_copies import COPY, PIECE_BYTES, AskCopy, CopyPiece, PartCopies
-from consensus.parts import PartCopy, ReceivedPart, StoredPart
+from consensus.fsm.part_copies import COPY, PIECE_BYTES, AskCopy, CopyPiece, PartCopies
+from consensus.fsm.parts import PartCopy, ReceivedPart, StoredPart
+from consensus.ledger.ledger_entries import Done, Result
+from consensus.ledger.ledger_facts import Context
 from mesh.errors import DamagedError, ExhaustedError, FencedError
 from mesh.transports.stream import Stream
 from mesh.transports.tcp import dial_tcp, split_address
@@ -253,7 +253,7 @@ async def test_what_breaks_off_goes_on_where_it_was(tmp_path: Path) -> None:
 async def test_a_copy_that_is_cut_off_at_two_hundred_random_bytes_loses_a_piece_each_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("consensus.part_copies.RETRY_S", 0.01)
+    monkeypatch.setattr("consensus.fsm.part_copies.RETRY_S", 0.01)
     content = random.Random(2).randbytes(64 * PIECE_BYTES)
     async with sides(tmp_path, Tin(0), Tin(9, content)) as (asker, other), trio.open_nursery() as nursery:
         cutting = Cutting(nursery, cuts=200)
@@ -287,7 +287,7 @@ async def test_who_wants_what_was_given_up_has_to_begin_anew(tmp_path: Path) -> 
 
 
 async def test_a_copy_that_nobody_fetches_any_more_is_let_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consensus.part_copies.KEEP_S", 0.1)
+    monkeypatch.setattr("consensus.fsm.part_copies.KEEP_S", 0.1)
     async with sides(tmp_path, Tin(0, wanted=(9, TERM)), Tin(9, b"small")) as (asker, other):
         await asker.completed()
         with trio.fail_after(30):

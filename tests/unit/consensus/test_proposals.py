@@ -11,10 +11,9 @@ import trio.testing
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.ledger_entries import LEDGER, Done, OpenSession, Proposal, PutSecret
-from consensus.proposals import PROPOSE, parcels
-from consensus.proposer import Attempt
-from consensus.proposing import (
+from consensus.ledger.ledger_entries import LEDGER, Done, OpenSession, Proposal, PutSecret
+from consensus.ledger.records import SecretRecord
+from consensus.proposals.messages import (
     NO_SESSION,
     REQUESTS_BYTES_MAX,
     REQUESTS_MAX,
@@ -24,7 +23,8 @@ from consensus.proposing import (
     ProposeRequests,
     proposal_of,
 )
-from consensus.records import SecretRecord
+from consensus.proposals.proposals import PROPOSE, parcels
+from consensus.proposals.proposer import Attempt
 from mesh.errors import ProtocolError
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger import mesh_of, propose, soon

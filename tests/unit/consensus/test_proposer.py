@@ -8,9 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.ledger_entries import LEDGER, Done, Entry, OpenSession, RevokeApiToken
-from consensus.ledger_entries import Refused as RefusedResult
-from consensus.proposer import (
+from consensus.ledger.ledger_entries import LEDGER, Done, Entry, OpenSession, RevokeApiToken
+from consensus.ledger.ledger_entries import Refused as RefusedResult
+from consensus.proposals.messages import Applied, Lost, NotTaken
+from consensus.proposals.proposer import (
     ATTEMPT_S,
     SESSIONS_MAX,
     WAITING_MAX,
@@ -22,7 +23,6 @@ from consensus.proposer import (
     Rejected,
     Unknown,
 )
-from consensus.proposing import Applied, Lost, NotTaken
 from mesh.errors import ExhaustedError
 from mesh.names import NodeId
 

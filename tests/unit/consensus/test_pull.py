@@ -6,9 +6,10 @@ import random
 
 import pytest
 
-from consensus.group_serving import OutgoingSnapshot, check_asker, pull_answer
-from consensus.log_mirror import LogMirror
-from consensus.pull import (
+from consensus.log.log_mirror import LogMirror
+from consensus.raft.messages import EntryKind, LogEntry, SnapshotMeta, configuration_of
+from consensus.replica.group_serving import OutgoingSnapshot, check_asker, pull_answer
+from consensus.replica.pull import (
     ANSWER_S,
     PIECE_BYTES,
     WAIT_S,
@@ -20,7 +21,6 @@ from consensus.pull import (
     Puller,
     PullRequest,
 )
-from consensus.raft.messages import EntryKind, LogEntry, SnapshotMeta, configuration_of
 from mesh.errors import RefusedError
 from mesh.names import MeshId, NodeId
 

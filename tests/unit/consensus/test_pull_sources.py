@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from math import inf
 
-from consensus.pull import LOOK_AROUND_S, STALE_S, WAIT_S, PullAnswer, Puller, PullRequest
 from consensus.raft.messages import configuration_of
+from consensus.replica.pull import LOOK_AROUND_S, STALE_S, WAIT_S, PullAnswer, Puller, PullRequest
 from mesh.names import MeshId, NodeId
 
 A, B, C = NodeId("a"), NodeId("b"), NodeId("c")

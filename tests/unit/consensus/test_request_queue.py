@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.request_queue import Request, RequestQueue
+from consensus.proposals.request_queue import Request, RequestQueue
 from mesh.machine import ASLEEP
 
 

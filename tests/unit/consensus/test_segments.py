@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.segments import (
+from consensus.log.segments import (
     HEADER_BYTES,
     Record,
     RecordKind,

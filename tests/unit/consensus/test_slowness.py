@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.slowness import AGAIN_S, AGAIN_S_MAX, HEALTHY_S, LATE_S, TIMERS, Slowness
+from consensus.replica.slowness import AGAIN_S, AGAIN_S_MAX, HEALTHY_S, LATE_S, TIMERS, Slowness
 
 EVERY_S = 0.15
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from consensus.disk import NoSpace, RealDisk
+from consensus.log.disk import NoSpace, RealDisk
+from consensus.log.snapshot_store import PIECE_BYTES, SnapshotName, SnapshotStore
 from consensus.raft.messages import SnapshotMeta, configuration_of
-from consensus.snapshot_store import PIECE_BYTES, SnapshotName, SnapshotStore
 from mesh.errors import DamagedError
 from mesh.names import NodeId
 from tests.unit.consensus.memory_disk import MemoryDisk, PowerCut

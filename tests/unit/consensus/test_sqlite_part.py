@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from consensus import sqlite_part
-from consensus.group_effects import Unfinished
-from consensus.ledger_entries import Done, Result
-from consensus.ledger_facts import Context
-from consensus.parts import StoredPart
-from consensus.sqlite_part import ANSWER_TABLES, SqlitePart
-from consensus.sqlite_state import SqliteState
-from consensus.state_head import Tables
+from consensus.fsm import sqlite_part
+from consensus.fsm.parts import StoredPart
+from consensus.fsm.sqlite_part import ANSWER_TABLES, SqlitePart
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.fsm.state_head import Tables
+from consensus.ledger.ledger_entries import Done, Result
+from consensus.ledger.ledger_facts import Context
+from consensus.replica.group_effects import Unfinished
 from mesh.errors import DamagedError
 from mesh.names import NodeId
 

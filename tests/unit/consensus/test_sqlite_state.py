@@ -13,10 +13,10 @@ from pathlib import Path
 import apsw
 import pytest
 
-from consensus import sqlite_state, state_settling
-from consensus.disk import NoSpace
-from consensus.sqlite_state import SqliteState
-from consensus.state_head import Head, Tables
+from consensus.fsm import checkpoint, sqlite_state
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.fsm.state_head import Head, Tables
+from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError, UpgradeNeeded
 
 KEY = bytes(range(32))
@@ -422,7 +422,7 @@ def test_who_settles_gives_way_to_one_who_is_just_writing(tmp_path: Path, monkey
     with state.batch():
         put(state, 1, b"one")
         state.advance(1, 1)
-    read_head, reads = state_settling.read_head, 0
+    read_head, reads = checkpoint.read_head, 0
 
     def turn_over() -> None:
         with next(tmp_path.glob("*-shm")).open("r+b") as index:
@@ -441,7 +441,7 @@ def test_who_settles_gives_way_to_one_who_is_just_writing(tmp_path: Path, monkey
             turn_over()
         return head
 
-    monkeypatch.setattr(state_settling, "read_head", read_and_come_between)
+    monkeypatch.setattr(checkpoint, "read_head", read_and_come_between)
     with state.batch():
         put(state, 2, b"two")
         state.advance(2, 1)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.sqlite_state import SqliteState
+from consensus.fsm.sqlite_state import SqliteState
 from tests.e2e.strace import has_strace
 from tests.unit.consensus.power_cuts import Medium, record
 from tests.unit.consensus.test_sqlite_state import KEY, TABLES, Writer, things

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from consensus import write_out
-from consensus.sealed_sqlite import sync
-from consensus.write_out import SLICE_BYTES
+from consensus.fsm import write_out
+from consensus.fsm.sealed_sqlite import sync
+from consensus.fsm.write_out import SLICE_BYTES
 from mesh.errors import DiskError
 
 

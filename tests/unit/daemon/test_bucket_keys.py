@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from consensus.leader_duties import Duties, KeyMaker
-from consensus.ledger_entries import Entry, Refused, RemoveMember, RotateKey
-from consensus.records import Member
+from consensus.ledger.leader_duties import Duties, KeyMaker
+from consensus.ledger.ledger_entries import Entry, Refused, RemoveMember, RotateKey
+from consensus.ledger.records import Member
 from daemon.bucket_keys import SealedBucketKeys, reseal
 from daemon.keys import DATA, KeyHolder, new_generation
 from daemon.sealed_secrets import SealedSecrets

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.records import BootMark
+from consensus.ledger.records import BootMark
 from daemon.config import Config
 from daemon.damage import KEPT_MAX, give_up, kept_damaged
 from daemon.founding import founding_entry

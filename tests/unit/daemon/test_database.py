@@ -16,9 +16,9 @@ import psycopg
 import pytest
 import trio
 
-from consensus.ledger_entries import ChangeMember, RaiseFeatureLevel
-from consensus.ledger_state import LedgerState
-from consensus.sqlite_part import SqlitePart
+from consensus.fsm.sqlite_part import SqlitePart
+from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel
+from consensus.ledger.ledger_state import LedgerState
 from daemon import database
 from daemon.database import Database, DatabaseSecrets, wire_limits
 from daemon.limits import NodeLimits

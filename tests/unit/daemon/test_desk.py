@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from consensus.ledger_entries import AddInvite, RemoveMember
-from consensus.records import Invite
+from consensus.ledger.ledger_entries import AddInvite, RemoveMember
+from consensus.ledger.records import Invite
 from daemon.desk import Desk
 from daemon.keys import KeyHolder
 from daemon.membership import from_welcome

@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 import trio
 
-from consensus.ledger import Ledger
+from consensus.ledger.ledger import Ledger
 from daemon.headroom import HAND_OVER_S, LOOK_S, MIB, WATCH_S, DiskUse, Headroom, disk_in_use
 from daemon.home import Home
 from daemon.limits import NodeLimits, limits_of

@@ -7,9 +7,9 @@ from typing import Any, cast
 
 import pytest
 
-from consensus.ledger import Ledger
-from consensus.outcomes import Quorum
-from consensus.records import BootMark, MeshRecord
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.records import BootMark, MeshRecord
+from consensus.proposals.outcomes import Quorum
 from daemon.hearsay import Hearsay
 from daemon.standing import Standing
 from mesh.errors import FreecloudError

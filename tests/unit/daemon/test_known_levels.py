@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.ledger_entries import ChangeMember, RaiseFeatureLevel, Refused
-from consensus.ledger_state import LedgerState, is_done
+from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel, Refused
+from consensus.ledger.ledger_state import LedgerState, is_done
 from daemon import known_levels
 from daemon.ledger_events import LedgerStory
 from daemon.version import FEATURE_LEVEL

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger_entries import Admit, MarkBack, MarkOut
+from consensus.ledger.ledger_entries import Admit, MarkBack, MarkOut
 from daemon.ledger_events import LedgerStory
 from tests.unit.consensus.test_ledger_state import Script, member
 

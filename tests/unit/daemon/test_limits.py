@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from consensus.group_effects import GroupConfig
+from consensus.replica.group_effects import GroupConfig
 from daemon.events import EventLog
 from daemon.limits import LIMITS, NodeLimits, limits_of
 from daemon.mesh_limits import for_handshakes, for_ledger, for_links

@@ -11,8 +11,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from consensus.fsm.sealed_sqlite import damaged
 from consensus.groups.directory import SLOTS
-from consensus.sealed_sqlite import damaged
 from daemon import lives
 from daemon.config import Config
 from daemon.home import Home

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.ledger_entries import ChangeMember, RaiseFeatureLevel
+from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel
 from daemon.lock_tunnels import LockTunnels
 from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed, TenuresKnown
 from query.store.entries import TENURES_LEVEL

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from consensus.boot import boot_counter, next_start, note_registered
-from consensus.disk import RealDisk
+from consensus.ledger.boot import boot_counter, next_start, note_registered
+from consensus.log.disk import RealDisk
 from daemon import origin
 from daemon.home import Home, place_of
 from daemon.origin import original_place, record_origin

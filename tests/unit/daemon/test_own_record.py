@@ -8,8 +8,8 @@ from typing import Any, cast
 
 import trio
 
-from consensus.ledger import Ledger
-from consensus.records import App, Release, ReleaseState
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.records import App, Release, ReleaseState
 from daemon.config import Config
 from daemon.own_record import BUNDLES_MAX, OwnRecord, load_to_tell
 from gossip.record import ReplicaHealth, ReplicaReport

@@ -11,11 +11,11 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import ChangeMember, RegisterBoot
-from consensus.ledger_state import LedgerState
-from consensus.log_store import LogStore
-from consensus.records import BootMark, Member
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import ChangeMember, RegisterBoot
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import BootMark, Member
+from consensus.log.log_store import LogStore
 from daemon.home import Home
 from daemon.pulse import Pulse
 from daemon.registration import Registration

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.records import MemberStatus
+from consensus.ledger.records import MemberStatus
 from daemon.returning import SelfPortrait, as_admitted, news
 from daemon.version import FEATURE_LEVEL
 from tests.unit.consensus.test_ledger_state import member

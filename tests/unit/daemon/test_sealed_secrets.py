@@ -7,7 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from consensus.records import SecretRecord
+from consensus.ledger.records import SecretRecord
 from daemon.keys import DATA, KeyHolder, new_generation, open_secret, seal_secret
 from daemon.sealed_secrets import SealedSecrets
 from mesh.security.identity import create_identity

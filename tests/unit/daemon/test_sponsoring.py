@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger_entries import ChangeMember
+from consensus.ledger.ledger_entries import ChangeMember
 from daemon.sponsoring import news_of
 from mesh.link.hello import Hello
 from mesh.names import MeshId

@@ -8,12 +8,12 @@ from typing import Any, cast
 
 import pytest
 
-from consensus.boot import Doubt, Start
-from consensus.ledger import Ledger
-from consensus.ledger_entries import RegisterBoot
-from consensus.ledger_state import LedgerState
-from consensus.outcomes import Quorum
-from consensus.records import BootMark, MemberStatus
+from consensus.ledger.boot import Doubt, Start
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import RegisterBoot
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import BootMark, MemberStatus
+from consensus.proposals.outcomes import Quorum
 from daemon.pulse import Pulse
 from daemon.standing import Standing, StartOver, beside_another, register
 from mesh.errors import ExhaustedError, FencedError, FreecloudError, NoQuorumError, OutcomeUnknown, RefusedError

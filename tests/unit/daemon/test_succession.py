@@ -8,8 +8,8 @@ from typing import Any, cast
 import pytest
 import trio
 
-from consensus.ledger import Ledger
-from consensus.outcomes import Quorum
+from consensus.ledger.ledger import Ledger
+from consensus.proposals.outcomes import Quorum
 from daemon.pulse import Pulse
 from daemon.succession import HandedOver, Succession
 from mesh.errors import RefusedError

@@ -11,7 +11,7 @@ from typing import Any
 import trio
 import trio.testing
 
-from consensus.records import Assignment
+from consensus.ledger.records import Assignment
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth, ReplicaReport
 from gossip.view import MemberView

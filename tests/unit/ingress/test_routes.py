@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.records import App, Assignment, ReleaseState
+from consensus.ledger.records import App, Assignment, ReleaseState
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.names import NodeId
 from scheduler.ingress.routes import Asked, NodeSeen, Redirect, build_routes, find_app

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.apply_members import free_name
-from consensus.ledger_facts import Facts
+from consensus.ledger.apply_members import free_name
+from consensus.ledger.ledger_facts import Facts
 from mesh.errors import UsageError
 from mesh.names import NodeId
 from mesh.security.validation import (

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from consensus.ledger_entries import Result
-from consensus.ledger_facts import Context
+from consensus.ledger.ledger_entries import Result
+from consensus.ledger.ledger_facts import Context
 from mesh.errors import ProtocolError
 from query.errors import SqlError
 from query.session.session import SqlSession

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 
-from consensus.ledger_entries import Assign, ChangeMember, Done, Entry, MarkBack, MarkOut, PutRelease, Unassign
-from consensus.ledger_facts import Context, Facts
-from consensus.ledger_state import APPLY
-from consensus.records import Assignment, BootMark, Member, MemberStatus, Release, ReleaseState
+from consensus.ledger.ledger_entries import Assign, ChangeMember, Done, Entry, MarkBack, MarkOut, PutRelease, Unassign
+from consensus.ledger.ledger_facts import Context, Facts
+from consensus.ledger.ledger_state import APPLY
+from consensus.ledger.records import Assignment, BootMark, Member, MemberStatus, Release, ReleaseState
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.names import NodeId, node_id_of

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger_entries import Assign, Unassign
-from consensus.records import ReleaseState
+from consensus.ledger.ledger_entries import Assign, Unassign
+from consensus.ledger.records import ReleaseState
 from scheduler.forecast import forecast
 from scheduler.manifest import Manifest, Rollout
 from tests.unit.scheduler.cluster import Cluster

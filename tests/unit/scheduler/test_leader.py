@@ -8,9 +8,9 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import Assign, Entry
-from consensus.outcomes import Committed
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import Assign, Entry
+from consensus.proposals.outcomes import Committed
 from gossip.members import MemberState
 from gossip.view import MemberView
 from mesh.errors import ConflictError

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from consensus.ledger_facts import LEDGER_LIMITS
+from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from mesh.errors import ManifestError, ProtocolError
 from scheduler.manifest import (
     Health,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger_entries import RemoveApp, RemoveMember, ScaleApp
-from consensus.records import Memory, ReleaseState
+from consensus.ledger.ledger_entries import RemoveApp, RemoveMember, ScaleApp
+from consensus.ledger.records import Memory, ReleaseState
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth
 from scheduler.manifest import Manifest, Resources, Rollout, Spread

@@ -13,8 +13,8 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.ledger_entries import Assign, RemoveApp, RemoveMember, ScaleApp
-from consensus.records import Assignment, MemberStatus
+from consensus.ledger.ledger_entries import Assign, RemoveApp, RemoveMember, ScaleApp
+from consensus.ledger.records import Assignment, MemberStatus
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth
 from mesh.names import NodeId

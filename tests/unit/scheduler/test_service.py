@@ -12,11 +12,11 @@ from typing import cast
 import pytest
 import trio
 
-from consensus.ledger import Ledger
-from consensus.ledger_entries import AddInvite, Admit, Entry, Refused, SetApp
-from consensus.ledger_state import LedgerState
-from consensus.outcomes import Committed
-from consensus.records import Invite, ReleaseState
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import AddInvite, Admit, Entry, Refused, SetApp
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Invite, ReleaseState
+from consensus.proposals.outcomes import Committed
 from gossip.members import MemberState
 from gossip.record import NodeRecord
 from gossip.view import MemberView

@@ -10,9 +10,9 @@ from typing import Any
 
 import trio
 
-from consensus.ledger_entries import Assign, Done, PutRelease, RemoveApp, Unassign
-from consensus.ledger_state import LedgerState
-from consensus.records import Release
+from consensus.ledger.ledger_entries import Assign, Done, PutRelease, RemoveApp, Unassign
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Release
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import MissingError, NoQuorumError
 from scheduler.manifest import encode_manifest, parse

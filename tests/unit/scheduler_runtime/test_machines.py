@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.records import Assignment, Memory, Release
+from consensus.ledger.records import Assignment, Memory, Release
 from gossip.record import ReplicaHealth
 from mesh.names import NodeId
 from scheduler.backoff import JITTER, Backoff

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.ledger_entries import MarkBack, MarkOut
+from consensus.ledger.ledger_entries import MarkBack, MarkOut
 from gossip.record import ReplicaHealth
 from mesh.errors import FailedError
 from scheduler import ports, replica_files

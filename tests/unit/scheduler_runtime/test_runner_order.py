@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.ledger_entries import MarkBack, MarkOut
+from consensus.ledger.ledger_entries import MarkBack, MarkOut
 from scheduler.runtimes.messages import ReplicaPlan
 from tests.unit.scheduler_runtime.node import MANIFEST, LocalLedger, Node, Sources
 

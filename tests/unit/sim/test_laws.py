@@ -10,9 +10,9 @@ import pytest
 
 from consensus.layout.change import Holder, next_layout
 from consensus.layout.table import Place
-from consensus.ledger_entries import LEDGER, Done, Noop, Proposal, Refused, Result
-from consensus.ledger_facts import LEDGER_LIMITS
-from consensus.records import (
+from consensus.ledger.ledger_entries import LEDGER, Done, Noop, Proposal, Refused, Result
+from consensus.ledger.ledger_facts import LEDGER_LIMITS
+from consensus.ledger.records import (
     App,
     Assignment,
     BootMark,

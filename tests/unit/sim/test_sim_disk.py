@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from consensus.disk import Disk, NoSpace, read_file, replace_file
+from consensus.log.disk import Disk, NoSpace, read_file, replace_file
 from mesh.errors import DiskError, MissingError
 from tests.sim.disk import DiskCounts, DiskFaults, ProcessDied, SimDisk
 from tests.sim.platter import Platter

@@ -7,7 +7,7 @@ from math import inf
 
 import pytest
 
-from consensus.disk import read_file, replace_file
+from consensus.log.disk import read_file, replace_file
 from mesh.errors import DamagedError, DiskError
 from tests.sim.faults.director import Director, strike_of
 from tests.sim.host import Host

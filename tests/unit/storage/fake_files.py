@@ -10,11 +10,11 @@ from typing import Any
 
 import trio
 
-from consensus.ledger_entries import ForPart
-from consensus.ledger_facts import Context
-from consensus.outcomes import Committed, committed
-from consensus.proposer import Decided
-from consensus.watchers import LedgerChanged, Watchers
+from consensus.ledger.ledger_entries import ForPart
+from consensus.ledger.ledger_facts import Context
+from consensus.ledger.watchers import LedgerChanged, Watchers
+from consensus.proposals.outcomes import Committed, committed
+from consensus.proposals.proposer import Decided
 from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError
 from mesh.names import NodeId
 from storage.bucket_keys import BucketKey

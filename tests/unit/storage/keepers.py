@@ -15,8 +15,8 @@ from consensus.layout.change import Holder as Member
 from consensus.layout.change import next_layout
 from consensus.layout.state import LayoutState, SetLayout, for_layout
 from consensus.layout.table import COPIES, Layout
-from consensus.ledger_entries import Done, ForPart
-from consensus.ledger_facts import Context
+from consensus.ledger.ledger_entries import Done, ForPart
+from consensus.ledger.ledger_facts import Context
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId

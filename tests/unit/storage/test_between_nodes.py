@@ -12,8 +12,8 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.disk import NoSpace
 from consensus.layout.table import COPIES
+from consensus.log.disk import NoSpace
 from mesh.errors import DiskError, UnavailableError
 from mesh.job import Jobs
 from mesh.rpc.failures import leaves_of

@@ -14,7 +14,7 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.disk import NoSpace
+from consensus.log.disk import NoSpace
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId

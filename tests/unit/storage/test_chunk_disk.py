@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.disk import NoSpace
+from consensus.log.disk import NoSpace
 from storage.chunk_store import PACKED_BYTES_MAX, ChunkStore
 from storage.chunks import name_of
 from tests.e2e.mounts import PowerDisk, can_mount, fill, small_disk

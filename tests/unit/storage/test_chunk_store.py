@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.disk import NoSpace
+from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError, DiskError, MissingError
 from storage.chunk_folders import FOLDERS, RealFolders
 from storage.chunk_index import ChunkEntry

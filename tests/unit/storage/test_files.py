@@ -10,7 +10,7 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.ledger_entries import ForPart
+from consensus.ledger.ledger_entries import ForPart
 from mesh.errors import (
     ConflictError,
     DeadlineError,

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.ledger_entries import ForPart
-from consensus.ledger_state import LedgerState
-from consensus.part_checks import PartChecks
-from consensus.parts import StoredPart
-from consensus.sqlite_part import SqlitePart
+from consensus.fsm.part_checks import PartChecks
+from consensus.fsm.parts import StoredPart
+from consensus.fsm.sqlite_part import SqlitePart
+from consensus.ledger.ledger_entries import ForPart
+from consensus.ledger.ledger_state import LedgerState
 from storage.index_entries import FILES, Change, DeleteObject, MakeBucket
 from storage.index_rules import PART
 from storage.index_tables import IndexTables, open_index

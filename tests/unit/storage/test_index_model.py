@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from consensus.ledger_entries import Done, Refused, Result
-from consensus.ledger_facts import Context
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_entries import Done, Refused, Result
+from consensus.ledger.ledger_facts import Context
+from consensus.ledger.ledger_state import LedgerState
 from mesh.names import NodeId
 from storage import index_rules
 from storage.chunks import ChunkRef

@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 from sortedcontainers import SortedDict
 
-from consensus.ledger_entries import Refused, Result
-from consensus.ledger_facts import Context
-from consensus.sqlite_state import SqliteState
-from consensus.state_head import Tables
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.fsm.state_head import Tables
+from consensus.ledger.ledger_entries import Refused, Result
+from consensus.ledger.ledger_facts import Context
 from storage.index_entries import (
     FILES,
     WITHIN,

@@ -13,17 +13,17 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import trio
 
-from consensus.boot import mark_of
-from consensus.group_effects import GroupConfig
+from consensus.fsm.part_checks import PartChecks
+from consensus.fsm.parts import StoredPart
+from consensus.fsm.sqlite_part import SqlitePart
 from consensus.groups import liveness, service, sleeping, steward
 from consensus.groups.directory import GROUPS_LEVEL, GroupRecord
 from consensus.groups.service import Groups
-from consensus.ledger_entries import ChangeMember, RaiseFeatureLevel, RotateKey
-from consensus.outcomes import Quorum
-from consensus.part_checks import PartChecks
-from consensus.parts import StoredPart
-from consensus.records import KeyGeneration, KeyShare
-from consensus.sqlite_part import SqlitePart
+from consensus.ledger.boot import mark_of
+from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel, RotateKey
+from consensus.ledger.records import KeyGeneration, KeyShare
+from consensus.proposals.outcomes import Quorum
+from consensus.replica.group_effects import GroupConfig
 from mesh.errors import FreecloudError, MissingError, NoQuorumError, UnavailableError
 from mesh.job import Jobs
 from storage.expiry import Expirer

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.disk import NoSpace
+from consensus.log.disk import NoSpace
 from storage.chunk_index import ChunkEntry, ChunkTotals, Place
 from storage.chunk_store import PACKED_BYTES_MAX, ChunkStore
 from storage.chunks import name_of

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.disk import NoSpace
 from consensus.layout.table import PARTITIONS
-from consensus.ledger_entries import ForPart
+from consensus.ledger.ledger_entries import ForPart
+from consensus.log.disk import NoSpace
 from mesh.errors import ConflictError, UnavailableError
 from mesh.names import NodeId
 from storage import moves as moves_module

@@ -14,9 +14,9 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from consensus.leader_duties import Duties, KeyMaker
-from consensus.ledger_entries import Entry, ForPart, RemoveMember, RotateKey
-from consensus.ledger_state import LedgerState
+from consensus.ledger.leader_duties import Duties, KeyMaker
+from consensus.ledger.ledger_entries import Entry, ForPart, RemoveMember, RotateKey
+from consensus.ledger.ledger_state import LedgerState
 from daemon.bucket_keys import SealedBucketKeys, reseal
 from daemon.keys import DATA, KeyHolder, new_generation
 from daemon.sealed_secrets import SealedSecrets

@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from consensus.layout.state import LAYOUT, LayoutState, Offer
-from consensus.ledger_entries import ForPart
-from consensus.ledger_facts import Context
+from consensus.ledger.ledger_entries import ForPart
+from consensus.ledger.ledger_facts import Context
 from mesh.errors import NoQuorumError
 from mesh.names import NodeId
 from storage.offering import LOOK_EVERY_S, MIB, STEADY_S, Offering

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.disk import File
+from consensus.log.disk import File
 from mesh.errors import DamagedError, DiskError, MissingError, UpgradeNeeded
 from mesh.job import Jobs
 from storage.chunk_index import NewChunk

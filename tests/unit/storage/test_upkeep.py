@@ -12,10 +12,10 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.disk import NoSpace
 from consensus.layout.change import Holder as Member
 from consensus.layout.change import next_layout
 from consensus.layout.table import COPIES
+from consensus.log.disk import NoSpace
 from daemon.pulse import Pulse
 from mesh.errors import UnavailableError
 from mesh.job import Jobs

@@ -10,10 +10,10 @@ from consensus.groups.directory import GroupRecord
 from consensus.groups.liveness import LIVENESS, Liveness, Notice
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState, Seals, for_group
-from consensus.ledger_entries import LEDGER, Proposal
-from consensus.log_store import LogStore
+from consensus.ledger.ledger_entries import LEDGER, Proposal
+from consensus.log.log_store import LogStore
+from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import ReplicaMark
-from consensus.snapshot_store import SnapshotStore
 from mesh.names import NodeId
 from tests.unit.consensus.cluster import KEY, MESH, OPTIONS, Cluster, Node
 

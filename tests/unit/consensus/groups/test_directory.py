@@ -6,11 +6,11 @@ import random
 
 import pytest
 
-from consensus.beginnings import new_epoch, opening_term
 from consensus.groups.directory import SLOTS, Directory, FoundGroup, GroupRecord, NoteEpoch, for_directory
-from consensus.ledger_entries import Done, Refused, Result
-from consensus.ledger_facts import Context
-from consensus.ledger_state import LedgerState
+from consensus.ledger.ledger_entries import Done, Refused, Result
+from consensus.ledger.ledger_facts import Context
+from consensus.ledger.ledger_state import LedgerState
+from consensus.replica.epochs import new_epoch, opening_term
 from mesh.errors import DamagedError
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import Script

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.disk import NoSpace
 from consensus.groups.state import GroupState
+from consensus.log.disk import NoSpace
 from storage.index_entries import MakeBucket
 from storage.index_rules import part_of
 from tests.unit.consensus.test_ledger import mesh_of, soon

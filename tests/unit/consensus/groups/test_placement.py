@@ -13,10 +13,10 @@ from consensus.groups.placement import wished_voters
 from consensus.layout.change import Holder, next_layout
 from consensus.layout.state import SetLayout, for_layout
 from consensus.layout.table import COPIES
-from consensus.ledger_entries import Done
-from consensus.ledger_facts import Context
-from consensus.ledger_state import LedgerState
-from consensus.records import MemberStatus, Out
+from consensus.ledger.ledger_entries import Done
+from consensus.ledger.ledger_facts import Context
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import MemberStatus, Out
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import member
 

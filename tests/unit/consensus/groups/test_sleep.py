@@ -6,10 +6,10 @@ from collections import Counter
 
 import pytest
 
-from consensus.group_effects import Mode
 from consensus.groups.liveness import COMPARE_EVERY_S, SILENT_S, TELL_EVERY_S, Asleep
-from consensus.pull import PullRequest
 from consensus.raft.outputs import ReadReady
+from consensus.replica.group_effects import Mode
+from consensus.replica.pull import PullRequest
 from mesh.errors import UnavailableError
 from mesh.machine import ASLEEP
 from tests.unit.consensus.cluster import MESH

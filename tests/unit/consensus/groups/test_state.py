@@ -9,7 +9,7 @@ import pytest
 
 from consensus.groups.directory import GroupRecord
 from consensus.groups.state import SESSIONS_OF_ONE_MAX, Enrol, GroupState, Seals, enrolled, for_group, genesis
-from consensus.ledger_entries import LEDGER, Done, Entry, ForPart, OpenSession, Proposal, RemoveApp, Result
+from consensus.ledger.ledger_entries import LEDGER, Done, Entry, ForPart, OpenSession, Proposal, RemoveApp, Result
 from mesh.errors import DamagedError, UpgradeNeeded
 from mesh.names import NodeId
 from storage.index_entries import FILES, MakeBucket

@@ -7,11 +7,11 @@ from contextlib import suppress
 
 import pytest
 
-from consensus.group_serving import KEEP_S
-from consensus.log_records import GroupWrite
-from consensus.log_store import LogOptions
-from consensus.pull import PieceRequest
+from consensus.log.log_records import GroupWrite
+from consensus.log.log_store import LogOptions
 from consensus.raft.messages import EntryKind, LogEntry
+from consensus.replica.group_serving import KEEP_S
+from consensus.replica.pull import PieceRequest
 from tests.unit.consensus.cluster import OPTIONS, founded
 from tests.unit.consensus.memory_disk import MemoryDisk, PowerCut
 from tests.unit.consensus.test_log_store import entries, open_store, segments

@@ -5,9 +5,9 @@ from __future__ import annotations
 import struct
 from pathlib import Path
 
-from consensus.beginnings import opening_term
-from consensus.ledger_entries import Done, Refused
-from consensus.sqlite_part import SqlitePart
+from consensus.fsm.sqlite_part import SqlitePart
+from consensus.ledger.ledger_entries import Done, Refused
+from consensus.replica.epochs import opening_term
 from query.store.entries import SQL, Commit, Reserve, Stage
 from query.store.tables import StoreTables, open_store
 from tests.unit.consensus.test_sqlite_part import at

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.ledger_entries import ForPart
-from consensus.ledger_state import LedgerState
-from consensus.part_checks import PartChecks
-from consensus.parts import StoredPart
-from consensus.sealed_sqlite import connect_to_read
-from consensus.sqlite_part import SqlitePart
+from consensus.fsm.part_checks import PartChecks
+from consensus.fsm.parts import StoredPart
+from consensus.fsm.sealed_sqlite import connect_to_read
+from consensus.fsm.sqlite_part import SqlitePart
+from consensus.ledger.ledger_entries import ForPart
+from consensus.ledger.ledger_state import LedgerState
 from mesh.errors import FreecloudError, RefusedError
 from query.definitions import CATALOG, Key
 from query.store.entries import FEATURE_LEVEL, PART, SQL, Commit, ObjectChange, TableChanges

@@ -13,10 +13,10 @@ import pytest
 import trio
 import trio.lowlevel
 
-from consensus.disk import NoSpace
-from consensus.group_effects import Unfinished
-from consensus.ledger_entries import Done, Refused, Result
-from consensus.ledger_facts import Context
+from consensus.ledger.ledger_entries import Done, Refused, Result
+from consensus.ledger.ledger_facts import Context
+from consensus.log.disk import NoSpace
+from consensus.replica.group_effects import Unfinished
 from mesh.names import NodeId
 from query.definitions import CATALOG, ForeignKey, Key
 from query.store.entries import SQL, Commit, ObjectChange, TableChanges

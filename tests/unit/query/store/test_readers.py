@@ -18,7 +18,7 @@ SUM = 1000
 
 READER = """
 import sys
-from consensus.sealed_sqlite import connect_to_read
+from consensus.fsm.sealed_sqlite import connect_to_read
 path, key, endless = sys.argv[1], bytes.fromhex(sys.argv[2]), sys.argv[3] == "endless"
 seen = 0
 while True:

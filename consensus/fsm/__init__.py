@@ -1,0 +1,1 @@
+"""Sub-state-machines stored in SQLite, with their checkpoints and copies."""

@@ -1,0 +1,340 @@
+"""The files of stored parts on their way from node to node, for whoever has none, or a damaged one (see `parts`).
+
+Anybody gives a copy that has had the entry which the asker's is to have had. It is as of then, and may be ahead of the
+asker's ledger. What breaks off goes on where it was, while the other side holds on to that copy.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from dataclasses import field, replace
+
+import trio
+
+from consensus.fsm.parts import GaplessPart, PartCopy, ReceivedPart, StoredPart
+from consensus.ledger.boot import fenced_error
+from consensus.log.disk import NoSpace
+from consensus.replica.epochs import epoch_of
+from consensus.replica.group_effects import Fenced
+from consensus.replica.transport import Answering, Asking
+from mesh.dataclass import dataclass
+from mesh.errors import (
+    DamagedError,
+    ExhaustedError,
+    FreecloudError,
+    MissingError,
+    ProtocolError,
+    RefusedError,
+    UpgradeNeeded,
+)
+from mesh.link.priorities import Lane
+from mesh.names import NodeId, Role
+from mesh.rpc.server import Caller, Method, Shape
+from mesh.versioned import Codec, Limits
+
+PIECE_BYTES = 256 * 1024
+"""Small, so that it shares a thin link with entries and heartbeats; and no more than this is sent twice."""
+
+PARTS = Codec(Limits(bytes_max=PIECE_BYTES))
+
+PIECE_S = 30.0
+"""For one piece: over the thinnest link that anybody should want."""
+
+RETRY_S = 0.5
+STALL_S = 60.0
+"""Without a byte for so long another node is asked."""
+
+KEEP_S = 60.0
+"""A copy that nobody asks for is let go after this time: it takes as much room as the part."""
+
+COPIES_MAX = 2
+
+FOREIGN = "part.foreign"
+
+SETTLE_EVERY_S = 5.0
+"""Under constant load a file is never settled to its last entry."""
+
+
+@PARTS.message("part.ask")
+@dataclass(frozen=True, slots=True)
+class AskCopy:
+    """What stands at this offset of a copy of this part?"""
+
+    part: str
+    index: int  # of an entry that has to be in it
+    term: int
+    copy: int  # which one, as it was named; 0: any
+    offset: int
+
+
+@PARTS.message("part.piece")
+@dataclass(frozen=True, slots=True)
+class CopyPiece:
+    copy: int
+    size_bytes: int  # of the whole copy
+    payload: bytes
+
+
+COPY = Method(
+    "ledger.part",
+    AskCopy,
+    CopyPiece,
+    PARTS,
+    Role.TRUSTED,
+    Lane.BULK,
+    Shape.UNARY,
+    early=True,
+    answers_at_length=True,
+)
+
+
+class PartCopies:
+    """Gives copies, and fetches those that are wanted here.
+
+    Args:
+        parts: Those of the ledger that are stored, by name.
+        peers: How others are asked.
+        server: Where the method is registered.
+        sources: Whom to ask.
+        epoch: Of the ledger here.
+        complete: Told when nothing is wanted any more.
+    """
+
+    def __init__(
+        self,
+        parts: Mapping[str, StoredPart],
+        peers: Asking,
+        server: Answering,
+        *,
+        sources: Callable[[], Sequence[NodeId]],
+        epoch: Callable[[], int],
+        complete: Callable[[], None],
+    ) -> None:
+        self._parts = parts
+        self._peers = peers
+        self._sources = sources
+        self._epoch = epoch
+        self._complete = complete
+        self._given: dict[int, _Given] = {}
+        self._before_gap: dict[tuple[NodeId, int], float] = {}  # since when who has asked for an entry before which
+        self._numbers = itertools.count(1)
+        self._making = trio.Lock()
+        self._threads = trio.CapacityLimiter(2)  # one gives, one takes: both take long
+        self._nursery: trio.Nursery | None = None
+        self._looked_for = trio.Event()
+        self._settle_at = 0.0  # not before
+        self.why = ""
+        """Why nobody has given what is wanted, the last time; "" if nothing is."""
+        server.register(COPY, self._serve)
+
+    async def run(self) -> None:
+        """Hold what others fetch, and fetch what is wanted here, until cancelled.
+
+        Raises:
+            DiskError: The process has to end.
+        """
+        try:
+            async with trio.open_nursery() as nursery:
+                self._nursery = nursery
+                while True:
+                    await self._fetch_wanted()
+                    try:
+                        await self._settle_grown()
+                    except NoSpace:
+                        await trio.sleep(RETRY_S)
+                    await self._looked_for.wait()
+                    self._looked_for = trio.Event()
+        finally:
+            self._nursery = None
+            for given in self._given.values():
+                given.copy.close()
+            self._given.clear()
+
+    def look(self) -> None:
+        """Something may be wanted, or has grown; under load that is said after each change."""
+        is_time = trio.current_time() >= self._settle_at
+        for part in self._parts.values():
+            if is_time or part.wanted or part.is_overdue:
+                self._looked_for.set()
+
+    async def settle(self) -> None:
+        """Make all parts last. Raises NoSpace; DiskError if the process has to end."""
+        for part in self._parts.values():
+            await self._settle(part)
+
+    async def _settle(self, part: StoredPart) -> None:
+        for _ in range(2):  # beside the writer, and alone if that has left a log to be cut
+            await trio.to_thread.run_sync(part.settle, limiter=self._threads)
+            part.mind_long_log()
+            if not part.is_overdue:
+                return
+        self.look()
+
+    async def _settle_grown(self) -> None:
+        """Now and then: else what was written would be brought into the file while the loop waits for it."""
+        is_time = trio.current_time() >= self._settle_at
+        for part in self._parts.values():
+            if part.is_overdue or (is_time and part.is_grown):
+                self._settle_at = trio.current_time() + SETTLE_EVERY_S
+                await self._settle(part)
+
+    # --- fetching ---------------------------------------------------------------------------------------------
+
+    async def _fetch_wanted(self) -> None:
+        if all(part.wanted is None for part in self._parts.values()):
+            return
+        for part in self._parts.values():
+            while part.wanted is not None:
+                if not await self._fetch(part, *part.wanted):
+                    await trio.sleep(RETRY_S)
+        self.why = ""
+        self._complete()
+
+    async def _fetch(self, part: StoredPart, index: int, term: int) -> bool:
+        """From one after the other, until one has given all of it.
+
+        Raises:
+            FencedError: The mesh has another history than the one that the file is wanted of.
+        """
+        self.why = "no other node is known"
+        sources = self._sources()
+        foreign = 0
+        for source in sources:
+            try:
+                with closing(part.receive()) as received:
+                    await self._fetch_from(source, received, AskCopy(part.name, index, term, 0, 0))
+                    take = await trio.to_thread.run_sync(part.prepare, received, limiter=self._threads)
+            except (_NotThere, DamagedError, NoSpace, UpgradeNeeded) as error:
+                self.why = str(error)
+                foreign += isinstance(error, _Foreign)
+            else:
+                take()
+                return True
+        if foreign == len(sources) > 0:
+            raise fenced_error(Fenced(f"entry {index} of term {term} was given up"))
+        return False
+
+    async def _fetch_from(self, source: NodeId, received: ReceivedPart, ask: AskCopy) -> None:
+        """All of one copy. A link that breaks is waited for; a copy that is gone is not."""
+        until = trio.current_time() + STALL_S
+        while True:
+            try:
+                piece = await self._peers.call(source, COPY, ask, deadline=min(until, trio.current_time() + PIECE_S))
+            except (MissingError, RefusedError, ExhaustedError, ProtocolError) as error:
+                raise (_Foreign if error.stable_code == FOREIGN else _NotThere)(str(error)) from error
+            except FreecloudError as error:
+                if not ask.copy or trio.current_time() >= until:
+                    raise _NotThere(str(error)) from error
+                await trio.sleep(RETRY_S)
+                continue
+            received.write(piece.payload)
+            if received.size_bytes >= piece.size_bytes:
+                return
+            if not piece.payload:
+                raise _NotThere("it ended before its end")
+            until = trio.current_time() + STALL_S
+            ask = replace(ask, copy=piece.copy, offset=received.size_bytes)
+
+    # --- giving -----------------------------------------------------------------------------------------------
+
+    async def _serve(self, caller: Caller, ask: AskCopy) -> CopyPiece:
+        number = ask.copy or await self._begin(caller.node_id, ask)
+        given = self._given.get(number)
+        if given is None or given.part != ask.part:
+            raise MissingError("that copy was let go")
+        given.used.set()
+        payload = await given.read(caller.node_id, ask.offset, self._threads)
+        return CopyPiece(number, given.copy.size_bytes, payload)
+
+    async def _begin(self, asker: NodeId, ask: AskCopy) -> int:
+        """A copy that goes far enough: one that somebody else fetches, or a new one."""
+        part = self._parts.get(ask.part)
+        if part is None or self._nursery is None:
+            raise MissingError(f"this node has no part {ask.part!r}")
+        async with self._making:
+            if isinstance(part, GaplessPart) and ask.term < part.gap_term:
+                raise self._given_up(asker, part.gap_term)
+            is_newer = epoch_of(ask.term) > self._epoch()
+            if is_newer or part.wanted is not None or part.applied < ask.index:
+                raise MissingError(f"this node has not applied entry {ask.index}")
+            if not part.has(ask.index, ask.term):
+                raise RefusedError(f"this node has no entry {ask.index} of term {ask.term}", code=FOREIGN)
+            for number, given in self._given.items():
+                if given.part == ask.part and given.has >= ask.index and asker not in given.through:
+                    return number
+            self._make_room(asker, ask.part)
+            if len(self._given) >= COPIES_MAX:
+                raise ExhaustedError("others are fetching copies", hint="ask another node, or later")
+            copy = await trio.to_thread.run_sync(part.give(), limiter=self._threads)
+            number = next(self._numbers)
+            self._given[number] = _Given(ask.part, ask.index, copy)
+            self._nursery.start_soon(self._hold, number, self._given[number])
+            return number
+
+    def _given_up(self, asker: NodeId, gap_term: int) -> FreecloudError:
+        """He has some time to come by a snapshot of the new epoch: a fence would cost all groups there."""
+        what, now = "the mesh has gone on without that file", trio.current_time()
+        since = self._before_gap.setdefault((asker, gap_term), now)
+        return MissingError(what) if now < since + STALL_S else RefusedError(what, code=FOREIGN)
+
+    def _make_room(self, asker: NodeId, part: str) -> None:
+        """For a new copy: those that nobody reads give way, if they are of the same part or too many."""
+        for number, given in list(self._given.items()):
+            given.readers.pop(asker, None)  # he fetches one at a time
+            if given.is_idle and (given.part == part or len(self._given) >= COPIES_MAX):
+                self._let_go(number)
+
+    def _let_go(self, number: int) -> None:
+        if (given := self._given.pop(number, None)) is not None:
+            given.used.set()
+            given.copy.close()
+
+    async def _hold(self, number: int, given: _Given) -> None:
+        while number in self._given:
+            with trio.move_on_after(KEEP_S) as silence:
+                await given.used.wait()
+            if silence.cancelled_caught:
+                break
+            given.used = trio.Event()
+        self._let_go(number)
+
+
+@dataclass(slots=True)
+class _Given:
+    part: str
+    has: int  # this entry at least
+    copy: PartCopy
+    used: trio.Event = field(default_factory=trio.Event)
+    readers: dict[NodeId, float] = field(default_factory=dict)  # who is amid it, and when he was last given a piece
+    through: set[NodeId] = field(default_factory=set)  # who had all that it gives: if he begins again, it was no good
+    reading: int = 0  # threads
+
+    @property
+    def is_idle(self) -> bool:
+        return not self.reading and all(at + PIECE_S <= trio.current_time() for at in self.readers.values())
+
+    async def read(self, asker: NodeId, offset: int, threads: trio.CapacityLimiter) -> bytes:
+        """One piece; none if the disk does not give it."""
+        self.reading += 1
+        try:
+            payload = await trio.to_thread.run_sync(self.copy.read, offset, PIECE_BYTES, limiter=threads)
+        except OSError:
+            payload = b""
+        finally:
+            self.reading -= 1
+        if payload and offset + len(payload) < self.copy.size_bytes:
+            self.readers[asker] = trio.current_time()
+        else:
+            self.readers.pop(asker, None)
+            self.through.add(asker)
+        return payload
+
+
+class _NotThere(Exception):
+    """This source is of no use now."""
+
+
+class _Foreign(_NotThere):
+    """It is past the entry, and had another one there."""

@@ -1,0 +1,1 @@
+"""The cluster state: members, apps and credentials, and how entries change them."""

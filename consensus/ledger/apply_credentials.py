@@ -1,0 +1,84 @@
+"""Applying entries about API tokens, app secrets and proposers' sessions."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from consensus.ledger.ledger_entries import (
+    OpenSession,
+    PutApiToken,
+    PutSecret,
+    Refused,
+    RemoveSecret,
+    Result,
+    RevokeApiToken,
+)
+from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
+from consensus.ledger.sessions import open_in
+from mesh.errors import Kind
+
+BOUNDED_FOR_EACH = 3
+"""The feature level from which on a proposer has a bound of its own: replicas that differ in it would differ in
+what they know."""
+
+OLD_SEAL = Refused(
+    "key.old",
+    Kind.CONFLICT.value,
+    "this was sealed under an old key",
+    "a node was removed, or joined, that changed the mesh's keys",
+    "seal it anew",
+)
+
+
+def open_session(facts: Facts, entry: OpenSession, context: Context) -> Result:
+    limits = facts.limits
+    most_of_one = limits.sessions_of_one if facts.founded.feature_level >= BOUNDED_FOR_EACH else None
+    return done(open_in(facts.sessions, context, most=limits.sessions, most_of_one=most_of_one))
+
+
+def put_api_token(facts: Facts, entry: PutApiToken, context: Context) -> Result:
+    if entry.token.token_id in facts.tokens:
+        return conflict("this token exists already", entry.token.token_id)
+    if len(facts.tokens) >= facts.limits.tokens:
+        tokens = f"{facts.limits.tokens} API tokens"
+        return refused("limit.tokens", f"the mesh has {tokens}", hint="revoke one that is not used")
+    token, life_ms = entry.token, entry.life_ms
+    if life_ms:
+        token = replace(token, created_ms=context.time_ms, expires_ms=context.time_ms + life_ms)
+    facts.tokens[token.token_id] = token
+    return done(entry.token.token_id)
+
+
+def revoke_api_token(facts: Facts, entry: RevokeApiToken, context: Context) -> Result:
+    if facts.tokens.pop(entry.token_id, None) is None:
+        return missing(f"no API token {entry.token_id}")
+    return done()
+
+
+def put_secret(facts: Facts, entry: PutSecret, context: Context) -> Result:
+    secret = entry.secret
+    known = facts.secrets.get(secret.name)
+    if entry.instead_of and (known is None or known.mark != entry.instead_of):
+        return conflict(f"the secret {secret.name} was not sealed anew", "it was set or removed meanwhile")
+    if ("data", secret.generation) not in facts.keys:
+        return conflict("the data key was rotated meanwhile", f"generation {secret.generation} is gone")
+    if len(secret.ciphertext) > facts.limits.secret_bytes:
+        return refused("limit.secret", f"a secret has at most {facts.limits.secret_bytes} bytes")
+    if secret.name not in facts.secrets and len(facts.secrets) >= facts.limits.secrets:
+        return refused("limit.secrets", f"the mesh has {facts.limits.secrets} secrets")
+    facts.secrets[secret.name] = secret
+    return done(secret.name)
+
+
+def old_seal(facts: Facts, generation: int) -> Refused | None:
+    """Why nothing may be added that was sealed under this generation of the data key; None if it may, or is 0."""
+    newest = facts.newest_key("data") if generation else None
+    if not generation or (newest is not None and newest.generation == generation and not newest.retire):
+        return None
+    return OLD_SEAL
+
+
+def remove_secret(facts: Facts, entry: RemoveSecret, context: Context) -> Result:
+    if facts.secrets.pop(entry.name, None) is None:
+        return missing(f"no secret {entry.name}")
+    return done()

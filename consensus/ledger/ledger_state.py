@@ -1,0 +1,418 @@
+"""What an applied log means: the ledger's state machine.
+
+`apply` is deterministic: no clock, no chance, no environment, nothing of this node (pitfall 28). For what an entry
+says it never raises: a refusal is a result, the same on every replica (fault P2). What raises is an entry that this
+program cannot read: that stops the node, which never skips (rule T6).
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Container, Iterable, Mapping
+from contextlib import AbstractContextManager
+from types import MappingProxyType
+from typing import Any
+
+from consensus.fsm.part_batch import PartBatch
+from consensus.fsm.parts import CHECK, GaplessPart, MovedPart, Part, StoredPart
+from consensus.groups.directory import Directory
+from consensus.layout.state import LayoutState
+from consensus.ledger import apply_apps, apply_credentials, apply_members
+from consensus.ledger.ledger_entries import (
+    ABOUT_MEMBERS,
+    LEDGER,
+    AddInvite,
+    Admit,
+    Assign,
+    ChangeMember,
+    CreateMesh,
+    Done,
+    DropKey,
+    Entry,
+    ForPart,
+    MarkBack,
+    MarkOut,
+    MarkRelearned,
+    MarkSeen,
+    Noop,
+    OpenEpoch,
+    OpenSession,
+    Proposal,
+    PutApiToken,
+    PutRelease,
+    PutSecret,
+    RaiseFeatureLevel,
+    RegisterBoot,
+    RemoveApp,
+    RemoveMember,
+    RemoveSecret,
+    Result,
+    RevokeApiToken,
+    RotateKey,
+    ScaleApp,
+    SetApp,
+    Unassign,
+    VoidInvite,
+    encode_result,
+)
+from consensus.ledger.ledger_facts import (
+    LEDGER_LIMITS,
+    SNAPSHOT,
+    Context,
+    Facts,
+    LedgerLimits,
+    PartSnapshot,
+    Snapshot,
+    SnapshotWithParts,
+    done,
+    from_snapshot,
+    refused,
+    to_snapshot,
+)
+from consensus.ledger.records import (
+    ApiToken,
+    App,
+    Assignment,
+    Invite,
+    KeyGeneration,
+    Member,
+    Memory,
+    MeshRecord,
+    Out,
+    Release,
+    SecretRecord,
+    Session,
+)
+from consensus.ledger.sessions import answer_without_running, remember
+from consensus.raft.messages import EntryKind, LogEntry, ReplicaMark
+from consensus.replica.group_effects import Unfinished
+from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
+from mesh.names import NodeId
+
+Apply = Callable[[Facts, Any, Context], Result]
+
+
+def _noop(facts: Facts, entry: Noop, context: Context) -> Result:
+    return done()
+
+
+APPLY: dict[type, Apply] = {
+    Noop: _noop,
+    OpenSession: apply_credentials.open_session,
+    CreateMesh: apply_members.create_mesh,
+    AddInvite: apply_members.add_invite,
+    VoidInvite: apply_members.void_invite,
+    Admit: apply_members.admit,
+    RemoveMember: apply_members.remove_member,
+    ChangeMember: apply_members.change_member,
+    RegisterBoot: apply_members.register_boot,
+    MarkSeen: apply_members.mark_seen,
+    MarkRelearned: apply_members.mark_relearned,
+    MarkOut: apply_members.mark_out,
+    MarkBack: apply_members.mark_back,
+    RotateKey: apply_members.rotate_key,
+    DropKey: apply_members.drop_key,
+    RaiseFeatureLevel: apply_members.raise_feature_level,
+    OpenEpoch: apply_members.open_epoch,
+    PutRelease: apply_apps.put_release,
+    SetApp: apply_apps.set_app,
+    ScaleApp: apply_apps.scale_app,
+    RemoveApp: apply_apps.remove_app,
+    Assign: apply_apps.assign,
+    Unassign: apply_apps.unassign,
+    PutApiToken: apply_credentials.put_api_token,
+    RevokeApiToken: apply_credentials.revoke_api_token,
+    PutSecret: apply_credentials.put_secret,
+    RemoveSecret: apply_credentials.remove_secret,
+}
+
+WITHOUT_SESSION = frozenset({Noop, OpenSession, CreateMesh})
+WITHOUT_PROPOSER = frozenset({Noop, CreateMesh})
+
+
+class LedgerState:
+    """The agreed state at one index. Reading is free; only `apply` and `restore` change it.
+
+    Args:
+        limits: The same on every replica of a mesh.
+        parts: More state machines beside this one, new ones; they belong to it.
+    """
+
+    def __init__(self, limits: LedgerLimits = LEDGER_LIMITS, parts: Iterable[Part] = ()) -> None:
+        self.layout = LayoutState()
+        """Which nodes hold which part of the data; a part that every ledger has."""
+        self.directory = Directory()
+        """Which other groups there are; another such part."""
+        own: tuple[Part, ...] = self.layout, self.directory
+        self._parts = {part.name: part for part in (*own, *parts)}
+        self._facts = Facts(limits)
+        self._apply = dict(APPLY)  # who tells of changes puts its own in between
+        self.applied = 0
+        """The index of the last applied entry; 0 before the first."""
+        self.members_at = 0
+        """The last index at which the members may have changed."""
+        self.news = 0
+        """How often, since this copy was made, more changed than what a stored part holds."""
+        self.members = MappingProxyType(self._facts.members)
+        """Every member that ever was; removed ones stay as tombstones."""
+        self._read: dict[bytes, Proposal] = {}  # entries that may come, and what stands in them
+        self.stored_parts = {name: part for name, part in self._parts.items() if isinstance(part, StoredPart)}
+        """Those that lie in files of their own."""
+        self._gapless = [part for part in self._parts.values() if isinstance(part, GaplessPart)]
+        self._batch = PartBatch()
+        self._ahead: list[StoredPart] = list(self.stored_parts.values())  # their files may be
+
+    def note_read(self, proposals: Mapping[bytes, Proposal]) -> None:
+        """Whoever appended these entries had to read them: when they are applied here, they need not be read again."""
+        self._read.update(proposals)
+
+    def batch(self) -> AbstractContextManager[None]:
+        """What parts are told within is one transaction for each; a part that is told nothing is left alone."""
+        return self._batch
+
+    def apply(self, index: int, term: int, payload: bytes) -> bytes:
+        """Apply the committed entry at this index; returns the encoded `Result`.
+
+        Args:
+            index: Exactly one above `applied` for entries in order; Raft's own entries are told by `advance`.
+            term: The entry's term; part of names alone.
+            payload: An encoded `Proposal`.
+
+        Raises:
+            UpgradeNeeded: The entry was written by a newer program; this node must stop.
+            ProtocolError: The bytes are no proposal; they were checked before they were appended, so memory or disk
+                lied and this node must stop.
+        """
+        assert index > self.applied, f"entry {index} was applied already, up to {self.applied}"
+        proposal: Proposal | None
+        if not self._read:
+            proposal = LEDGER.decode(payload, Proposal)
+        elif (proposal := self._read.pop(payload, None)) is None:
+            proposal = LEDGER.decode(payload, Proposal)
+            self._read.clear()  # another leader's: what this one has appended may never be committed
+        try:
+            result = self._apply_once(proposal, Context(index, term, proposal.time_ms, proposal.proposer))
+        except Unfinished:
+            self._read[payload] = proposal
+            raise
+        self.applied = index
+        if self._ahead:
+            self._look_ahead()
+        return result
+
+    def advance(self, index: int) -> None:
+        """Note that the entry at this index was Raft's own (a no-op, a configuration) and means nothing here."""
+        self.news += 1  # a leader's first entry, or other voters: rare, and somebody may wait for it
+        self.applied = max(self.applied, index)
+        if self._ahead:
+            self._look_ahead()
+
+    def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
+        """See `StateMachine.starts_in`; raises as `apply` does."""
+        trial = Facts(self._facts.limits)
+        trial.members.update(self.members)
+        starts = {}
+        for logged in entries:
+            if logged.kind is not EntryKind.NORMAL:
+                continue
+            proposal = LEDGER.decode(logged.payload, Proposal)
+            if isinstance(entry := proposal.entry, RegisterBoot):
+                context = Context(logged.index, logged.term, proposal.time_ms, proposal.proposer)
+                if is_done(apply_members.register_boot(trial, entry, context)):
+                    boot = entry.boot
+                    starts[logged] = ReplicaMark(entry.node_id, boot.store_id, boot.counter, boot.nonce)
+        return starts
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether each part has what it needs for the next entry to be applied."""
+        return all(part.wanted is None for part in self.stored_parts.values())
+
+    @property
+    def has_files(self) -> bool:
+        """Whether a stored part has anything: then a snapshot is not all that somebody needs who is sent one."""
+        return any(part.applied or part.wanted for part in self.stored_parts.values())
+
+    def go_without(self, term: int) -> None:
+        """What is wanted for a part is nowhere any more (rule T5); see `StoredPart`."""
+        for part in self.stored_parts.values():
+            if part.wanted is not None:
+                part.go_without(term)
+
+    @property
+    def gap_term(self) -> int:
+        return max([part.gap_term for part in self._gapless], default=0)
+
+    def recall_gap(self, terms: Container[int]) -> None:
+        for part in self._gapless:
+            part.recall_gap(terms)
+
+    @property
+    def wants_care(self) -> bool:
+        """Whether a part's file is to be fetched, or to be settled."""
+        for part in self.stored_parts.values():  # noqa: SIM110 (asked after each change)
+            if part.wanted is not None or part.is_grown:
+                return True
+        return False
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether what all parts say is of the same moment as the ledger."""
+        return not self._ahead
+
+    def note_fetched(self) -> None:
+        """The files that were wanted are there: it may be whole now, and in a quiet mesh no entry comes to show it."""
+        self._look_ahead()
+
+    def _look_ahead(self) -> None:
+        self._ahead = [part for part in self._ahead if part.wanted or part.is_ahead(self.applied)]
+
+    def _apply_once(self, proposal: Proposal, context: Context) -> bytes:
+        if type(proposal.entry) in WITHOUT_SESSION:
+            return encode_result(self.run(proposal.entry, context))
+        sessions = self._facts.sessions
+        result = answer_without_running(sessions, proposal)
+        if result is None:
+            result = encode_result(self.run(proposal.entry, context))
+            remember(sessions, proposal, result, context.index)
+        return result
+
+    def run(self, entry: Entry, context: Context) -> Result:
+        """Apply an entry that is no repetition; `apply` calls it."""
+        kind = type(entry)
+        if kind in ABOUT_MEMBERS:
+            self.members_at = context.index
+        if kind not in WITHOUT_PROPOSER:
+            proposer = self._facts.active(context.proposer)
+            if proposer is None or not proposer.trusted:
+                return refused("proposer", "only a trusted member proposes", context.proposer)
+        if isinstance(entry, ForPart):
+            if entry.part not in self._parts:
+                raise UpgradeNeeded(f"the ledger has a part {entry.part!r}", hint="upgrade this node")
+            if old := apply_credentials.old_seal(self._facts, entry.sealed_under):
+                return old
+            if entry.payload == CHECK:
+                self._batch.end()  # all look at the state behind the same entry
+            elif entry.part in self.stored_parts:
+                context.feature_level = self._facts.founded.feature_level
+                self._batch.begin(self.stored_parts[entry.part])
+                return self._parts[entry.part].run(entry.payload, context)
+            self.news += 1
+            return self._parts[entry.part].run(entry.payload, context)
+        self.news += 1
+        return self._apply[kind](self._facts, entry, context)
+
+    def snapshot(self) -> bytes:
+        """The whole state as canonical bytes: equal states give equal bytes."""
+        mine = to_snapshot(self._facts, self.applied)
+        parts = [PartSnapshot(name, part.snapshot(self.applied)) for name, part in sorted(self._parts.items())]
+        held = tuple(part for part in parts if part.payload)
+        return SNAPSHOT.encode(SnapshotWithParts(mine, held) if held else mine)
+
+    def check(self, payload: bytes) -> None:
+        """Read what `snapshot` wrote, and change nothing.
+
+        Raises:
+            DamagedError: The bytes are no snapshot.
+            UpgradeNeeded: A newer program wrote it.
+        """
+        _, held = self._read_snapshot(payload)
+        for name, part in self._parts.items():
+            part.check(held.get(name, b""))
+
+    def restore(self, payload: bytes) -> None:
+        """Become the state that `snapshot` wrote.
+
+        Raises:
+            DamagedError: The bytes are no snapshot, or the file of a part is not what it says; nothing is changed.
+            UpgradeNeeded: A newer program wrote it.
+        """
+        message, held = self._read_snapshot(payload)
+        for name, part in self._parts.items():
+            said = held.get(name, b"")
+            part.restore(part.move_in(said, message.applied) if isinstance(part, MovedPart) else said)
+        self._facts = from_snapshot(message, self._facts.limits)
+        self.members = MappingProxyType(self._facts.members)
+        self.applied = self.members_at = message.applied
+        self.news += 1
+        self._ahead = list(self.stored_parts.values())
+        self._look_ahead()
+
+    def _read_snapshot(self, payload: bytes) -> tuple[Snapshot, Mapping[str, bytes]]:
+        """The ledger's own facts, and what each part has said."""
+        try:
+            told: object = SNAPSHOT.decode(payload)
+        except ProtocolError as error:
+            raise DamagedError("not a snapshot of a ledger", why=str(error)) from error
+        parts = told.parts if isinstance(told, SnapshotWithParts) else ()
+        message = told.ledger if isinstance(told, SnapshotWithParts) else told
+        if not isinstance(message, Snapshot):
+            raise DamagedError("not a snapshot of a ledger", why=f"it is a {type(message).__name__}")
+        held = {part.name: part.payload for part in parts}
+        if unknown := held.keys() - self._parts.keys():
+            raise UpgradeNeeded(f"the ledger has a part {min(unknown)!r}", hint="upgrade this node")
+        return message, held
+
+    def digest(self) -> bytes:
+        """32 bytes that are equal on every replica at the same index (rule C7)."""
+        return hashlib.blake2b(self.snapshot(), digest_size=32).digest()
+
+    @property
+    def mesh(self) -> MeshRecord | None:
+        return self._facts.mesh
+
+    @property
+    def invites(self) -> MappingProxyType[str, Invite]:
+        return MappingProxyType(self._facts.invites)
+
+    @property
+    def keys(self) -> MappingProxyType[tuple[str, int], KeyGeneration]:
+        return MappingProxyType(self._facts.keys)
+
+    @property
+    def apps(self) -> MappingProxyType[str, App]:
+        return MappingProxyType(self._facts.apps)
+
+    @property
+    def releases(self) -> MappingProxyType[tuple[str, int], Release]:
+        return MappingProxyType(self._facts.releases)
+
+    @property
+    def assignments(self) -> MappingProxyType[str, Assignment]:
+        return MappingProxyType(self._facts.assignments)
+
+    @property
+    def outs(self) -> MappingProxyType[NodeId, Out]:
+        return MappingProxyType(self._facts.outs)
+
+    @property
+    def memories(self) -> MappingProxyType[NodeId, Memory]:
+        return MappingProxyType(self._facts.memories)
+
+    @property
+    def tokens(self) -> MappingProxyType[str, ApiToken]:
+        return MappingProxyType(self._facts.tokens)
+
+    @property
+    def secrets(self) -> MappingProxyType[str, SecretRecord]:
+        return MappingProxyType(self._facts.secrets)
+
+    @property
+    def sessions(self) -> MappingProxyType[bytes, Session]:
+        return MappingProxyType(self._facts.sessions)
+
+    def part(self, name: str) -> Part:
+        """The state machine of this name beside this one."""
+        return self._parts[name]
+
+    def active_members(self) -> dict[NodeId, Member]:
+        """The members that were not removed."""
+        return {node_id: member for node_id, member in self._facts.members.items() if self._facts.active(node_id)}
+
+    def newest_key(self, purpose: str) -> KeyGeneration | None:
+        return self._facts.newest_key(purpose)
+
+
+def is_done(result: Result) -> bool:
+    """True if the entry was applied, False if it was refused."""
+    return isinstance(result, Done)

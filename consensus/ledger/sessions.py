@@ -1,0 +1,48 @@
+"""A request runs at most once: its session remembers the last sequence and its result (pitfall 27; thesis §6.3)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from consensus.ledger.ledger_entries import Proposal, Refused, encode_result
+from consensus.ledger.ledger_facts import Context
+from consensus.ledger.records import Session
+from mesh.errors import Kind
+
+
+def open_in(sessions: dict[bytes, Session], context: Context, *, most: int, most_of_one: int | None) -> str:
+    """Open one, and return its id in hex. Of too many, the proposer's or all, the one unused the longest makes room."""
+    crowded = list(sessions.values())
+    own = [session for session in crowded if session.node_id == context.proposer]
+    if most_of_one is not None and len(own) >= most_of_one:
+        crowded, most = own, most_of_one
+    if (surplus := len(crowded) - most + 1) > 0:
+        for old in sorted(crowded, key=lambda session: (session.last_index, session.session_id))[:surplus]:
+            del sessions[old.session_id]
+    session_id = context.index.to_bytes(8, "big") + context.term.to_bytes(8, "big")
+    sessions[session_id] = Session(session_id, context.proposer, 0, b"", context.index)
+    return session_id.hex()
+
+
+def answer_without_running(sessions: Mapping[bytes, Session], proposal: Proposal) -> bytes | None:
+    """The encoded result of a request that has run, or may not; None: it is the next one of its session."""
+    session = sessions.get(proposal.session_id)
+    if session is None or session.node_id != proposal.proposer:
+        return _out_of_session("unknown", "the ledger does not know this session (any more)")
+    if proposal.sequence == session.sequence + 1:
+        return None
+    if proposal.sequence == session.sequence and session.result:
+        return session.result
+    what = f"request {proposal.sequence} of this session is past or too early"
+    return _out_of_session("sequence", what, f"the last one was {session.sequence}")
+
+
+def remember(sessions: dict[bytes, Session], proposal: Proposal, result: bytes, index: int) -> None:
+    """The request has run, at this index."""
+    session_id = proposal.session_id
+    if session_id in sessions:  # not if the entry removed its own proposer
+        sessions[session_id] = Session(session_id, proposal.proposer, proposal.sequence, result, index)
+
+
+def _out_of_session(code: str, what: str, why: str = "") -> bytes:
+    return encode_result(Refused(f"session.{code}", Kind.UNAVAILABLE.value, what, why, ""))

@@ -1,0 +1,1 @@
+"""The Raft log and snapshots on disk."""

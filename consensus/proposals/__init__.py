@@ -1,0 +1,1 @@
+"""Proposing entries, forwarding them to the leader, and linearizable reads."""

@@ -1,0 +1,82 @@
+"""What becomes of a change, as whoever asked for it is told: where it was applied, or what is known instead."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+
+from consensus.ledger.ledger_entries import Done, Refused
+from consensus.ledger.records import Member
+from consensus.proposals.proposer import Decided, Expired, Outcome, Rejected, Unknown
+from mesh.dataclass import dataclass
+from mesh.errors import ExhaustedError, Kind, NoQuorumError, OutcomeUnknown, UnavailableError, rebuild
+from mesh.names import NodeId
+
+
+@dataclass(frozen=True, slots=True)
+class Committed:
+    """Applied at this index; `detail` is what apply decided (a name, a replica's id)."""
+
+    index: int
+    detail: str
+
+
+@dataclass(frozen=True, slots=True)
+class Quorum:
+    """Who decides, as far as this node knows."""
+
+    voters: tuple[NodeId, ...]
+    reached: tuple[NodeId, ...]  # those that answer this node directly, itself included
+    has_leader: bool
+    by_hearsay: bool  # the leader is known through others alone: nothing passes between it and this node
+
+    @property
+    def needed(self) -> int:
+        return len(self.voters) // 2 + 1
+
+    def text(self, members: Mapping[NodeId, Member]) -> str:
+        """For people."""
+
+        def names(node_ids: Iterable[NodeId]) -> str:
+            return ", ".join(sorted(members[each].name if each in members else each for each in node_ids))
+
+        silent = names(set(self.voters) - set(self.reached))
+        others = f"; nothing is heard of {silent}" if silent else ""
+        return (
+            f"{len(self.reached)} of {len(self.voters)} voters reached ({names(self.reached)}{others}), "
+            f"{self.needed} needed"
+        )
+
+
+def committed(outcome: Outcome, quorum: Callable[[], str]) -> Committed:
+    """Where the change was applied.
+
+    Args:
+        outcome: Of the proposal.
+        quorum: Says how `Quorum.text` is now.
+
+    Raises:
+        FreecloudError: See `Ledger.propose`.
+    """
+    match outcome:
+        case Decided(index=index, result=Done(detail=detail)):
+            return Committed(index, detail)
+        case Decided(result=Refused() as refused):
+            raise rebuild(refused.code, Kind(refused.kind), refused.what, refused.why, refused.hint)
+        case Expired(leader=None, reason=reason):
+            raise no_quorum(quorum(), reason)
+        case Expired(reason=reason):
+            raise UnavailableError("the leader takes no changes now", why=reason, hint="nothing was changed")
+        case Unknown(reason=reason):
+            raise OutcomeUnknown(
+                "the change was sent and its answer was lost: it may or may not have happened",
+                why=f"{reason}; {quorum()}",
+                hint="look before trying again",
+            )
+        case Rejected(reason=reason):
+            raise ExhaustedError("the change is too large for the ledger", why=reason, code="limit.entry")
+    raise AssertionError(f"no such outcome: {outcome}")
+
+
+def no_quorum(quorum: str, reason: str) -> NoQuorumError:
+    """The error that names who is missing."""
+    return NoQuorumError(f"no quorum: {quorum}", why=reason, hint="nothing was changed; what runs goes on running")

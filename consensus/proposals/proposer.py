@@ -1,0 +1,366 @@
+"""Brings entries to whoever leads, each of them exactly once.
+
+Intuition: a letter whose answer is lost may have arrived. Sent again with the same number in the same session it is
+answered and not acted on twice, so the proposer repeats it, to every new leader, until it hears or its time is over.
+If then any copy may have arrived, the honest end is "unknown"; if certainly none did, it is "no quorum". A session
+whose last request ended unknown is never used again, since nobody knows which number comes next.
+
+A session carries one request at a time; there are as many as requests in flight, up to a bound, and each is opened by
+an entry of its own (rule C5; thesis §6.3).
+
+A machine: attempts go out, answers come in, time is an argument.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+
+from consensus.ledger.ledger_entries import CreateMesh, Done, Entry, Noop, OpenSession, Refused, Result
+from consensus.proposals.messages import NO_SESSION, Answer, Applied, Lost, NotTaken, ProposeRequest, written
+from consensus.proposals.request_queue import OwnSession, Request, RequestQueue
+from mesh.dataclass import dataclass
+from mesh.errors import ExhaustedError
+from mesh.machine import ASLEEP
+from mesh.names import NodeId
+
+SESSIONS_MAX = 64
+"""Requests of one node in flight; the ledger keeps 10,000 sessions for all nodes."""
+
+WAITING_MAX = 1024
+
+ATTEMPT_S = 2.0
+"""An attempt unanswered for so long is repeated: a commit takes milliseconds, an election about a second."""
+
+MARGIN_S = 0.05
+"""Attempts end so much before their request: else a message that certainly was not sent would be told as unknown."""
+
+RETRY_S_MIN, RETRY_S_MAX = 0.02, 0.5
+
+SESSION_UNKNOWN = "session.unknown"
+SESSION_SEQUENCE = "session.sequence"
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """Send this request; then `answered` or `failed` with the number."""
+
+    number: int
+    to: NodeId
+    request: ProposeRequest
+    deadline: float
+
+
+@dataclass(frozen=True, slots=True)
+class Decided:
+    """The entry was applied, once; the result may be a refusal."""
+
+    index: int
+    result: Result
+
+
+@dataclass(frozen=True, slots=True)
+class Expired:
+    """The time is over and no copy of the request can have arrived."""
+
+    leader: NodeId | None
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Unknown:
+    """It may have been applied, and nobody can tell any more."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Rejected:
+    """No leader will ever take it (too large)."""
+
+    reason: str
+
+
+Outcome = Decided | Expired | Unknown | Rejected
+
+
+@dataclass(frozen=True, slots=True)
+class Finished:
+    token: int
+    outcome: Outcome
+
+
+@dataclass(frozen=True, slots=True)
+class ProposerOutput:
+    attempts: tuple[Attempt, ...]
+    finished: tuple[Finished, ...]
+
+
+class Proposer:
+    """One node's requests.
+
+    Args:
+        rng: For the jitter of retries.
+        waiting_max: Requests that are not finished; more are refused.
+    """
+
+    def __init__(self, rng: random.Random, *, waiting_max: int = WAITING_MAX) -> None:
+        self._rng = rng
+        self._waiting_max = waiting_max
+        self._waiting = RequestQueue()
+        self._jobs: list[Request] = []  # that may be sent, or are
+        self._free: list[OwnSession] = []
+        self._sessions = 0
+        self._opening = 0
+        self._numbers = 0
+        self._leader: NodeId | None = None  # who is asked first
+        self._told: NodeId | None = None  # whom this node takes for the leader, whatever that one says
+        self._candidates: tuple[NodeId, ...] = ()
+        self._turn = 0
+        self._attempts: list[Attempt] = []
+        self._finished: list[Finished] = []
+        self.proposals = 0
+        """Requests that were taken."""
+        self.retries = 0
+        """Attempts that were not the first of their request."""
+
+    # --- inputs -----------------------------------------------------------------------------------------------
+
+    def submit(self, now: float, token: int, entry: Entry, deadline: float) -> None:
+        """Have this entry applied; `Finished` with the token tells how it ended, at the deadline at the latest.
+
+        Raises:
+            ExhaustedError: Too many wait already; nothing happened.
+            UsageError: See `written`.
+        """
+        if len(self._waiting) + len(self._jobs) >= self._waiting_max:
+            why = f"{self._waiting_max} on this node"
+            raise ExhaustedError("too many changes are waiting for the ledger", why=why, code="limit.proposals")
+        needs_session = not isinstance(entry, OpenSession | CreateMesh | Noop)
+        job = Request(token, written(entry), needs_session, deadline, next_at=now)
+        self.proposals += 1
+        if job.needs_session:
+            self._waiting.insert(len(self._waiting), job)
+        else:
+            self._jobs.append(job)
+        self._pump(now)
+
+    def set_leader(self, now: float, leader: NodeId | None) -> None:
+        """Whom this node takes for the leader. A new one is asked at once; the old one's answers may never come."""
+        self._told = leader
+        if leader == self._leader:
+            return
+        self._leader = leader
+        if leader is None:
+            return
+        for job in self._jobs:
+            if job.attempt is not None and job.asked != leader:
+                self._give_up_attempt(job, arrived=True)
+            if job.attempt is None:
+                job.next_at = now
+                job.tries = 0
+        self._pump(now)
+
+    def set_candidates(self, now: float, candidates: Sequence[NodeId]) -> None:
+        """Whom to ask while no leader is known; each knows more than we do, or passes us on."""
+        self._candidates = tuple(candidates)
+        self._pump(now)
+
+    def answered(self, now: float, number: int, answer: Answer) -> None:
+        """A node answered an attempt."""
+        job = self._job_of(number)
+        if job is None:
+            return
+        match answer:
+            case Applied(index=index, result=result):
+                self._take_result(now, job, index, result)
+            case Lost():
+                self._give_up_attempt(job, arrived=True)
+                job.reason = "the leader lost its office"
+                self._retry_later(now, job)
+            case NotTaken(for_good=True):
+                self._end(job, Rejected(answer.reason))
+            case _:
+                self._pass_on(now, job, answer.leader, answer.reason)
+        self._pump(now)
+
+    def failed(self, now: float, number: int, *, arrived: bool, reason: str) -> None:
+        """No answer came. `arrived`: the request may have got there."""
+        job = self._job_of(number)
+        if job is None:
+            return
+        asked = job.asked
+        self._give_up_attempt(job, arrived=arrived)
+        job.reason = reason
+        if asked == self._leader:
+            self._leader = None
+        self._retry_later(now, job)
+        self._pump(now)
+
+    def tick(self, now: float) -> None:
+        for job in [*self._jobs, *self._waiting]:
+            if now >= job.deadline:
+                self._expire(job)
+            elif now >= job.attempt_until:
+                self._give_up_attempt(job, arrived=True)
+                job.reason = "the leader does not answer"
+                self._retry_later(now, job)
+        self._pump(now)
+
+    # --- outputs ----------------------------------------------------------------------------------------------
+
+    def next_deadline(self) -> float:
+        first = self._waiting.first_deadline()
+        for job in self._jobs:
+            first = min(first, job.deadline, job.attempt_until if job.attempt is not None else job.next_at)
+        return first
+
+    def take_output(self) -> ProposerOutput:
+        output = ProposerOutput(tuple(self._attempts), tuple(self._finished))
+        self._attempts.clear()
+        self._finished.clear()
+        return output
+
+    @property
+    def in_flight(self) -> int:
+        """Requests that are not finished."""
+        return len(self._waiting) + sum(job.token is not None for job in self._jobs)
+
+    # --- sending ----------------------------------------------------------------------------------------------
+
+    def _pump(self, now: float) -> None:
+        """Give sessions to those that wait for one, open more if that is not enough, send what is due."""
+        while self._waiting and self._free:
+            job = self._waiting.take()
+            job.session = self._free.pop()
+            job.session.sequence += 1
+            self._jobs.append(job)
+        while self._opening < len(self._waiting) and self._sessions + self._opening < SESSIONS_MAX:
+            # Its deadline is the last of those it is opened for: with none of them left nobody would use it.
+            deadline = max(job.deadline for job in self._waiting)
+            self._jobs.append(Request(None, written(OpenSession()), False, deadline, next_at=now))
+            self._opening += 1
+        for job in self._jobs:
+            if job.attempt is None and now >= job.next_at:
+                self._send(now, job)
+
+    def _send(self, now: float, job: Request) -> None:
+        until = min(job.deadline - MARGIN_S, now + ATTEMPT_S)
+        if until <= now:
+            job.next_at = ASLEEP  # too late for another
+            return
+        to = self._leader
+        if to is None and self._candidates:
+            to = self._candidates[self._turn % len(self._candidates)]
+            self._turn += 1
+        # A leader says that it leads when it has committed its first entry, and nobody hears of that moment twice.
+        to = to or self._told
+        if to is None:
+            job.next_at = now + RETRY_S_MAX
+            return
+        self._numbers += 1
+        self.retries += job.was_sent
+        job.attempt, job.asked, job.was_sent = self._numbers, to, True
+        job.attempt_until = until + MARGIN_S
+        session_id = job.session.session_id if job.session is not None else NO_SESSION
+        sequence = job.session.sequence if job.session is not None else 0
+        request = ProposeRequest(session_id, sequence, job.entry)
+        self._attempts.append(Attempt(self._numbers, to, request, until))
+
+    def _give_up_attempt(self, job: Request, *, arrived: bool) -> None:
+        job.may_have_arrived = job.may_have_arrived or arrived
+        job.attempt, job.asked = None, None
+        job.attempt_until = ASLEEP
+
+    def _retry_later(self, now: float, job: Request) -> None:
+        pause_s = min(RETRY_S_MAX, RETRY_S_MIN * 2.0 ** min(job.tries, 10))
+        job.tries += 1
+        job.next_at = now + pause_s * (0.5 + self._rng.random())
+
+    def _pass_on(self, now: float, job: Request, leader: NodeId | None, reason: str) -> None:
+        """Whom we asked does not lead, or does and cannot now."""
+        asked = job.asked
+        self._give_up_attempt(job, arrived=False)
+        job.reason = reason
+        if leader is not None and leader != asked:
+            self._leader = leader
+            if job.tries < 3:  # two that name each other must not make us run in a circle
+                job.tries += 1
+                job.next_at = now
+                return
+        elif leader is None and asked == self._leader:
+            self._leader = None
+        self._retry_later(now, job)
+
+    # --- ends -------------------------------------------------------------------------------------------------
+
+    def _take_result(self, now: float, job: Request, index: int, result: Result) -> None:
+        if job.token is None:
+            self._take_session(now, job, result)
+            return
+        if isinstance(result, Refused) and result.code in (SESSION_UNKNOWN, SESSION_SEQUENCE):
+            self._drop_session(job)
+            if job.may_have_arrived:
+                self._end(job, Unknown("the ledger has forgotten the session of this request"))
+                return
+            self._jobs.remove(job)
+            self._give_up_attempt(job, arrived=False)
+            self._waiting.insert(0, job)
+            return
+        self._end(job, Decided(index, result))
+
+    def _take_session(self, now: float, job: Request, result: Result) -> None:
+        if isinstance(result, Done):
+            self._jobs.remove(job)
+            self._opening -= 1
+            self._sessions += 1
+            self._free.append(OwnSession(bytes.fromhex(result.detail)))
+            return
+        # Only a trusted member may propose; it may become one.
+        self._give_up_attempt(job, arrived=False)
+        job.reason = result.what
+        for waiting in self._waiting:
+            waiting.reason = result.what
+        self._retry_later(now, job)
+
+    def _expire(self, job: Request) -> None:
+        if job.may_have_arrived or job.attempt is not None:
+            self._end(job, Unknown(job.reason if job.attempt is None else "the leader does not answer"))
+        else:
+            self._end(job, Expired(self._leader, self._reason_of(job)))
+
+    def _reason_of(self, job: Request) -> str:
+        """Why it could not be sent; for one that waits for a session, why none was opened."""
+        opening = next((other for other in self._jobs if other.token is None), None)
+        return opening.reason if job.is_queued and opening is not None else job.reason
+
+    def _end(self, job: Request, outcome: Outcome) -> None:
+        if job in self._jobs:
+            self._jobs.remove(job)
+        else:
+            self._waiting.remove(job)
+        if job.token is None:
+            self._opening -= 1
+            return
+        if job.session is not None:
+            if isinstance(outcome, Decided):
+                self._free.append(job.session)
+                job.session = None
+            elif isinstance(outcome, Expired | Rejected):
+                job.session.sequence -= 1  # this number was never heard of
+                self._free.append(job.session)
+                job.session = None
+            else:
+                self._drop_session(job)
+        self._finished.append(Finished(job.token, outcome))
+
+    def _drop_session(self, job: Request) -> None:
+        """Nobody knows which number comes next in it, or the ledger does not know it."""
+        job.session = None
+        self._sessions -= 1
+
+    def _job_of(self, number: int) -> Request | None:
+        for job in self._jobs:
+            if job.attempt == number:
+                return job
+        return None

@@ -1,0 +1,1 @@
+"""One node's replica of a Raft group, and the host that drives all replicas."""

@@ -1,0 +1,153 @@
+"""A group's node while it copies the committed log from peers: whom it asks, and how answers become its log."""
+
+from __future__ import annotations
+
+import random
+
+from consensus.log.log_records import GroupWrite
+from consensus.raft.messages import FROM_LEADER, Envelope, Heartbeat, PreVoteRequest, SnapshotMeta, VoteRequest
+from consensus.replica.epochs import LEDGER_GROUP, epoch_number, new_epoch, opening_term, recovering_write
+from consensus.replica.group_core import GroupCore
+from consensus.replica.group_effects import Fenced
+from consensus.replica.pull import GAP, Piece, PullAnswer, PulledSnapshot, Puller
+from mesh.machine import ASLEEP
+
+
+class Observer:
+    """Always there: a replica that hears no leader asks its peers, too, whether the group went on without it.
+
+    Args:
+        core: What it shares with the other mode.
+        rng: For jitter and for whom to ask first.
+    """
+
+    def __init__(self, core: GroupCore, rng: random.Random) -> None:
+        self._core = core
+        self._rng = rng
+        self._committed = 0  # what the peers said is committed, as far as it was copied
+        self.puller = Puller(core.mesh_id, core.group, epoch=lambda: core.log.epoch, position=core.position, rng=rng)
+
+    def answered(self, number: int, answer: PullAnswer | Piece, *, observing: bool) -> bool:
+        """A peer answered.
+
+        Returns:
+            True: there is news for a replica, which has to become an observer to take it (`answered` again does so).
+        """
+        taken = self.puller.answered(self._core.now, number, answer)
+        if isinstance(taken, PullAnswer):
+            return self._take(taken, observing=observing)
+        if isinstance(taken, PulledSnapshot):
+            self._take_snapshot(taken, observing=observing)
+        return False
+
+    def failed(self, number: int, code: str) -> None:
+        """A peer did not answer, or refused with this code."""
+        core = self._core
+        if code == GAP and not core.machine.is_complete:
+            self.puller.ask_for_all(core.now, number)  # it lacks the data, too; and a fence costs all groups here
+            return
+        if code in (GAP, "fenced.diverged"):
+            core.events.append(Fenced("it belongs to a history that was given up"))
+        self.puller.failed(core.now, number)
+
+    def take(self, answer: PullAnswer) -> None:
+        """Take what was news for a replica that has become an observer, and ask on without a pause."""
+        self.puller.start(self._core.now)
+        self._take(answer, observing=True)
+
+    def advance(self) -> None:
+        """Apply what was copied and is durable by now, then ask for more."""
+        core = self._core
+        if not core.machine.is_complete or core.retry_at < ASLEEP:
+            return  # nothing can be applied, or some entries wait for room on the disk
+        log = core.log.mirror
+        if self._committed > core.machine.applied:
+            core.apply(log.entries(core.machine.applied + 1, min(self._committed, log.last)))
+        self.puller.go_on(core.now)
+
+    def is_called_by(self, envelope: Envelope) -> bool:
+        """Whether this makes a replica of it: a leader does, or who wants to be one.
+
+        But not of one whose memory its copy of the ledger does not know: its answers would not be heard, and while it
+        hears a leader it would not copy (fault D5). It may learn that from a snapshot alone, which the heartbeats of a
+        leader that has never heard it would break off each time.
+        """
+        core = self._core
+        if self.puller.is_fetching and type(envelope.body) is Heartbeat and not envelope.body.commit:
+            return False
+        calls = isinstance(envelope.body, (*FROM_LEADER, VoteRequest, PreVoteRequest))
+        return calls and envelope.epoch == core.log.epoch and core.log.is_quiet and core.is_known()
+
+    def open_epoch(self, number: int) -> int:
+        """See `Group.recover`; returns the epoch."""
+        core = self._core
+        epoch = new_epoch(max(number, core.log.announced), self._rng)
+        core.machine.go_without(opening_term(epoch))
+        core.log.queue(recovering_write(core.me, epoch, core.log.mirror.last, group=core.group))
+        return epoch
+
+    def snapshot_saved(self, meta: SnapshotMeta, *, is_install: bool) -> None:
+        """Durable; if it was to be installed, the state machine has been restored from it."""
+        if not is_install:
+            self._core.compact_behind(meta)
+        elif not self._core.log.mirror.reaches_snapshot:
+            self._core.log.begin_behind(meta)
+
+    def _take(self, answer: PullAnswer, *, observing: bool) -> bool:
+        core = self._core
+        news = answer.commit > core.machine.applied and bool(answer.entries or answer.use_snapshot)
+        if not observing:
+            core.hear_tell(answer.leader, answer.heard_ms_ago / 1000)
+            if core.leader is None:  # whoever asks this replica is told of that leader, and of its term
+                core.term_seen = max(core.term_seen, answer.term)
+            if news and core.log.is_quiet:
+                return True
+            self.puller.go_on(core.now)
+            return False
+        core.heard_at = max(core.heard_at, core.now - answer.heard_ms_ago / 1000)
+        if answer.leader is None or core.leader is None or answer.term >= core.term_seen:
+            core.leader, core.term_seen = answer.leader, answer.term  # both of one peer: nobody led in another's term
+        if answer.entries and core.log.is_quiet and answer.entries[0].index <= core.machine.applied + 1:
+            self._copy(answer)
+        elif not answer.use_snapshot:
+            self.puller.go_on(core.now)
+        return False
+
+    def _copy(self, answer: PullAnswer) -> None:
+        """Write what is not there yet; a tail that was never committed gives way to what was.
+
+        An answer may be to an older question: what a snapshot stands for by now is there, though the log ends after it.
+        """
+        core = self._core
+        log = core.log.mirror
+        missing = [
+            entry.index for entry in answer.entries if entry.index > log.base and log.term_at(entry.index) != entry.term
+        ]
+        newer_epoch = answer.epoch if answer.epoch > core.log.epoch else 0
+        first = missing[0] if missing else log.last + 1
+        # A survivor's tail was never committed, or its log would have been the best. To save it costs all groups here.
+        has_survived = core.group != LEDGER_GROUP and core.log.announced >= epoch_number(newer_epoch)
+        if newer_epoch and first <= log.last and not has_survived:
+            # Its log is moved aside as a whole: nothing of what the old epoch said is thrown away (rule T5).
+            number = epoch_number(newer_epoch)
+            core.events.append(Fenced(f"entries from {first} on were never agreed on in epoch {number}"))
+            return
+        self._committed = min(answer.commit, answer.entries[-1].index)
+        if not missing and not newer_epoch:
+            return
+        write = GroupWrite(
+            core.group,
+            truncate_from=first if first <= log.last else None,
+            entries=tuple(entry for entry in answer.entries if entry.index >= first),
+            epoch=newer_epoch,
+        )
+        core.log.queue(write)
+
+    def _take_snapshot(self, pulled: PulledSnapshot, *, observing: bool) -> None:
+        core = self._core
+        wanted = observing and core.log.is_quiet and pulled.meta.index > core.machine.applied
+        if wanted and core.machine.is_complete and core.log.mirror.term_at(pulled.meta.index) == pulled.meta.term:
+            # Its own log leads there. A snapshot has no files, and whoever could give them may die first.
+            self._committed = max(self._committed, pulled.meta.index)
+        elif not (wanted and pulled.payload and core.install(pulled.meta, pulled.payload)):
+            self.puller.go_on(core.now)

@@ -1,0 +1,338 @@
+"""A group's node while it is in the Raft configuration: the Raft replica, and what its driver owes it."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Mapping, Sequence
+from math import inf
+
+from consensus.log.log_records import GroupWrite
+from consensus.raft.messages import FROM_LEADER, Configuration, Envelope, Heartbeat, LogEntry, ReplicaMark, SnapshotMeta
+from consensus.raft.outputs import (
+    AT_REST,
+    Beat,
+    BecameFollower,
+    BecameLeader,
+    Busy,
+    Event,
+    LeaderReady,
+    NotAllowed,
+    Outgoing,
+    Output,
+    Persist,
+    PersistTicket,
+    RaftStatus,
+    ReadRefused,
+    Refusal,
+    SteppedDown,
+)
+from consensus.raft.raft import Raft
+from consensus.replica.group_core import GroupCore
+from consensus.replica.group_effects import Settled
+from consensus.replica.pull import LOOK_AROUND_S, STALE_S
+from mesh.machine import ASLEEP
+from mesh.names import NodeId
+
+
+class Replica:
+    """Lives from joining the configuration to leaving it; all it knows beside the disk dies with it, as in a restart.
+
+    Args:
+        core: What it shares with the other mode.
+        rng: For election timeouts.
+    """
+
+    def __init__(self, core: GroupCore, rng: random.Random) -> None:
+        self._core = core
+        self.started_at = core.now
+        self._pending: dict[int, tuple[int, int]] = {}  # index → term, token
+        self._reading: dict[int, None] = {}  # tokens that Raft owes an answer; bounded by its `reads_max`
+        self._received = bytearray()
+        self._known: dict[NodeId, ReplicaMark] | None = None
+        self._known_for: Configuration | None = None
+        self._settled_at = -1  # where the state last spoke of members, if Raft knows all that it said
+        log = core.log.mirror
+        self._starts_ahead = core.machine.starts_in(log.entries(core.machine.applied + 1, log.last))
+        # Whom the observer knew as the leader is hearsay, for the moment until the leader calls here itself.
+        core.hear_tell(core.leader, max(core.now - core.heard_at, STALE_S - LOOK_AROUND_S))
+        core.leader = None
+        core.hand_back()
+        self.raft = Raft(
+            core.config.raft,
+            core.mark,
+            group=core.group,
+            epoch=core.log.epoch,
+            hard_state=core.log.hard_state,
+            snapshot=log.snapshot,
+            entries=log.entries(log.base + 1, log.last),
+            base_term=log.term_at(log.base),
+            applied=core.machine.applied,
+            rng=rng,
+            now=core.now,
+            may_vote=self._may_vote(),
+            reached=core.reached,
+        )
+        if not core.machine.is_complete:
+            self.raft.hold(core.now, is_held=True)
+        self._tell_facts()
+
+    def status(self) -> RaftStatus:
+        return self.raft.status()
+
+    def lost_at(self) -> float:
+        """When one that hears no leader begins to ask its peers whether the group went on without it."""
+        core = self._core
+        if core.is_leader:
+            return ASLEEP
+        is_known = self._settled_at == core.machine.members_at
+        heard_at = core.heard_at if is_known or not core.is_stranger() else -inf
+        patience_s = core.config.lost_s if core.told_leader is None else LOOK_AROUND_S
+        if self.raft.is_let_go:
+            patience_s = core.config.raft.election_min_s / 2  # what follows is told to those who stay alone
+        return max(heard_at, self.started_at) + patience_s
+
+    def end(self) -> None:
+        """This node is an observer from now on: whoever waits for Raft's word has to ask elsewhere."""
+        self._settle_all()
+        self._core.reads += [ReadRefused(token, "this node has become an observer") for token in self._reading]
+        self._reading.clear()
+        self._core.end_leading()
+        self._core.leader = None
+
+    def beat(self, now: float) -> Beat | None:
+        """See `Raft.beat`."""
+        said = self.raft.beat(now)
+        if said is not None:
+            self._core.now = now
+        return said
+
+    # --- inputs -----------------------------------------------------------------------------------------------
+
+    def propose(self, proposals: Mapping[int, bytes]) -> dict[int, Refusal]:
+        core = self._core
+        taken: tuple[int, int] | Refusal
+        if core.read_only:
+            taken = Busy(core.me, core.read_only)
+        elif len(self._pending) >= core.config.pending_max:
+            taken = Busy(core.me, f"{core.config.pending_max} proposals are waiting here")
+        else:
+            taken = self.raft.propose(core.now, list(proposals.values()))
+        if isinstance(taken, NotAllowed) and len(proposals) > 1:
+            alone = [self.propose({token: payload}) for token, payload in proposals.items()]  # one of them is too large
+            return {token: refusal for refused in alone for token, refusal in refused.items()}
+        if isinstance(taken, Refusal):
+            return dict.fromkeys(proposals, taken)
+        index, term = taken
+        for at, token in enumerate(proposals, index):
+            self._pending[at] = term, token
+        return {}
+
+    def read(self, token: int) -> None:
+        self._reading[token] = None
+        self.raft.read_index(self._core.now, token)
+
+    def receive(self, envelope: Envelope) -> bool:
+        """See `Raft.receive`.
+
+        A heartbeat that knows less than what is applied here is of a leader that does not hear this replica, as after a
+        twin of it was registered. Such a one gets no entries, and has to look around like one that hears no leader.
+        So has one that cannot follow a heartbeat's commit index: it was an observer for a moment, has forgotten how far
+        its log is the leader's, and is sent nothing that would show it until somebody writes.
+        """
+        core = self._core
+        is_news = self.raft.receive(core.now, envelope)
+        body = envelope.body
+        if type(body) not in FROM_LEADER or self.raft.leader != envelope.sender.node_id:
+            return is_news
+        if type(body) is not Heartbeat or core.machine.applied <= body.commit <= self.raft.commit:
+            core.heard_at = core.now
+            core.term_seen = max(core.term_seen, envelope.term)
+        return is_news
+
+    def persisted(self, ticket: PersistTicket) -> bool:
+        return self.raft.persisted(self._core.now, ticket)
+
+    def snapshot_saved(self, meta: SnapshotMeta, *, is_install: bool) -> None:
+        """Durable; if it was to be installed, the state machine has been restored from it."""
+        if is_install:
+            self.raft.hold(self._core.now, is_held=not self._core.machine.is_complete)
+            self.raft.snapshot_installed(self._core.now, meta)
+            self._tell_facts()
+        else:
+            core = self._core
+            self.raft.snapshot_taken(core.now, meta, keep_entries=core.tail_entries, held_back=core.held_back())
+
+    def install_failed(self, meta: SnapshotMeta) -> None:
+        self.raft.snapshot_failed(self._core.now, meta)
+
+    # --- outputs ----------------------------------------------------------------------------------------------
+
+    def take_settled(self) -> Sequence[Settled]:
+        """See `Group.take_settled`: what is committed is applied, if somebody here waits for any of it."""
+        if self._pending and (committed := self.raft.take_committed()):
+            self.apply(committed)
+        settled, self._core.settled = self._core.settled, []
+        return settled
+
+    def take_write(self) -> GroupWrite | None:
+        """See `Group.take_write`."""
+        persist, then_send = self.raft.take_write()
+        if persist is not None:
+            self._queue_write(persist, then_send)
+        return self._core.log.take_write()
+
+    def drain(self) -> tuple[Event, ...]:
+        """Carry over what the Raft replica wants done, until nothing that was just done has made more ready."""
+        events: list[Event] = []
+        while True:
+            output = self.raft.take_output()
+            if output is AT_REST:
+                return tuple(events)
+            is_more = self._absorb(output)
+            events += output.events
+            if not (is_more or output.snapshot_needed or output.install):
+                return tuple(events)
+
+    def _absorb(self, output: Output) -> bool:
+        """What followers need first, while this replica leads; then what is committed, so that the write notes it.
+
+        Returns:
+            Whether what was applied has made more ready.
+        """
+        core = self._core
+        is_more = False
+        if output.snapshot_needed:
+            self._answer_needs(output)
+        core.send += output.send
+        core.reads += output.reads
+        for read in output.reads:
+            self._reading.pop(read.token, None)
+        if output.events:
+            self._note_events(output.events)
+        if output.committed:
+            is_more = self.apply(output.committed)
+        if output.persist is not None:
+            self._queue_write(output.persist, output.send_after_persist)
+        elif output.send_after_persist:
+            core.send += output.send_after_persist
+        for chunk in output.chunks:
+            if chunk.offset == 0:
+                self._received.clear()
+            self._received += chunk.payload
+        if output.install is not None:
+            if not core.install(output.install.meta, bytes(self._received)):
+                self.install_failed(output.install.meta)
+            self._received.clear()
+        if output.compact_to:
+            core.compact_to = max(core.compact_to, output.compact_to)
+        if output.events and any(isinstance(event, SteppedDown | BecameFollower) for event in output.events):
+            self._settle_all()
+        return is_more
+
+    def apply(self, committed: Sequence[LogEntry]) -> bool:
+        """These, and what was left before; returns whether that has made more ready."""
+        core = self._core
+        results = core.apply(committed)
+        if self._pending:
+            self._settle(results)
+        is_more = self.raft.applied_to(core.now, core.machine.applied)
+        return self._tell_facts() or is_more
+
+    def _queue_write(self, persist: Persist, then_send: Sequence[Outgoing]) -> None:
+        core = self._core
+        reset_to = persist.reset_to.index if persist.reset_to is not None else 0
+        write = GroupWrite(core.group, persist.hard_state, persist.truncate_from, persist.entries, reset_to)
+        core.log.queue(write, ticket=persist.ticket, then_send=then_send)
+
+    def _answer_needs(self, output: Output) -> None:
+        core = self._core
+        for need in output.snapshot_needed:
+            piece = core.outgoing.piece(need.index, need.offset, at_least=core.log.mirror.base, now=core.now)
+            self.raft.snapshot_chunk(core.now, need.to, piece.meta, piece.offset, piece.payload, done=piece.done)
+
+    def _note_events(self, events: Sequence[Event]) -> None:
+        core = self._core
+        for event in events:
+            match event:
+                case BecameLeader():
+                    core.leader, core.term_seen = core.me, event.term
+                case LeaderReady():
+                    core.is_leader = True
+                case SteppedDown():
+                    core.leader = None
+                    core.end_leading()
+                case BecameFollower():
+                    core.leader = event.leader
+                    core.end_leading()
+                case _:
+                    pass
+
+    def _settle(self, results: Sequence[tuple[LogEntry, bytes]]) -> None:
+        for entry, result in results:
+            term, token = self._pending.pop(entry.index, (0, 0))
+            if term:
+                # Another term's entry there means that leadership ended, and with it everything was settled.
+                assert term == entry.term, f"entry {entry.index} of term {term} was replaced while its leader led"
+                self._core.settled.append(Settled(token, entry.index, result))
+
+    def _settle_all(self) -> None:
+        """Leadership is over: whoever waits has to ask the next leader what became of it."""
+        self._core.settled += [Settled(token, index, None) for index, (_, token) in self._pending.items()]
+        self._pending.clear()
+
+    # --- whose memory is known (rule T3) ----------------------------------------------------------------------
+
+    def _tell_facts(self) -> bool:
+        """Tell the Raft replica what the agreed state says of its peers' memories, if that is news; returns that."""
+        core = self._core
+        members = self.raft.configuration
+        members_at = core.machine.members_at
+        if members_at == self._settled_at and members is self._known_for:
+            return False
+        facts = {node_id: core.facts(node_id) for node_id in members.everyone()}
+        known = {node_id: fact.mark for node_id, fact in facts.items() if fact is not None}
+        self._add_starts_ahead(known)
+        if core.has_opened_epoch():
+            known.pop(core.me, None)  # the ledger may name an older store of it, until it leads and registers its own
+        is_news = known != self._known or members != self._known_for
+        self._known_for = members
+        if is_news:
+            self._known = known
+            self.raft.set_known_marks(known)
+        may_vote = self._may_vote()
+        if may_vote:
+            self.raft.allow_votes(core.now)
+        is_settled = may_vote and not (is_news or self._starts_ahead or core.is_stranger())
+        self._settled_at = members_at if is_settled else -1
+        return is_news
+
+    def _add_starts_ahead(self, known: dict[NodeId, ReplicaMark]) -> None:
+        """Restarts of peers that were in the log when this replica began count until they are applied or replaced.
+
+        What is committed is noted on the disk a moment later. Who died in that moment would else have forgotten a start
+        that he knew, and take the vote of a machine that was put back to before it.
+        """
+        core = self._core
+        self._starts_ahead = {
+            entry: mark
+            for entry, mark in self._starts_ahead.items()
+            if entry.index > core.machine.applied and core.log.mirror.term_at(entry.index) == entry.term
+        }
+        for mark in self._starts_ahead.values():
+            if mark.node_id != core.me and mark.node_id in known and known[mark.node_id].store_id == mark.store_id:
+                known[mark.node_id] = mark
+
+    def _may_vote(self) -> bool:
+        """Whether this replica remembers what it promised. A founder is known to nobody yet.
+
+        Nor does whoever opened an epoch owe anybody an older promise: else a survivor that once had lost its log could
+        never go on without the others (rule T5).
+        """
+        core = self._core
+        mine = core.facts(core.me)
+        if mine is None:
+            # A copied log that ends before the mesh was made has its founder for the only voter, and no term.
+            return core.log.mirror.acting.includes(core.me) and core.log.hard_state.term > 0
+        if core.has_opened_epoch():
+            return core.log.mirror.acting.includes(core.me)
+        return mine.may_vote and mine.store_id == core.mark.store_id

@@ -1,0 +1,409 @@
+"""The trio shell of all groups of a node: one loop, one writer, one fsync a batch.
+
+It wakes at the groups' deadlines and when something was fed to one, carries out what their outputs list, and decides
+nothing. Three tasks: the loop; the writer (`log_writer`); the saver of snapshots, which are long and must not hold up a
+vote.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+
+import trio
+
+from consensus.log.disk import NoSpace
+from consensus.log.log_store import LogStatistics, LogStore
+from consensus.log.log_writer import LogWriter
+from consensus.log.snapshot_store import SnapshotStore
+from consensus.raft.messages import RAFT, Envelope
+from consensus.raft.outputs import Outgoing
+from consensus.replica.epochs import LEDGER_GROUP
+from consensus.replica.group import Group
+from consensus.replica.group_effects import GroupOutput, SaveSnapshot, Settled
+from consensus.replica.host_pulls import Pulls
+from consensus.replica.pull import Pull
+from consensus.replica.slowness import LATE_S, Slowness
+from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError, MissingError
+from mesh.loop.clock import reader
+from mesh.loop.sleep import Sleep
+from mesh.machine import ASLEEP
+from mesh.names import NodeId, Role
+from mesh.peers.peers import LinkClosed, Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+
+MESSAGE: Method[Envelope, None] = Method(
+    "consensus.message", Envelope, None, RAFT, Role.TRUSTED, Lane.CONSENSUS, Shape.NOTICE
+)
+
+LAG_S_MAX = 0.5
+"""A loop that wakes so late would miss heartbeats: it gives up leadership (fault P3)."""
+
+ROUND_TRIP_EVERY_S = 2.0
+
+TURNS_MAX = 4
+"""So often is what was done looked at again for what follows from it, before the loop turns."""
+
+
+@dataclass(frozen=True, slots=True)
+class HostStatistics:
+    log: LogStatistics
+    batches: int
+    writes: int
+    messages_unsent: int
+    messages_forged: int
+    pulls_served: int
+    lag_ms_max: int
+    stood_still: int  # how often, for longer than `LAG_S_MAX`
+    read_only: bool
+
+
+@dataclass(slots=True)
+class Seat:
+    """A group on its host, and whose it is there."""
+
+    number: int
+    group: Group
+    listener: Callable[[GroupOutput], None]  # told each output after the host has taken its own parts of it
+    settler: Callable[[Sequence[Settled]], None]  # told the ends of proposals that are known ahead of an output
+    herald: Callable[[], None]  # called before anything of it leaves this node
+    sources: Callable[[], Sequence[NodeId]]  # the trusted peers that its log could be copied from now
+    settle: Callable[[], Awaitable[None]]  # makes durable what a snapshot leaves out; may raise NoSpace
+    applied: int = 0
+
+
+class Host:
+    """Runs groups over one log. A group that sleeps costs nothing here: only those are looked at that were fed.
+
+    Args:
+        store: The log; the host's own from now on.
+        snapshots: Of the groups' state machines.
+        peers: How messages travel.
+        server: Where the methods of this module are registered.
+    """
+
+    def __init__(self, store: LogStore, snapshots: SnapshotStore, peers: Peers, server: RpcServer) -> None:
+        self.store = store
+        self.snapshots = snapshots
+        self._peers = peers
+        self._seats: dict[int, Seat] = {}
+        self._timed: dict[int, Seat] = {}  # all that have a deadline, and some more
+        self._fed: dict[int, Seat] = {}  # and not looked at since
+        self._sleep = Sleep()
+        self._now = reader()
+        self._pulls = Pulls(peers, server, group=self._group, wake=self.wake)
+        self._nursery: trio.Nursery | None = None
+        self._writer = LogWriter(store, self)
+        self._saves: list[tuple[Seat, SaveSnapshot]] = []
+        self._save_wanted = trio.Event()
+        # Of the saver: the 40 that all others share may be unpacking apps, or asking for names that nobody knows.
+        self._threads = trio.CapacityLimiter(1)
+        self._measured_at = 0.0
+        self._unsent = self._forged = 0
+        self._lag_s_max = 0.0
+        self._stood_still = 0
+        self._slowness = Slowness()
+        self._failure: Exception | None = None  # of a group, met while a message was taken
+        server.register(MESSAGE, self._take_message)
+
+    def add(self, seat: Seat) -> None:
+        """Run this group, from `run` on or from now on."""
+        assert seat.number not in self._seats, f"group {seat.number} runs already"
+        seat.applied = seat.group.machine.applied
+        self._seats[seat.number] = seat
+        if self._nursery is not None:
+            self.refresh_sources(seat.number)
+
+    def wake(self, number: int = LEDGER_GROUP) -> None:
+        """Something was fed to this group: look at it soon; of a batch, when all of it was fed."""
+        self._fed[number] = self._timed[number] = self._seats[number]
+        self._look_soon()
+
+    def _look_soon(self) -> None:
+        if not self._peers.batch.later(self._look):
+            self._sleep.wake()
+
+    def refresh_sources(self, number: int = LEDGER_GROUP) -> None:
+        """Members or links changed: tell the group whom it can copy from."""
+        seat = self._seats[number]
+        seat.group.set_sources(trio.current_time(), seat.sources())
+        self.wake(number)
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Run the groups until cancelled.
+
+        Raises:
+            DiskError: A durable write failed; the process has to end.
+        """
+        try:
+            async with trio.open_nursery() as nursery:
+                self._nursery = nursery
+                nursery.start_soon(self._writer.run)
+                nursery.start_soon(self._writer.keep_spare)
+                nursery.start_soon(self._save_snapshots)
+                nursery.start_soon(self._follow_links)
+                for number in self._seats:
+                    self.refresh_sources(number)
+                task_status.started()
+                await self._drive()
+        finally:
+            self._nursery = None
+            self.store.close()
+
+    def statistics(self) -> HostStatistics:
+        return HostStatistics(
+            self.store.statistics(),
+            self._writer.batches,
+            self._writer.written,
+            self._unsent,
+            self._forged,
+            self._pulls.served,
+            int(self._lag_s_max * 1000),
+            self._stood_still,
+            self._writer.read_only,
+        )
+
+    # --- the loop ---------------------------------------------------------------------------------------------
+
+    async def _drive(self) -> None:
+        while True:
+            lag_s = await self._sleep.until(self._due())
+            if self._failure is not None:
+                raise self._failure
+            now = trio.current_time()
+            self._note_lag(now, lag_s)
+            if now - self._measured_at >= ROUND_TRIP_EVERY_S:
+                self._measure(now)
+            for number, seat in self._timed.items():
+                if number not in self._fed and (said := seat.group.beat(now)):
+                    self._unsent += self._peers.notify_all(said.to, MESSAGE, said.envelope)
+                elif seat.group.next_deadline() <= now:
+                    seat.group.tick(now)
+                    self._fed[number] = seat
+                elif number == LEDGER_GROUP:  # it never sleeps, and takes some snapshots when time has passed
+                    self._fed[number] = seat
+            if self._fed:
+                self._go_on()
+
+    def _due(self) -> float:
+        first = ASLEEP
+        for number, seat in tuple(self._timed.items()):
+            due = seat.group.next_deadline()
+            if due < first:
+                first = due
+            elif due == ASLEEP and number != LEDGER_GROUP and number not in self._fed:
+                del self._timed[number]
+        return first
+
+    def _hurry(self) -> None:
+        """What others wait for after a message or a write; and when that has left this node, `_look` at all else."""
+        if self._failure is not None:
+            return
+        has_write = False
+        try:
+            for seat in tuple(self._fed.values()):
+                if seat.group.is_leader:
+                    if settled := seat.group.take_settled():
+                        seat.herald()
+                        seat.settler(settled)
+                elif (write := seat.group.take_write()) is not None:
+                    self._writer.want(seat.number, write)
+                    has_write = True
+            if has_write:
+                self._note_written(self._writer.begin(may_wait=True))
+        except Exception as error:  # see `_look`
+            self.end_with(error)
+        else:
+            self._look_soon()
+
+    def _look(self) -> None:
+        """What the loop would do, without a turn of it.
+
+        What has to stop this node is the loop's to raise: the link that brought it would take it for a fault of its
+        peer, and the node would go on without the entry that it could not read or apply (rule T6).
+        """
+        if self._failure is not None:
+            return
+        try:
+            self._go_on()
+        except Exception as error:  # a bug, too: whoever proposes would answer 500, and the node go on half changed
+            self.end_with(error)
+        else:
+            self._peers.batch.last(self._mind_time)
+
+    def _mind_time(self) -> None:
+        self._sleep.move(self._due())
+
+    def end_with(self, error: Exception) -> None:
+        """Have `run` raise this."""
+        self._failure = error
+        self._sleep.wake()
+
+    def _note_lag(self, now: float, lag_s: float) -> None:
+        self._lag_s_max = max(self._lag_s_max, lag_s)
+        if lag_s <= 0.0:
+            return
+        leading = [seat for seat in self._timed.values() if seat.group.is_leader]
+        if lag_s > LAG_S_MAX:
+            self._stood_still += 1
+            self._fed.update(self._timed)
+            for seat in self._timed.values():
+                seat.group.step_down(now, "this node's loop stood still")
+            return
+        self._slowness.note(now, lag_s, leads=bool(leading))
+        if leading and lag_s > LATE_S and self._slowness.gives_up(now):
+            for seat in leading:
+                seat.group.transfer(now)
+                self._fed[seat.number] = seat
+
+    def _measure(self, now: float) -> None:
+        """Tell the groups how far their voters are."""
+        self._measured_at = now
+        for seat in self._timed.values():
+            trips = [self._peers.rtt_s(peer) for peer in seat.group.configuration.all_voters()]
+            seat.group.set_round_trip(max((trip for trip in trips if trip < LAG_S_MAX), default=0.0))
+
+    def _go_on(self) -> None:
+        """Carry out what the groups want done: first what others wait for, then the disk's part, then the rest."""
+        outputs: list[tuple[Seat, GroupOutput]] = []
+        for _ in range(TURNS_MAX):
+            has_said = False
+            fed, self._fed = self._fed, {}
+            for number, seat in fed.items():
+                if said := seat.group.take_messages():
+                    self._say(seat, said)
+                output = seat.group.take_output()
+                if output.send:
+                    self._say(seat, output.send)
+                if output.write is not None:
+                    self._writer.want(number, output.write)
+                if output.compact_to:
+                    self._writer.want_compaction(number, output.compact_to)
+                if output.has_more:
+                    self._fed[number] = seat
+                outputs.append((seat, output))
+                has_said = has_said or bool(said or output.send)
+            self._note_written(self._writer.begin(may_wait=not has_said))  # who waits for others' disks has time
+            if not self._fed:
+                break
+        else:
+            self._sleep.wake()  # it is others' turn
+        for seat, output in outputs:
+            self._perform(seat, output)
+
+    def _say(self, seat: Seat, said: Sequence[Outgoing]) -> None:
+        seat.herald()
+        to: list[NodeId] = []  # followers that are equally far get the same envelope: it is encoded once
+        for following, outgoing in enumerate(said, 1):
+            to.append(outgoing.to)
+            if following == len(said) or said[following].envelope is not outgoing.envelope:
+                self._unsent += self._peers.notify_all(to, MESSAGE, outgoing.envelope)
+                to = []
+
+    def _perform(self, seat: Seat, output: GroupOutput) -> None:
+        seat.herald()
+        seat.listener(output)  # it may have answers that somebody waits for
+        if output.save is not None:
+            self._saves.append((seat, output.save))
+            self._save_wanted.set()
+        if output.pull is not None and self._nursery is not None:
+            self._nursery.start_soon(self._pull, seat, output.pull)
+        if output.applied_to > seat.applied:
+            seat.applied = output.applied_to
+            self._pulls.note_applied(seat.number)
+
+    # --- the disk ---------------------------------------------------------------------------------------------
+
+    def written(self, groups: Iterable[int]) -> None:
+        """See `LogUser`, of which this is one."""
+        with self._peers.batch:
+            self._note_written(groups)
+            if self._fed:
+                self._peers.batch.later(self._hurry)
+
+    def _note_written(self, groups: Iterable[int]) -> None:
+        for number in groups:
+            seat = self._seats[number]
+            if said := seat.group.take_acknowledgements():
+                self._say(seat, said)
+            if seat.group.written(self._now()):
+                self._fed[number] = self._timed[number] = seat
+
+    def crowded(self, stragglers: Mapping[int, int]) -> None:
+        for number, index in stragglers.items():
+            if number in self._seats:
+                self._seats[number].group.shed(index)
+                self.wake(number)
+
+    def set_read_only(self, why: str) -> None:
+        for number, seat in self._seats.items():
+            seat.group.set_read_only(trio.current_time(), why)
+            self.wake(number)
+
+    def disk_failed(self) -> None:
+        for seat in self._seats.values():
+            seat.group.disk_failed(trio.current_time())
+
+    async def _save_snapshots(self) -> None:
+        while True:
+            await self._save_wanted.wait()
+            self._save_wanted = trio.Event()
+            while self._saves:
+                await self._save_snapshot(*self._saves.pop(0))
+
+    async def _save_snapshot(self, seat: Seat, save: SaveSnapshot) -> None:
+        """A call of its own: what it knows is forgotten with it, and a snapshot may be as large as all of the state."""
+        try:
+            await seat.settle()  # before one from elsewhere, too: it may find here what it leaves out
+            told = seat.number, save.meta, save.payload
+            await trio.to_thread.run_sync(self.snapshots.save, *told, limiter=self._threads)
+        except NoSpace:
+            seat.group.snapshot_not_saved(trio.current_time(), save.meta)
+        else:
+            seat.group.snapshot_saved(trio.current_time(), save.meta)
+        self.wake(seat.number)
+
+    # --- the network ------------------------------------------------------------------------------------------
+
+    def _take_message(self, caller: Caller, envelope: Envelope) -> None:
+        """Feed a group; see `_look` for what becomes of its errors."""
+        seat = self._seats.get(envelope.group)
+        if envelope.sender.node_id != caller.node_id or seat is None:
+            self._forged += 1
+        elif self._failure is None:
+            now = self._now()
+            try:
+                is_news = seat.group.receive(now, envelope)
+            except FreecloudError as error:
+                self.end_with(error)
+                return
+            if now - self._measured_at >= ROUND_TRIP_EVERY_S:
+                self._measure(now)
+            if is_news:
+                self._fed[seat.number] = self._timed[seat.number] = seat
+                if not self._peers.batch.later(self._hurry):
+                    self._sleep.wake()
+            elif not seat.group.is_leader and self._sleep.ends_soon:
+                # A heartbeat draws another election timeout; an answer moves no timer. Should the new one end before
+                # the last, it is held at the last one's end, which is no later than the longest.
+                self._sleep.move(self._due())
+
+    async def _follow_links(self) -> None:
+        with self._peers.watch_links() as links:
+            async for event in links:
+                for number, seat in self._seats.items():
+                    if isinstance(event, LinkClosed) and event.by_kernel:
+                        seat.group.peer_link_closed(trio.current_time(), event.node_id)
+                    self.refresh_sources(number)
+
+    async def _pull(self, seat: Seat, pull: Pull) -> None:
+        asked_in_vain = seat.group.asks_in_vain
+        await self._pulls.ask(seat.group, pull)
+        if seat.group.asks_in_vain or asked_in_vain:
+            self.refresh_sources(seat.number)
+        self.wake(seat.number)
+
+    def _group(self, number: int) -> Group:
+        if number not in self._seats:
+            raise MissingError(f"this node has no part in group {number}")
+        return self._seats[number].group

@@ -20,7 +20,7 @@ from daemon.sealed_secrets import SealedSecrets
 from daemon.sql_access import OWNER
 from mesh.errors import DeadlineError, FailedError, FreecloudError, MissingError
 from query.errors import SqlError
-from scheduler.manifest import DATABASE
+from scheduler.manifest.manifest import DATABASE
 
 URL = "DATABASE_URL"
 """The variable, and the file, by which an app finds its database; most frameworks look there."""

@@ -17,7 +17,7 @@ from gossip.service import Gossip
 from mesh.errors import ExhaustedError
 from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
-from scheduler.bundles import BundleStore
+from scheduler.bundles.bundles import BundleStore
 from scheduler.service import needed_bundles
 
 REFRESH_S = 10.0

@@ -15,8 +15,8 @@ from gossip.service import Gossip
 from mesh.errors import FreecloudError
 
 if TYPE_CHECKING:
+    from scheduler.agent.runner import Runner
     from scheduler.ingress.ingress import Ingress
-    from scheduler.runner import Runner
     from scheduler.runtimes.cgroups import ControlGroups
 
 SHUTDOWN_S = 10.0

@@ -25,11 +25,11 @@ from mesh.dataclass import dataclass
 from mesh.job import Jobs
 from mesh.peers.peers import Peers
 from mesh.security.identity import Identity
+from scheduler.agent.runner import Runner
 from scheduler.app_exec import AppExec
 from scheduler.app_logs import AppLogs
-from scheduler.bundles import BundleStore
+from scheduler.bundles.bundles import BundleStore
 from scheduler.ingress.ingress import Ingress
-from scheduler.runner import Runner
 from scheduler.service import Scheduler
 from storage.census import Census
 from storage.debts import Debts

@@ -53,10 +53,11 @@ from mesh.rpc.server import RpcServer
 from mesh.security.identity import Identity
 from query.store.tables import StoreTables
 from query.store.upkeep import Upkeep
+from scheduler.agent.runner import Runner, RunnerConfig, folders_under
 from scheduler.app_exec import AppExec
 from scheduler.app_logs import AppLogs
-from scheduler.bundles import BundleStore
-from scheduler.exchange import BundleExchange
+from scheduler.bundles.bundles import BundleStore
+from scheduler.bundles.transfer import BundleExchange
 from scheduler.ingress.detour import register_detour, way_round
 from scheduler.ingress.following import RouteFollower
 from scheduler.ingress.ingress import Ingress
@@ -64,7 +65,6 @@ from scheduler.ingress.landing import register_landing
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.upstreams import MeshUpstreams
 from scheduler.leader import SchedulerLeader
-from scheduler.runner import Runner, RunnerConfig, folders_under
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 from scheduler.service import Scheduler, holders_first

@@ -7,7 +7,7 @@ from dataclasses import replace
 from daemon.limits import NodeLimits
 from mesh.http.limits import KIB, MIB, HttpLimits
 from mesh.http.relay import RelayLimits
-from scheduler.archive import Limits
+from scheduler.bundles.archive import Limits
 from scheduler.ingress.accounts import End, IngressStatistics
 from scheduler.ingress.ingress import IngressConfig
 from scheduler.runtimes.runtime import Allowance

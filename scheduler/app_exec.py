@@ -19,7 +19,7 @@ from mesh.link.priorities import Lane
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, Method, RpcServer, Shape
-from scheduler.replica import Replica
+from scheduler.agent.replica import Replica
 from scheduler.runtimes.logs import LogPosition, LogRecord, read_on
 from scheduler.runtimes.messages import RUNTIME, ExecOutput, ExecRequest, LogLine
 from scheduler.runtimes.procfs import boottime

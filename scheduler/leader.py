@@ -14,8 +14,8 @@ from consensus.ledger.ledger import Ledger
 from gossip.view import MemberView
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
-from scheduler.model import Plan
-from scheduler.reign import Reign
+from scheduler.planning.model import Plan
+from scheduler.planning.planner import Reign
 
 PROPOSE_S = 5.0
 AGAIN_S = 0.5

@@ -20,14 +20,14 @@ from gossip.view import MemberView
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, MissingError, RefusedError, UsageError
 from mesh.names import NodeId
-from scheduler.bundles import SHORT_HEX, BundleStore
-from scheduler.crowding import crowded
-from scheduler.exchange import BundleExchange
-from scheduler.forecast import Forecast, forecast_deploy
-from scheduler.looking import look
-from scheduler.manifest import Manifest, decode_manifest, encode_manifest, parse
-from scheduler.model import ClusterView, Condition, condition_of
-from scheduler.reconcile import reconcile
+from scheduler.bundles.bundles import SHORT_HEX, BundleStore
+from scheduler.bundles.transfer import BundleExchange
+from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest, parse
+from scheduler.planning.cluster_view import look
+from scheduler.planning.dry_run import Forecast, forecast_deploy
+from scheduler.planning.model import ClusterView, Condition, condition_of
+from scheduler.planning.reconcile import reconcile
+from scheduler.planning.spread import crowded
 
 COPIES = 2
 FIVE = 5

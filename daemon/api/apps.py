@@ -33,8 +33,8 @@ from daemon.documents.apps import LogLine as LogLineDocument
 from daemon.services import Services
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
 from mesh.names import NodeId
-from scheduler.manifest import parse
-from scheduler.model import is_preparing
+from scheduler.manifest.manifest import parse
+from scheduler.planning.model import is_preparing
 from scheduler.runtimes.logs import escape_controls
 from scheduler.runtimes.messages import ExecRequest, LogLine, LogsRequest
 

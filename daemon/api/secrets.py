@@ -14,7 +14,7 @@ from daemon.api.patience import change_deadline
 from daemon.documents.credentials import SecretChanged, Secrets
 from daemon.keys import DATA, seal_secret
 from mesh.errors import MissingError, UsageError
-from scheduler.manifest import decode_manifest
+from scheduler.manifest.manifest import decode_manifest
 
 SET = schema(("value",), value="string")
 NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}")

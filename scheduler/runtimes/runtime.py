@@ -1,7 +1,7 @@
 """The seam between a replica and what runs it: a process here, later a container or another scheduler (rule A5).
 
 A `Runtime` starts a *run*: one life of one command, from start to exit. It never restarts anything: back-off, health
-and giving up belong to `scheduler/replica.py`. A run outlives the daemon that started it and is found again by
+and giving up belong to `scheduler/agent/replica.py`. A run outlives the daemon that started it and is found again by
 `adopt`. What a runtime must never know: the ledger, gossip, and where else the app runs.
 """
 

@@ -14,7 +14,7 @@ import sys
 from functools import cache
 from pathlib import Path
 
-from scheduler.replica_files import MEMORY_FOLDERS
+from scheduler.agent.replica_files import MEMORY_FOLDERS
 
 CLONE_NEWNS = 0x00020000
 CLONE_NEWUTS = 0x04000000

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from daemon.home import Home
-from scheduler.replica_files import read_records
-from scheduler.runner import folders_under
+from scheduler.agent.replica_files import read_records
+from scheduler.agent.runner import folders_under
 from scheduler.runtimes.process import read_record
 from scheduler.runtimes.runtime import RunFacts
 from tests.e2e.cluster import Daemon, wait_until

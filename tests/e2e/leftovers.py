@@ -11,7 +11,7 @@ from cli import demo
 from daemon.home import Home
 from mesh.errors import FreecloudError
 from mesh.security.identity import load_identity
-from scheduler.replica_files import MEMORY_FOLDERS
+from scheduler.agent.replica_files import MEMORY_FOLDERS
 from scheduler.runtimes.procfs import numbers_in
 
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 import sys
 from typing import Any, cast
 
-import scheduler.replica
-import scheduler.surroundings
+import scheduler.agent.context
+import scheduler.agent.replica
 from daemon.__main__ import main
 
 LIMIT_S, RENEW_EVERY_S = 4.0, 0.5
@@ -17,8 +17,8 @@ LIMIT_S, RENEW_EVERY_S = 4.0, 0.5
 
 def shorten() -> None:
     """Make every replica of this process short of patience."""
-    cast(Any, scheduler.surroundings).RENEWAL_LIMIT_S = LIMIT_S
-    cast(Any, scheduler.replica).RENEW_EVERY_S = RENEW_EVERY_S
+    cast(Any, scheduler.agent.context).RENEWAL_LIMIT_S = LIMIT_S
+    cast(Any, scheduler.agent.replica).RENEW_EVERY_S = RENEW_EVERY_S
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ import zipfile
 from contextlib import suppress
 
 from mesh.errors import FreecloudError
-from scheduler.archive import Limits, inspect
+from scheduler.bundles.archive import Limits, inspect
 
 LIMITS = Limits(entries_max=6, bytes_max=4096)
 NAMES = ("a", "b/c", "b", "../x", "/x", "./d", ".", "a\\b", "x" * 300, "d/" * 40 + "e", "é")

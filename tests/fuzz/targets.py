@@ -45,7 +45,7 @@ from mesh.errors import DamagedError, FreecloudError, ProtocolError, UpgradeNeed
 from mesh.link.bulk_conn import call_head
 from mesh.link.methods import FOREVER
 from mesh.names import node_id_of
-from scheduler.manifest import parse
+from scheduler.manifest.manifest import parse
 from storage import packed_records
 from storage.chunk_index import NewChunk
 from storage.packed_segments import PackedSegments
@@ -441,9 +441,9 @@ TARGETS = (
         (MANIFEST, *SMALL),
         (*YAML, *(line.split(b":")[0] + b": " for line in MANIFEST.splitlines())),
         {
-            "scheduler/manifest_reader.py": "",
-            "scheduler/manifest_fields.py": "",
-            "scheduler/yaml_nodes.py": "",
+            "scheduler/manifest/manifest_reader.py": "",
+            "scheduler/manifest/manifest_fields.py": "",
+            "scheduler/manifest/yaml_nodes.py": "",
         },
         0.02,
     ),
@@ -452,7 +452,7 @@ TARGETS = (
         archives.sources,
         archives.EXAMPLES,
         archives.WORDS,
-        {"scheduler/archive.py": "extract _Writer", "scheduler/archive_entries.py": ""},
+        {"scheduler/bundles/archive.py": "extract _Writer", "scheduler/bundles/archive_entries.py": ""},
         0.05,
         archives.made_up,
     ),

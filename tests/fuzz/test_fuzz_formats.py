@@ -31,7 +31,7 @@ from mesh.http.wsframes import WebSocketMachine
 from mesh.names import MeshId, node_id_of
 from mesh.security.identity import load_identity
 from mesh.versioned import Codec
-from scheduler.manifest import decode_manifest
+from scheduler.manifest.manifest import decode_manifest
 from scheduler.runtimes import shim_wire
 from tests.fuzz import messages
 from tests.tools.declared import codecs, methods, sources

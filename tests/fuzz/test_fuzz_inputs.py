@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from mesh.http.http1 import RequestReader, ResponseReader
-from scheduler import manifest
+from scheduler.manifest import manifest
 from tests.fuzz import links
 from tests.fuzz.corpus import branches, grow
 from tests.fuzz.run import FLOOR, GROWTH_MIB_MAX, hammer, shared_out

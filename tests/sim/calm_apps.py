@@ -12,7 +12,7 @@ from dataclasses import replace
 from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.ledger_state import LedgerState
 from mesh.names import NodeId
-from scheduler.manifest import Manifest, Resources
+from scheduler.manifest.manifest import Manifest, Resources
 from tests.sim.checkers.gossip import disagreements
 from tests.sim.checkers.placed import able_nodes, difference
 from tests.sim.checkers.violation import Violation

@@ -1,4 +1,4 @@
-"""One replica on a simulated node: what `scheduler/replica.py` does with trio, done with the agenda.
+"""One replica on a simulated node: what `scheduler/agent/replica.py` does with trio, done with the agenda.
 
 Back-off, health gate and lease are the product's; fetching, installing and ending are times.
 """
@@ -10,9 +10,9 @@ from collections.abc import Callable
 from typing import Protocol
 
 from gossip.record import ReplicaHealth, ReplicaReport
-from scheduler.backoff import Backoff
-from scheduler.health_gate import HealthGate
-from scheduler.replica import EXCLUSIVE_GRACE_S, LEAVE_S, STOP_GRACE_S
+from scheduler.agent.backoff import Backoff
+from scheduler.agent.health_gate import HealthGate
+from scheduler.agent.replica import EXCLUSIVE_GRACE_S, LEAVE_S, STOP_GRACE_S
 from scheduler.runtimes.messages import ReplicaPlan
 from tests.sim.host import Host
 from tests.sim.shims import Run

@@ -1,7 +1,7 @@
 """The scheduler's half of a simulated node: the leader's reconciler, and the runner of what is assigned here.
 
-What `scheduler/leader.py` and `scheduler/runner.py` do with trio is done here act for act, within half a second of what
-would wake them; what is decided, the product's own machines decide.
+What `scheduler/leader.py` and `scheduler/agent/runner.py` do with trio is done here act for act, within half a second
+of what would wake them; what is decided, the product's own machines decide.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from daemon.pulse import Pulse
 from gossip.record import ReplicaReport
 from mesh.errors import FreecloudError
 from mesh.machine import BEAT_S
-from scheduler.entitlement import Entitlement
-from scheduler.forecast import Forecast, forecast_deploy
+from scheduler.agent.lease import Entitlement
+from scheduler.agent.local_plan import Running, assigned_to, belongs, decide
+from scheduler.agent.replica_plan import is_exclusive, plan_of
+from scheduler.agent.runner import BARRIER_S_MAX
 from scheduler.leader import AGAIN_S, CHECK_S_MAX, PROPOSE_S
-from scheduler.local_plan import Running, assigned_to, belongs, decide
-from scheduler.looking import look
-from scheduler.manifest import Manifest
-from scheduler.reign import Reign
-from scheduler.replica_plan import is_exclusive, plan_of
-from scheduler.runner import BARRIER_S_MAX
+from scheduler.manifest.manifest import Manifest
+from scheduler.planning.cluster_view import look
+from scheduler.planning.dry_run import Forecast, forecast_deploy
+from scheduler.planning.planner import Reign
 from scheduler.runtimes.messages import ReplicaPlan
 from tests.sim.agreeing import Agreeing
 from tests.sim.checkers.instances import Instances

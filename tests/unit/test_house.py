@@ -37,22 +37,22 @@ MACHINES = (
     "consensus/ledger/records.py",
     "consensus/proposals/request_queue.py",
     "consensus/log/segments.py",
-    "scheduler/backoff.py",
-    "scheduler/entitlement.py",
-    "scheduler/filters.py",
-    "scheduler/forecast.py",
-    "scheduler/health_gate.py",
-    "scheduler/local_plan.py",
-    "scheduler/looking.py",
-    "scheduler/manifest.py",
-    "scheduler/model.py",
-    "scheduler/placement.py",
-    "scheduler/reconcile.py",
-    "scheduler/reign.py",
-    "scheduler/replica_plan.py",
-    "scheduler/rollout.py",
-    "scheduler/scores.py",
-    "scheduler/sightings.py",
+    "scheduler/agent/backoff.py",
+    "scheduler/agent/lease.py",
+    "scheduler/planning/filters.py",
+    "scheduler/planning/dry_run.py",
+    "scheduler/agent/health_gate.py",
+    "scheduler/agent/local_plan.py",
+    "scheduler/planning/cluster_view.py",
+    "scheduler/manifest/manifest.py",
+    "scheduler/planning/model.py",
+    "scheduler/planning/placement.py",
+    "scheduler/planning/reconcile.py",
+    "scheduler/planning/planner.py",
+    "scheduler/agent/replica_plan.py",
+    "scheduler/planning/rollout.py",
+    "scheduler/planning/scores.py",
+    "scheduler/planning/timers.py",
     "scheduler/ingress/balance.py",
     "scheduler/ingress/routes.py",
     "query/pgwire/client_protocol.py",
@@ -219,8 +219,8 @@ def test_every_limit_is_documented_with_its_true_default() -> None:
 
 def test_every_key_of_a_manifest_is_documented_with_its_true_default() -> None:
     from mesh.errors import ManifestError
-    from scheduler.manifest import parse
-    from scheduler.manifest_reader import KEYS
+    from scheduler.manifest.manifest import parse
+    from scheduler.manifest.manifest_reader import KEYS
 
     page = (ROOT / "docs" / "app-yaml.md").read_text()
     told = re.search(r"<!-- defaults -->\n```yaml\n(.*?)```", page, re.DOTALL)

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment, MemberStatus, ReleaseState
 from mesh.names import NodeId
-from scheduler.manifest import Manifest, Spread
+from scheduler.manifest.manifest import Manifest, Spread
 from tests.sim.shims import Run
 
 

@@ -12,8 +12,8 @@ from typing import Any
 from consensus.ledger.records import Assignment
 from gossip.members import MemberState
 from mesh.names import NodeId
-from scheduler import placement, reconcile
-from scheduler.model import ClusterView
+from scheduler.planning import placement, reconcile
+from scheduler.planning.model import ClusterView
 from tests.sim import scheduling
 from tests.sim.mutants.mutant import Mutant, replacing
 from tests.sim.options import Options, patient

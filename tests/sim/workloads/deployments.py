@@ -13,7 +13,7 @@ from dataclasses import replace
 from consensus.ledger.ledger_entries import Entry, PutRelease, RemoveApp, ScaleApp
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Release
-from scheduler.manifest import Health, Manifest, Resources, Restart, Rollout, Spread, encode_manifest
+from scheduler.manifest.manifest import Health, Manifest, Resources, Restart, Rollout, Spread, encode_manifest
 from tests.sim.checkers.violation import Violation
 from tests.sim.host import Host
 from tests.sim.node import Node

@@ -16,7 +16,7 @@ from gossip.members import MemberState
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import MissingError, UnreachableError
 from mesh.names import NodeId
-from scheduler.model import INSTALLING
+from scheduler.planning.model import INSTALLING
 from scheduler.runtimes.messages import ExecRequest
 from tests.unit.consensus.test_ledger_state import member
 

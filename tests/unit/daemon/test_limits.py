@@ -14,7 +14,7 @@ from daemon.serving_limits import for_archives, for_ingress, for_replicas, hit_i
 from mesh.errors import UsageError
 from mesh.link.mux_events import MuxConfig
 from mesh.security.handshake_limits import HandshakeLimits
-from scheduler.archive import Limits
+from scheduler.bundles.archive import Limits
 from scheduler.ingress.accounts import IngressStatistics
 from scheduler.ingress.ingress import IngressConfig
 from scheduler.runtimes.runtime import Allowance

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 AT_START = "daemon.__main__, daemon.lives, daemon.serving"
-FOR_APPS = "scheduler.manifest_reader, scheduler.archive_entries"
+FOR_APPS = "scheduler.manifest.manifest_reader, scheduler.bundles.archive_entries"
 
 OF_NO_USE = {"difflib", "email.message", "http.client", "pyarrow", "scheduler.runtimes.shim_run", "zipfile"}
 

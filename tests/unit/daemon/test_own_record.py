@@ -14,7 +14,7 @@ from daemon.config import Config
 from daemon.own_record import BUNDLES_MAX, OwnRecord, load_to_tell
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.names import NodeId
-from scheduler.bundles import SHORT_HEX, BundleStore
+from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from tests.unit.gossip.test_service import gossiping
 
 

@@ -15,10 +15,10 @@ from consensus.ledger.records import Assignment, BootMark, Member, MemberStatus,
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.names import NodeId, node_id_of
-from scheduler.manifest import Manifest, decode_manifest, encode_manifest
-from scheduler.model import ClusterView, NodeFacts, Plan, Sightings
-from scheduler.reconcile import reconcile
-from scheduler.sightings import observe
+from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
+from scheduler.planning.model import ClusterView, NodeFacts, Plan, Sightings
+from scheduler.planning.reconcile import reconcile
+from scheduler.planning.timers import observe
 
 GIB = 1024**3
 WALL_MS = 1_700_000_000_000

@@ -20,8 +20,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mesh.errors import FailedError, FreecloudError
-from scheduler.archive import Limits, extract
-from scheduler.archive_entries import PIECE_BYTES
+from scheduler.bundles.archive import Limits, extract
+from scheduler.bundles.archive_entries import PIECE_BYTES
 
 
 def tar(*members: tuple[tarfile.TarInfo, bytes]) -> bytes:

@@ -13,7 +13,7 @@ from blake3 import blake3
 
 from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError, ExhaustedError, MissingError, UsageError
-from scheduler.bundles import KEPT_S_MIN, PIECE_BYTES, BundleStore
+from scheduler.bundles.bundles import KEPT_S_MIN, PIECE_BYTES, BundleStore
 from tests.e2e.mounts import can_mount, small_disk
 
 KEY = b"k" * 32

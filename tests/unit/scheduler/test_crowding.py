@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from scheduler.crowding import crowded
-from scheduler.manifest import Manifest, Spread
+from scheduler.manifest.manifest import Manifest, Spread
+from scheduler.planning.spread import crowded
 from tests.unit.scheduler.cluster import Cluster, Machine, member
 
 WEB = Manifest("web", "python app.py", replicas=3)

@@ -12,8 +12,8 @@ import trio
 from mesh.errors import UnavailableError
 from mesh.names import NodeId
 from mesh.rpc.server import Caller
-from scheduler.bundles import BundleStore
-from scheduler.exchange import FETCH, BundleExchange, BundlePiece, FetchBundle
+from scheduler.bundles.bundles import BundleStore
+from scheduler.bundles.transfer import FETCH, BundleExchange, BundlePiece, FetchBundle
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon
 from tests.unit.scheduler.test_bundles import archive
 

@@ -8,8 +8,8 @@ import pytest
 
 from consensus.ledger.ledger_entries import Assign, Unassign
 from consensus.ledger.records import ReleaseState
-from scheduler.forecast import forecast
-from scheduler.manifest import Manifest, Rollout
+from scheduler.manifest.manifest import Manifest, Rollout
+from scheduler.planning.dry_run import forecast
 from tests.unit.scheduler.cluster import Cluster
 from tests.unit.scheduler.test_reconcile import WEB, cluster_of, running
 

@@ -16,8 +16,8 @@ from gossip.view import MemberView
 from mesh.errors import ConflictError
 from mesh.names import NodeId
 from scheduler.leader import SchedulerLeader
-from scheduler.manifest import Manifest, Rollout
-from scheduler.model import EXCLUSIVE_WAIT_S
+from scheduler.manifest.manifest import Manifest, Rollout
+from scheduler.planning.model import EXCLUSIVE_WAIT_S
 from tests.unit.scheduler.cluster import Cluster, member
 
 ONE = Manifest("one", "run", exclusive=True, rollout=Rollout(1, 0))

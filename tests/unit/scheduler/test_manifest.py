@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from mesh.errors import ManifestError, ProtocolError
-from scheduler.manifest import (
+from scheduler.manifest.manifest import (
     Health,
     Manifest,
     Resources,
@@ -19,7 +19,7 @@ from scheduler.manifest import (
     encode_manifest,
     parse,
 )
-from scheduler.yaml_nodes import TOKENS_MAX, read_tree
+from scheduler.manifest.yaml_nodes import TOKENS_MAX, read_tree
 
 MINIMAL = "name: web\ncommand: python app.py\n"
 

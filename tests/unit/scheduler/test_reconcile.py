@@ -8,9 +8,9 @@ from consensus.ledger.ledger_entries import RemoveApp, RemoveMember, ScaleApp
 from consensus.ledger.records import Memory, ReleaseState
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth
-from scheduler.manifest import Manifest, Resources, Rollout, Spread
-from scheduler.model import INSTALLING, LONG_SEEN
-from scheduler.reconcile import reconcile
+from scheduler.manifest.manifest import Manifest, Resources, Rollout, Spread
+from scheduler.planning.model import INSTALLING, LONG_SEEN
+from scheduler.planning.reconcile import reconcile
 from tests.unit.scheduler.cluster import GIB, Cluster, Machine, assigns, member, unassigns
 
 WEB = Manifest("web", "python app.py", replicas=3)

@@ -18,9 +18,9 @@ from consensus.ledger.records import Assignment, MemberStatus
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth
 from mesh.names import NodeId
-from scheduler.manifest import Manifest, Resources, Rollout, Spread, decode_manifest
-from scheduler.model import EXCLUSIVE_WAIT_S, Plan
-from scheduler.rollout import wanted
+from scheduler.manifest.manifest import Manifest, Resources, Rollout, Spread, decode_manifest
+from scheduler.planning.model import EXCLUSIVE_WAIT_S, Plan
+from scheduler.planning.rollout import wanted
 from tests.unit.scheduler.cluster import GIB, Cluster, Machine, assigns, member, unassigns
 
 APPS = ("a", "b")

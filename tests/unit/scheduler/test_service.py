@@ -22,8 +22,8 @@ from gossip.record import NodeRecord
 from gossip.view import MemberView
 from mesh.errors import Kind, ManifestError, MissingError, RefusedError, UsageError, rebuild
 from mesh.names import NodeId
-from scheduler.bundles import SHORT_HEX, BundleStore
-from scheduler.exchange import BundleExchange
+from scheduler.bundles.bundles import SHORT_HEX, BundleStore
+from scheduler.bundles.transfer import BundleExchange
 from scheduler.service import DEBT_RETRY_S, Scheduler, holders_first
 from tests.unit.consensus.test_ledger_state import HOUR, NOW, Script, member
 from tests.unit.gossip.network import a_record

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from gossip.record import ReplicaHealth
-from scheduler.dependencies import MARK, VENVS_KEPT, prune_venvs, refers_to_files, venv_key
+from scheduler.agent.dependencies import MARK, VENVS_KEPT, prune_venvs, refers_to_files, venv_key
 from scheduler.runtimes.logs import log_path, read_tail
 from scheduler.runtimes.sandbox import Rung
 from scheduler.runtimes.sandbox_probe import probe_rung

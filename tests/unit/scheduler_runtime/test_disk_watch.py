@@ -11,14 +11,16 @@ from typing import Any
 
 import pytest
 
-from scheduler.disk_watch import DiskWatch
+from scheduler.agent.disk_watch import DiskWatch
 from tests.unit.scheduler_runtime.users import closed_to_its_user
 
 
 def test_folders_are_walked_only_when_something_may_have_been_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("scheduler.disk_watch.os.statvfs", lambda _: SimpleNamespace(f_bavail=1 << 20, f_frsize=4096))
+    monkeypatch.setattr(
+        "scheduler.agent.disk_watch.os.statvfs", lambda _: SimpleNamespace(f_bavail=1 << 20, f_frsize=4096)
+    )
     watch = DiskWatch((tmp_path,), limit_bytes=1 << 20)
     assert watch.is_due()
     assert watch.look() is None
@@ -49,7 +51,7 @@ def test_a_file_that_goes_while_it_is_counted_hides_no_other(tmp_path: Path, mon
         (tmp_path / "brief").unlink()
         return contextlib.nullcontext(found)
 
-    monkeypatch.setattr("scheduler.disk_watch.os.scandir", brief_first)
+    monkeypatch.setattr("scheduler.agent.disk_watch.os.scandir", brief_first)
     assert DiskWatch((tmp_path,), limit_bytes=1 << 20).look() == "4 MiB of disk used, 1 MiB allowed"
 
 

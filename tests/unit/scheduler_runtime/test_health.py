@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from scheduler.health import probe
+from scheduler.agent.health import probe
 
 
 @asynccontextmanager

@@ -14,12 +14,12 @@ from hypothesis import strategies as st
 from consensus.ledger.records import Assignment, Memory, Release
 from gossip.record import ReplicaHealth
 from mesh.names import NodeId
-from scheduler.backoff import JITTER, Backoff
-from scheduler.entitlement import Entitlement
-from scheduler.health_gate import START_S_MAX, UNHEALTHY_FACTOR, HealthGate
-from scheduler.local_plan import Running, assigned_to, decide
-from scheduler.manifest import Manifest, encode_manifest, parse
-from scheduler.replica_plan import plan_of
+from scheduler.agent.backoff import JITTER, Backoff
+from scheduler.agent.health_gate import START_S_MAX, UNHEALTHY_FACTOR, HealthGate
+from scheduler.agent.lease import Entitlement
+from scheduler.agent.local_plan import Running, assigned_to, decide
+from scheduler.agent.replica_plan import plan_of
+from scheduler.manifest.manifest import Manifest, encode_manifest, parse
 from scheduler.runtimes.command import shell_command
 from scheduler.runtimes.messages import RUNTIME, HealthCheck, ReplicaPlan, ReplicaRecord, RestartPolicy
 

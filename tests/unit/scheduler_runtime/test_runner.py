@@ -16,8 +16,9 @@ import trio
 from consensus.ledger.ledger_entries import MarkBack, MarkOut
 from gossip.record import ReplicaHealth
 from mesh.errors import FailedError
-from scheduler import ports, replica_files
-from scheduler.replica_files import ReplicaFolder
+from scheduler import ports
+from scheduler.agent import replica_files
+from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.runtimes import procfs
 from scheduler.runtimes.logs import log_path, read_tail
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources, get

@@ -42,7 +42,7 @@ class Held:
 async def test_a_replica_whose_place_is_given_back_while_it_ends_starts_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("scheduler.runner.Replica", Held)
+    monkeypatch.setattr("scheduler.agent.runner.Replica", Held)
     ledger = LocalLedger()
     async with Node(tmp_path, ledger, Sources()).running() as node:
         ledger.deploy(MANIFEST + "exclusive: true\n", "source")

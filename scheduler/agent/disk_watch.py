@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from scheduler.closed_folders import open_up
+from scheduler.agent.closed_folders import open_up
 
 NOISE_BYTES = 1024 * 1024
 """While the file system's free space has changed by less, nobody can have written more: not worth a walk."""

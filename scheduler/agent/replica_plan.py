@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from consensus.ledger.records import Assignment, Release
 from mesh.errors import FreecloudError
-from scheduler.health_gate import START_S_MAX
-from scheduler.manifest import decode_manifest
+from scheduler.agent.health_gate import START_S_MAX
+from scheduler.manifest.manifest import decode_manifest
 from scheduler.runtimes.messages import HealthCheck, ReplicaPlan, RestartPolicy
 
 

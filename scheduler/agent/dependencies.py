@@ -22,8 +22,8 @@ import trio
 
 from mesh.errors import FailedError
 from mesh.text_files import decode_text
-from scheduler.closed_folders import remove_tree
-from scheduler.replica_files import ReplicaFolder
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import (

@@ -11,7 +11,7 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from consensus.ledger.records import Assignment, Memory
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
-from scheduler.model import is_of_another_memory
+from scheduler.planning.model import is_of_another_memory
 
 
 @dataclass(frozen=True, slots=True)

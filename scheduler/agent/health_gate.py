@@ -14,7 +14,9 @@ from scheduler.runtimes.messages import HealthCheck
 
 START_S_MAX = 60.0
 """An app that has never been healthy for so long hangs; it is started anew. Nomad's default deadline is 5 min, ours is
-a rollout's: whoever rolls out gives up at the same time, and later where a manifest's `rollout.deadline` is longer."""
+a rollout's: whoever rolls out gives up at the same time, and later where a manifest's
+`scheduler.planning.rollout.deadline` is longer.
+"""
 
 PROBE_SOON_S = 0.1
 PROBE_GROWTH = 1.5

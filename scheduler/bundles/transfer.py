@@ -16,7 +16,7 @@ from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec, Limits
-from scheduler.bundles import SHORT_HEX, BundleStore
+from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 
 BUNDLES = Codec(Limits(total_bytes_max=128 * 1024, text_bytes_max=128, bytes_max=96 * 1024, items_max=16))
 

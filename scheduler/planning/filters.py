@@ -13,8 +13,8 @@ from consensus.ledger.records import Member, MemberStatus, Out
 from gossip.members import MemberState
 from gossip.record import NodeRecord
 from mesh.dataclass import dataclass
-from scheduler.manifest import Manifest, Resources, show_size
-from scheduler.model import NodeFacts
+from scheduler.manifest.manifest import Manifest, Resources, show_size
+from scheduler.planning.model import NodeFacts
 
 
 @dataclass(slots=True)

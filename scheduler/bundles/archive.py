@@ -18,7 +18,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FailedError, UsageError
 
 if TYPE_CHECKING:  # it is loaded with the first archive: its libraries take most of a megabyte
-    from scheduler.archive_entries import Entry
+    from scheduler.bundles.archive_entries import Entry
 
 ENTRIES_MAX = 20_000
 BYTES_MAX = 1024 * 1024 * 1024
@@ -87,7 +87,7 @@ def inspect(archive: IO[bytes], limits: Limits = LIMITS) -> frozenset[str]:
 @contextlib.contextmanager
 def _told() -> Iterator[None]:
     """What the libraries raise, as errors of ours."""
-    from scheduler.archive_entries import DAMAGED
+    from scheduler.bundles.archive_entries import DAMAGED
 
     try:
         yield
@@ -110,7 +110,7 @@ class _Reader:
 
     def read(self, archive: IO[bytes]) -> set[str]:
         """All of it; the files' paths."""
-        from scheduler.archive_entries import entries, too_many
+        from scheduler.bundles.archive_entries import entries, too_many
 
         for entry in entries(archive, self._limits.entries_max):
             self._entries += 1

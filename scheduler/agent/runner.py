@@ -27,19 +27,19 @@ from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError
 from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
-from scheduler import replica_files
-from scheduler.dependencies import Dependencies, prune_venvs, venvs_in_use
-from scheduler.entitlement import Entitlement
-from scheduler.local_plan import Running, assigned_to, belongs, decide
-from scheduler.replica import Replica
-from scheduler.replica_files import ReplicaFolder, RunnerFolders
-from scheduler.replica_plan import is_exclusive, plan_of
+from scheduler.agent import replica_files
+from scheduler.agent.context import Bundles, Surroundings
+from scheduler.agent.dependencies import Dependencies, prune_venvs, venvs_in_use
+from scheduler.agent.lease import Entitlement
+from scheduler.agent.local_plan import Running, assigned_to, belongs, decide
+from scheduler.agent.replica import Replica
+from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
+from scheduler.agent.replica_plan import is_exclusive, plan_of
 from scheduler.runtimes.logs import prune_logs
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import Allowance, Runtime
 from scheduler.runtimes.sandbox import Sandbox
-from scheduler.surroundings import Bundles, Surroundings
 
 BARRIER_S_MAX = 5.0
 PRUNE_EVERY_S = 3600.0

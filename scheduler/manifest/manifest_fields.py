@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable, Collection
 
 from mesh.sizes import parse_size
-from scheduler.manifest import show_size
-from scheduler.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, describe, mistake
+from scheduler.manifest.manifest import show_size
+from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, describe, mistake
 
 _DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h)")
 _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}

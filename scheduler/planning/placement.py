@@ -11,10 +11,10 @@ from collections.abc import Iterable, Mapping
 from consensus.ledger.records import Assignment
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
-from scheduler.filters import NodeRoom, Wish, refusal
-from scheduler.manifest import Resources, Spread
-from scheduler.model import ClusterView
-from scheduler.scores import score
+from scheduler.manifest.manifest import Resources, Spread
+from scheduler.planning.filters import NodeRoom, Wish, refusal
+from scheduler.planning.model import ClusterView
+from scheduler.planning.scores import score
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from consensus.log.disk import disk_failure
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ExhaustedError, MissingError, UsageError
-from scheduler.archive import LIMITS, Limits, extract, inspect
+from scheduler.bundles.archive import LIMITS, Limits, extract, inspect
 
 T = TypeVar("T")
 

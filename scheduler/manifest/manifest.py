@@ -106,7 +106,7 @@ def parse(text: str) -> Manifest:
     Raises:
         ManifestError: With the line and the column of the first mistake.
     """
-    from scheduler.manifest_reader import read_manifest  # PyYAML costs 2 MiB and only deploys need it
+    from scheduler.manifest.manifest_reader import read_manifest  # PyYAML costs 2 MiB and only deploys need it
 
     return read_manifest(text)
 

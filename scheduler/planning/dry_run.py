@@ -15,9 +15,9 @@ from consensus.ledger.records import App, Assignment, Release, ReleaseState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
-from scheduler.manifest import Manifest, encode_manifest
-from scheduler.model import ClusterView, NodeFacts
-from scheduler.reconcile import reconcile
+from scheduler.manifest.manifest import Manifest, encode_manifest
+from scheduler.planning.model import ClusterView, NodeFacts
+from scheduler.planning.reconcile import reconcile
 
 ROUNDS_MAX = 200
 """A round moves as many replicas as the manifest allows at once, so this is enough for some hundred replicas."""

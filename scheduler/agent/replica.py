@@ -22,17 +22,18 @@ from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.loop.sleep import Sleep, beat
 from mesh.machine import BEAT_S, on_beat
-from scheduler import health, ports, replica_files
-from scheduler.backoff import Backoff
-from scheduler.disk_watch import DiskWatch
-from scheduler.health_gate import HealthGate
-from scheduler.model import FETCHING, INSTALLING
-from scheduler.replica_files import ReplicaFolder
+from scheduler import ports
+from scheduler.agent import health, replica_files
+from scheduler.agent.backoff import Backoff
+from scheduler.agent.context import Surroundings, dependencies_of, make_launch
+from scheduler.agent.disk_watch import DiskWatch
+from scheduler.agent.health_gate import HealthGate
+from scheduler.agent.replica_files import ReplicaFolder
+from scheduler.planning.model import FETCHING, INSTALLING
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import EXCLUSIVE_RENEW_EVERY_S, RENEW_EVERY_S, RENEWAL_LIMIT_S, Run, RunExit
 from scheduler.runtimes.shim_memory import descendants
-from scheduler.surroundings import Surroundings, dependencies_of, make_launch
 
 T = TypeVar("T")
 

@@ -10,8 +10,8 @@ import shlex
 from pathlib import PurePosixPath
 
 from mesh.errors import ManifestError
-from scheduler.manifest import DATABASE, Health, Manifest, Pairs, Resources, Restart, Rollout, Spread
-from scheduler.manifest_fields import (
+from scheduler.manifest.manifest import DATABASE, Health, Manifest, Pairs, Resources, Restart, Rollout, Spread
+from scheduler.manifest.manifest_fields import (
     Section,
     choice_of,
     duration_range_of,
@@ -21,7 +21,7 @@ from scheduler.manifest_fields import (
     pairs_of,
     text_of,
 )
-from scheduler.yaml_nodes import Node, Scalar, Sequence, mistake, read_tree
+from scheduler.manifest.yaml_nodes import Node, Scalar, Sequence, mistake, read_tree
 
 TEXT_BYTES_MAX = 64 * 1024
 """The longest text the ledger's codec takes; a real manifest has one or two KiB."""
@@ -46,7 +46,7 @@ _URL = "DATABASE_URL"  # set by it for an app that has a database
 
 
 def read_manifest(text: str) -> Manifest:
-    """The manifest in this text; see `scheduler.manifest.parse`."""
+    """The manifest in this text; see `scheduler.manifest.manifest.parse`."""
     size = len(text.encode("utf-8", "surrogatepass"))
     if size > TEXT_BYTES_MAX:
         raise ManifestError(

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError
-from scheduler.closed_folders import remove_tree
+from scheduler.agent.closed_folders import remove_tree
 from scheduler.runtimes.messages import RUNTIME, ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.sandbox import Sandbox
 

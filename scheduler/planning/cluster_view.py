@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from consensus.ledger.ledger_state import LedgerState
 from gossip.view import MemberView
 from mesh.names import NodeId
-from scheduler.model import LONG_SEEN, ClusterView, NodeFacts, Sightings
+from scheduler.planning.model import LONG_SEEN, ClusterView, NodeFacts, Sightings
 
 
 def look(

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from consensus.ledger.records import Assignment, ReleaseState
 from gossip.members import MemberState
 from mesh.names import NodeId
-from scheduler.model import (
+from scheduler.planning.model import (
     EXCLUSIVE_WAIT_S,
     ClusterView,
     Condition,

@@ -1,6 +1,6 @@
 """How well would this node do? Each score is 0 to 1; placement takes the highest weighted sum.
 
-Spread is no score: it is decided before (see `scheduler.placement`), so that no amount of free memory puts two
+Spread is no score: it is decided before (see `scheduler.planning.placement`), so that no amount of free memory puts two
 replicas into one zone while another stands empty.
 """
 
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from scheduler.filters import NodeRoom, Wish
+from scheduler.planning.filters import NodeRoom, Wish
 
 SHORT_NAME_LENGTH = 16
 """Hex digits by which a record names a bundle (gossip.record)."""

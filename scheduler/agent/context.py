@@ -12,10 +12,10 @@ from typing import Protocol
 import trio
 
 from mesh.dataclass import dataclass
-from scheduler import replica_files
-from scheduler.dependencies import Dependencies
-from scheduler.manifest import DATABASE
-from scheduler.replica_files import ReplicaFolder, RunnerFolders
+from scheduler.agent import replica_files
+from scheduler.agent.dependencies import Dependencies
+from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
+from scheduler.manifest.manifest import DATABASE
 from scheduler.runtimes.command import shell_command
 from scheduler.runtimes.logs import log_path
 from scheduler.runtimes.messages import ReplicaPlan
@@ -30,7 +30,7 @@ from scheduler.runtimes.sandbox import Sandbox
 
 
 class Bundles(Protocol):
-    """What a replica needs of `scheduler.bundles.BundleExchange`."""
+    """What a replica needs of `scheduler.bundles.bundles.BundleExchange`."""
 
     async def unpack(self, bundle: str, folder: Path, *, deadline: float) -> None:
         """The source of this name into `folder`, which is made, fetched from a holder if need be."""

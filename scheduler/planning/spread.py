@@ -7,10 +7,10 @@ by themselves; a new deploy spreads them.
 from __future__ import annotations
 
 from consensus.ledger.records import App, ReleaseState
-from scheduler.filters import Wish
-from scheduler.manifest import Spread, decode_manifest
-from scheduler.model import ClusterView
-from scheduler.placement import Landscape, Placed, place
+from scheduler.manifest.manifest import Spread, decode_manifest
+from scheduler.planning.filters import Wish
+from scheduler.planning.model import ClusterView
+from scheduler.planning.placement import Landscape, Placed, place
 
 
 def crowded(view: ClusterView, app: App) -> str:

@@ -8,10 +8,10 @@ from dataclasses import replace
 from consensus.ledger.ledger_state import LedgerState
 from gossip.view import MemberView
 from mesh.names import NodeId
-from scheduler.looking import look
-from scheduler.model import Plan, Sightings
-from scheduler.reconcile import reconcile
-from scheduler.sightings import observe
+from scheduler.planning.cluster_view import look
+from scheduler.planning.model import Plan, Sightings
+from scheduler.planning.reconcile import reconcile
+from scheduler.planning.timers import observe
 
 
 class Reign:

@@ -22,8 +22,8 @@ from consensus.ledger.ledger_entries import SetApp
 from consensus.ledger.records import App, ReleaseState
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
-from scheduler.manifest import Manifest, Rollout
-from scheduler.model import Condition, Progress, Replica
+from scheduler.manifest.manifest import Manifest, Rollout
+from scheduler.planning.model import Condition, Progress, Replica
 
 MOVES_AT_ONCE = 1
 """Replicas of one app that move at a time when nothing but their place is wrong."""

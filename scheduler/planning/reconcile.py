@@ -18,9 +18,9 @@ from consensus.ledger.ledger_entries import Assign, Entry, Unassign
 from consensus.ledger.records import App, Assignment, ReleaseState
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
-from scheduler.filters import STAYING, Wish, refusal
-from scheduler.manifest import Manifest, decode_manifest
-from scheduler.model import (
+from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.planning.filters import STAYING, Wish, refusal
+from scheduler.planning.model import (
     EXCLUSIVE_WAIT_S,
     ClusterView,
     Condition,
@@ -30,9 +30,9 @@ from scheduler.model import (
     condition_of,
     is_of_another_memory,
 )
-from scheduler.placement import Landscape, Placed, place
-from scheduler.rollout import Removal, Step, deadline, is_good, next_step, verdict, wanted
-from scheduler.sightings import TROUBLE_RESTARTS
+from scheduler.planning.placement import Landscape, Placed, place
+from scheduler.planning.rollout import Removal, Step, deadline, is_good, next_step, verdict, wanted
+from scheduler.planning.timers import TROUBLE_RESTARTS
 
 ENTRIES_MAX = 64
 """Entries of one plan: a batch of the log. What is left comes with the next look, on a newer view."""

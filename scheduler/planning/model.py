@@ -62,7 +62,7 @@ class Trouble:
 
 @dataclass(frozen=True, slots=True)
 class Sightings:
-    """What this leader has seen, and since when by its own clock; see `scheduler.sightings`.
+    """What this leader has seen, and since when by its own clock; see `scheduler.planning.timers`.
 
     A new leader knows nothing of before and therefore waits from the moment it began: too long is safe.
     """

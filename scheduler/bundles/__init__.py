@@ -1,0 +1,1 @@
+"""App source archives and their transfer between nodes."""

@@ -1,0 +1,1 @@
+"""Placement and rollout decisions, made by the leader without I/O."""

@@ -22,11 +22,11 @@ from bench.meshes import scratch
 from bench.processes import pss_mib
 from consensus.ledger.ledger_facts import Context
 from mesh.names import NodeId
-from storage.chunks import ChunkCipher, ChunkRef
-from storage.content import pack_refs
-from storage.index_entries import FILES, INDEX, Content, MakeBucket, PutObject, StoredObject
-from storage.index_tables import open_index
-from storage.objects import written_within
+from storage.chunks.chunks import ChunkCipher, ChunkRef
+from storage.index.content import pack_refs
+from storage.index.index_entries import FILES, INDEX, Content, MakeBucket, PutObject, StoredObject
+from storage.index.index_tables import open_index
+from storage.objects.objects import written_within
 
 SEED = 5
 BATCH = 64

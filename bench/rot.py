@@ -18,7 +18,7 @@ from cli.storage import path_of
 from daemon.damage import kept_damaged
 from daemon.home import Home
 from mesh.errors import FreecloudError
-from storage.indexes import slot_of
+from storage.index.indexes import slot_of
 from tests.e2e.cluster import Daemon
 from tests.e2e.groups import BUCKETS, found_all, groups_of
 from tests.e2e.rot import rot, start_again

@@ -23,8 +23,8 @@ from consensus.ledger.records import SecretRecord
 from daemon.keys import DATA, KEY_BYTES
 from daemon.sealed_secrets import SealedSecrets
 from mesh.errors import MissingError
-from storage.bucket_keys import BucketKey
-from storage.index_entries import FIRST_KEY
+from storage.index.index_entries import FIRST_KEY
+from storage.objects.bucket_keys import BucketKey
 
 PREFIX = "bucket:"
 """With a character that no secret of an app can have."""
@@ -48,7 +48,7 @@ def reseal(sealed: SealedSecrets, record: SecretRecord) -> SecretRecord | None:
 
 
 class SealedBucketKeys:
-    """See `storage.files.BucketKeys`."""
+    """See `storage.objects.service.BucketKeys`."""
 
     def __init__(self, ledger: Ledger, sealed: SealedSecrets) -> None:
         self._ledger = ledger

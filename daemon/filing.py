@@ -29,25 +29,25 @@ from mesh.loop.clock import boottime
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
-from storage.census import Census
-from storage.compaction import Compaction
-from storage.copies import Copies
-from storage.debts import Debts
-from storage.expiry import Expirer
-from storage.files import Files
-from storage.guest_copies import GuestCopies
-from storage.holders import Holder
-from storage.indexes import Indexes
-from storage.moves import Moves
-from storage.objects import Objects
-from storage.offering import MIB, Offering
-from storage.places import Places, guests_in, others_in
-from storage.rekey import Rekey
-from storage.scrub import Scrub
-from storage.shelf import RESERVE_BYTES, Shelf
-from storage.throttle import Throttle
-from storage.upkeep import Upkeep
-from storage.uploads import Uploads
+from storage.chunks.compaction import Compaction
+from storage.chunks.lazy_store import RESERVE_BYTES, Shelf
+from storage.index.indexes import Indexes
+from storage.maintenance.audit import Census
+from storage.maintenance.backlog import Debts
+from storage.maintenance.expiry import Expirer
+from storage.maintenance.guest_copies import GuestCopies
+from storage.maintenance.rebalance import Moves
+from storage.maintenance.rekey import Rekey
+from storage.maintenance.repair import Upkeep
+from storage.maintenance.scrub import Scrub
+from storage.objects.objects import Objects
+from storage.objects.service import Files
+from storage.objects.uploads import Uploads
+from storage.replication.capacity import MIB, Offering
+from storage.replication.placement import Places, guests_in, others_in
+from storage.replication.rendezvous import Holder
+from storage.replication.replicator import Copies
+from storage.replication.throttle import Throttle
 
 PROPOSE_S = 10.0
 LIED = "lied"

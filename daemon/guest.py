@@ -43,8 +43,8 @@ from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
 from mesh.security.trust import TrustStore
-from storage.guest_store import GuestStore
-from storage.shelf import Shelf
+from storage.chunks.lazy_store import Shelf
+from storage.replication.guest_store import GuestStore
 
 SPONSORS = 2
 """Trusted members that it keeps a link to, so that they know whether it is there; others come when they need it."""

@@ -18,7 +18,7 @@ from daemon.refusals import Refusals
 from daemon.version import VERSION
 from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId
-from storage.shelf import Shelf
+from storage.chunks.lazy_store import Shelf
 
 
 class GuestApi:

@@ -60,8 +60,8 @@ from mesh.rpc.server import Caller, RpcServer
 from mesh.security.trust import TrustStore
 from query.store.entries import PART as SQL_PART
 from query.store.tables import open_store
-from storage.index_rules import PART, part_of
-from storage.index_tables import open_index
+from storage.index.index_rules import PART, part_of
+from storage.index.index_tables import open_index
 
 if TYPE_CHECKING:
     from daemon.serving import Serving

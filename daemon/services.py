@@ -31,14 +31,14 @@ from scheduler.app_logs import AppLogs
 from scheduler.bundles.bundles import BundleStore
 from scheduler.ingress.ingress import Ingress
 from scheduler.service import Scheduler
-from storage.census import Census
-from storage.debts import Debts
-from storage.expiry import Expirer
-from storage.files import Files
-from storage.guest_copies import GuestCopies
-from storage.rekey import Rekey
-from storage.shelf import Shelf
-from storage.versions import Versions
+from storage.chunks.lazy_store import Shelf
+from storage.maintenance.audit import Census
+from storage.maintenance.backlog import Debts
+from storage.maintenance.expiry import Expirer
+from storage.maintenance.guest_copies import GuestCopies
+from storage.maintenance.rekey import Rekey
+from storage.objects.service import Files
+from storage.objects.versions import Versions
 
 
 @dataclass(frozen=True, slots=True)

@@ -68,7 +68,7 @@ from scheduler.leader import SchedulerLeader
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 from scheduler.service import Scheduler, holders_first
-from storage.versions import Versions
+from storage.objects.versions import Versions
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from scheduler.bundles.archive import Limits
 from scheduler.ingress.accounts import End, IngressStatistics
 from scheduler.ingress.ingress import IngressConfig
 from scheduler.runtimes.runtime import Allowance
-from storage.chunks import CHUNK_BYTES
+from storage.chunks.chunks import CHUNK_BYTES
 
 OBJECT_BYTES_MAX = 5 << 40
 """Of one object, as S3 has it; other bodies have limits of their own."""

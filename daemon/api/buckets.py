@@ -33,14 +33,14 @@ from daemon.documents.files import StoredObject as ObjectDocument
 from daemon.services import Services
 from mesh.errors import ExhaustedError, MissingError, UsageError
 from mesh.names import NodeId
-from storage.chunk_calls import NodeDebts
-from storage.discretion import short_id
-from storage.files import VERSIONS_LEVEL
-from storage.incoming import Upload
-from storage.index_entries import Expiry, StoredObject
-from storage.index_expiry import wrong_expiry
-from storage.index_tables import KEYS_MAX
-from storage.offering import MIB
+from storage.index.index_entries import Expiry, StoredObject
+from storage.index.index_expiry import wrong_expiry
+from storage.index.index_tables import KEYS_MAX
+from storage.objects.incoming import Upload
+from storage.objects.redact import short_id
+from storage.objects.service import VERSIONS_LEVEL
+from storage.replication.capacity import MIB
+from storage.replication.chunk_calls import NodeDebts
 
 PLACE = b"/v1/buckets/"
 BUCKET = "/v1/buckets/{bucket}"

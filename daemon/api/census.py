@@ -9,8 +9,8 @@ from daemon.api.operations import Call, Operation, schema
 from daemon.documents.files import FilesChecked
 from daemon.services import Services
 from mesh.errors import UsageError
-from storage.census import Count
-from storage.index_rules import version_name
+from storage.index.index_rules import version_name
+from storage.maintenance.audit import Count
 
 CHECK = schema((), read="boolean")
 

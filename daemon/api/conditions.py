@@ -11,9 +11,9 @@ from datetime import UTC
 from email.utils import parsedate_to_datetime
 
 from mesh.errors import ConflictError, RefusedError, UsageError
-from storage.incoming import error_of
-from storage.index_entries import StoredObject
-from storage.index_rules import unmet_condition
+from storage.index.index_entries import StoredObject
+from storage.index.index_rules import unmet_condition
+from storage.objects.incoming import error_of
 
 _TAG = re.compile(r'\s*(W/)?"([\x21\x23-\x7e\x80-\U0010ffff]*)"\s*(?:,|$)')
 _RANGE = re.compile(r"bytes=([0-9]{0,19})-([0-9]{0,19})")

@@ -23,7 +23,7 @@ from daemon.documents.nodes import NodeDraining, NodeLeaving, NodeRemoved
 from daemon.services import Services
 from mesh.errors import DeadlineError, RefusedError, UnavailableError
 from mesh.names import NodeId
-from storage.places import ENOUGH, others_in
+from storage.replication.placement import ENOUGH, others_in
 
 DRAIN = schema(("on",), on="boolean")
 REMOVE = schema((), force="string")

@@ -9,8 +9,8 @@ from daemon.api.conditions import refuse_conditions
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.documents.files import ObjectRestored, ObjectVersion, VersionPage
-from storage.index_entries import StoredObject, Version
-from storage.index_rules import version_name
+from storage.index.index_entries import StoredObject, Version
+from storage.index.index_rules import version_name
 
 PLACE = "/v1/versions/{bucket}"
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from mesh.errors import DamagedError
-from storage.content import unpack_refs
+from storage.index.content import unpack_refs
 from tests.acceptance.test_secrets_stay_secret import forms, found_in_files
 from tests.e2e.canaries import found_in, found_on_disk
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until

@@ -20,7 +20,7 @@ MORE = 15
 """Objects that are stored between one step and the next."""
 
 SETTLED_S = 240.0
-"""Nodes look for what is missing after 15 s, and then each time after twice as long (`storage.upkeep`)."""
+"""Nodes look for what is missing after 15 s, and then each time after twice as long (`storage.maintenance.repair`)."""
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from storage.indexes import slot_of
+from storage.index.indexes import slot_of
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.cuts import WHEREAMI
 from tests.e2e.groups import get, put

@@ -40,11 +40,11 @@ from mesh.security import key_file
 from mesh.security.identity import load_identity
 from query.store.entries import PART as SQL
 from query.store.tables import open_store
-from storage.chunk_store import ChunkStore
-from storage.index_entries import FIRST_KEY
-from storage.index_rules import PART as INDEX
-from storage.index_tables import open_index
-from storage.lmdb_index import LmdbIndex
+from storage.chunks.chunk_store import ChunkStore
+from storage.chunks.lmdb_index import LmdbIndex
+from storage.index.index_entries import FIRST_KEY
+from storage.index.index_rules import PART as INDEX
+from storage.index.index_tables import open_index
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.opened_home import OpenedHome
 from tests.e2e.sql import ask
@@ -57,7 +57,7 @@ WITH_FILES = [fixture for fixture in (*FIXTURES, *GUESTS) if level_of(fixture) >
 REKEYS = sorted(HOMES.glob("rekey-*.tar.xz"))
 
 FIRST_FORMS = [HOMES / f"{name}.tar.xz" for name in ("buckets-3-82bb9f8c7a", "buckets-3-c7fd07cf83")]
-"""The index within the ledger's snapshot, and in its first tables: see `storage.first_index`."""
+"""The index within the ledger's snapshot, and in its first tables: see `storage.index.migrate_v1`."""
 
 WITHIN_THE_LEDGER = ("level-2-f0b0c3c682", "buckets-3-82bb9f8c7a")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from storage.content import WITHIN_BYTES_MAX
+from storage.index.content import WITHIN_BYTES_MAX
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 
 STRANGE = "draft 100%/ü?version=1#👩‍👩‍👧.md"

@@ -9,8 +9,8 @@ from typing import TypeVar
 
 from cli.storage import path_of
 from mesh.errors import FreecloudError
-from storage.chunks import CHUNK_BYTES
-from storage.content import WITHIN_BYTES_MAX
+from storage.chunks.chunks import CHUNK_BYTES
+from storage.index.content import WITHIN_BYTES_MAX
 from tests.e2e.at_work import AtWork
 from tests.e2e.cluster import Daemon
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from consensus.groups.directory import SLOTS
 from daemon.documents.files import GroupState
-from storage.indexes import slot_of
+from storage.index.indexes import slot_of
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 
 

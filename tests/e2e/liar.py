@@ -10,9 +10,9 @@ import trio
 import daemon.guest
 from daemon.__main__ import main
 from mesh.rpc.server import Caller
-from storage.chunk_calls import ChunkKept
-from storage.guest_calls import ChunkProof, KeepForOthers, Named, ProveChunk, SaidToBeHeld, proof_of
-from storage.guest_store import GuestStore
+from storage.replication.chunk_calls import ChunkKept
+from storage.replication.guest_calls import ChunkProof, KeepForOthers, Named, ProveChunk, SaidToBeHeld, proof_of
+from storage.replication.guest_store import GuestStore
 
 
 class Liar(GuestStore):

@@ -24,12 +24,12 @@ from daemon.sealed_secrets import SealedSecrets
 from mesh.security.identity import load_identity
 from query.store.entries import PART as SQL
 from query.store.tables import open_store
-from storage.bucket_keys import BucketKey
-from storage.index_buckets import BucketFacts
-from storage.index_entries import StoredObject
-from storage.index_rules import PART, part_of
-from storage.index_tables import IndexTables, open_index
-from storage.shelf import Shelf
+from storage.chunks.lazy_store import Shelf
+from storage.index.index_buckets import BucketFacts
+from storage.index.index_entries import StoredObject
+from storage.index.index_rules import PART, part_of
+from storage.index.index_tables import IndexTables, open_index
+from storage.objects.bucket_keys import BucketKey
 
 
 class OpenedHome:

@@ -13,7 +13,7 @@ import msgpack
 
 from mesh.errors import ProtocolError, UpgradeNeeded
 from mesh.versioned import Codec
-from storage.chunk_calls import CHUNKS, ChunkNames
+from storage.replication.chunk_calls import CHUNKS, ChunkNames
 from tests.tools.declared import codecs
 from tests.tools.examples import example_of
 

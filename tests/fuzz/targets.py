@@ -46,9 +46,9 @@ from mesh.link.bulk_conn import call_head
 from mesh.link.methods import FOREVER
 from mesh.names import node_id_of
 from scheduler.manifest.manifest import parse
-from storage import packed_records
-from storage.chunk_index import NewChunk
-from storage.packed_segments import PackedSegments
+from storage.chunks import packed_records
+from storage.chunks.chunk_index import NewChunk
+from storage.chunks.packed_segments import PackedSegments
 from tests.fuzz import archives, liar, links, messages, web, wire
 from tests.fuzz.changes import SWOLLEN_BYTES, changed
 from tests.unit.consensus.memory_disk import MemoryDisk
@@ -385,8 +385,8 @@ TARGETS = (
         SEGMENTS,
         (SEGMENTS[0][:4], SEGMENTS[0][:64], bytes(64), b"\xf5pck\2"),
         {
-            "storage/packed_records.py": "",
-            "storage/packed_segments.py": (
+            "storage/chunks/packed_records.py": "",
+            "storage/chunks/packed_segments.py": (
                 "append mark close read _readable _is_readable _last_with_room _found_last _lengthen"
             ),
         },

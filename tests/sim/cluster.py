@@ -28,8 +28,8 @@ from consensus.ledger.voters import voter_count
 from consensus.replica.epochs import LEDGER_GROUP
 from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART
-from storage import index_rules
-from storage.index_entries import FILES, DeleteObject, PutObject
+from storage.index import index_rules
+from storage.index.index_entries import FILES, DeleteObject, PutObject
 from tests.sim.agreeing import FOUNDER
 from tests.sim.all_groups import AllGroups
 from tests.sim.checkers.liveness import CoreView

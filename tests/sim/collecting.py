@@ -35,14 +35,14 @@ import trio.testing
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger_entries import ForPart
 from mesh.errors import FreecloudError
-from storage.chunks import ChunkCipher
-from storage.holders import ranked
-from storage.incoming import Upload
-from storage.index_entries import FILES, MakeBucket, SetVersioning, StoredObject, Version, Versioning
-from storage.index_rules import PART, version_name
-from storage.objects import Objects
-from storage.uploads import LATE_S, UPLOAD_S_MAX
-from storage.versions import Versions
+from storage.chunks.chunks import ChunkCipher
+from storage.index.index_entries import FILES, MakeBucket, SetVersioning, StoredObject, Version, Versioning
+from storage.index.index_rules import PART, version_name
+from storage.objects.incoming import Upload
+from storage.objects.objects import Objects
+from storage.objects.uploads import LATE_S, UPLOAD_S_MAX
+from storage.objects.versions import Versions
+from storage.replication.rendezvous import ranked
 from tests.kept import KeptLines, code_digest
 from tests.sim.file_nodes import CHUNK_BYTES, FileNode, GuestNode, Life, Shape, World, made_up
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger

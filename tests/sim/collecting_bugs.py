@@ -10,14 +10,14 @@ from unittest.mock import patch
 
 import trio
 
-from storage.chunks import ChunkRef
-from storage.content import unpack_refs
-from storage.index_entries import Content
-from storage.index_tables import IndexTables
-from storage.objects import Objects
-from storage.shelf import Shelf
-from storage.upkeep import Upkeep
-from storage.uploads import Uploads
+from storage.chunks.chunks import ChunkRef
+from storage.chunks.lazy_store import Shelf
+from storage.index.content import unpack_refs
+from storage.index.index_entries import Content
+from storage.index.index_tables import IndexTables
+from storage.maintenance.repair import Upkeep
+from storage.objects.objects import Objects
+from storage.objects.uploads import Uploads
 from tests.sim.collecting import run, shape_of
 
 _all_versions = IndexTables.all_versions
@@ -50,7 +50,7 @@ BUGS: dict[str, Callable[[], AbstractContextManager[object]]] = {
     "old versions need nothing": lambda: patch.object(IndexTables, "all_versions", _newest_alone),
     "what lists name is not needed": lambda: patch.object(Objects, "refs_of", _lists_alone),
     "garbage is given copies": lambda: patch.object(Upkeep, "_is_garbage", _never),
-    "garbage stays for two hours": lambda: patch("storage.upkeep.KEPT_S", 7200.0),
+    "garbage stays for two hours": lambda: patch("storage.maintenance.repair.KEPT_S", 7200.0),
 }
 
 

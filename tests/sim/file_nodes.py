@@ -29,20 +29,20 @@ from mesh.job import Jobs
 from mesh.loop.future import Waiting
 from mesh.names import NodeId
 from mesh.rpc.server import Caller, Method
-from storage.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
-from storage.copies import Copies
-from storage.files import Files
-from storage.guest_copies import GuestCopies
-from storage.guest_store import GuestStore
-from storage.holders import Holder
-from storage.indexes import Indexes
-from storage.objects import Objects
-from storage.packed_segments import PackedSegments
-from storage.places import Places
-from storage.shelf import Shelf
-from storage.throttle import Throttle
-from storage.upkeep import SWEEP_EVERY_S, Upkeep
-from storage.uploads import LATE_S, Uploads
+from storage.chunks.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
+from storage.chunks.lazy_store import Shelf
+from storage.chunks.packed_segments import PackedSegments
+from storage.index.indexes import Indexes
+from storage.maintenance.guest_copies import GuestCopies
+from storage.maintenance.repair import SWEEP_EVERY_S, Upkeep
+from storage.objects.objects import Objects
+from storage.objects.service import Files
+from storage.objects.uploads import LATE_S, Uploads
+from storage.replication.guest_store import GuestStore
+from storage.replication.placement import Places
+from storage.replication.rendezvous import Holder
+from storage.replication.replicator import Copies
+from storage.replication.throttle import Throttle
 from tests.e2e.liar import Liar
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
@@ -113,15 +113,15 @@ def made_up(seed: int, shape: Shape) -> Iterator[random.Random]:
 
     with ExitStack() as stack:
         for module, name, value in (
-            ("storage.chunks", "CHUNK_BYTES", CHUNK_BYTES),
-            ("storage.content", "CHUNK_BYTES", CHUNK_BYTES),
-            ("storage.content", "LIST_REFS", LIST_REFS),
-            ("storage.objects", "LIST_REFS", LIST_REFS),
-            ("storage.objects", "INLINE_REFS_MAX", INLINE_REFS_MAX),
-            ("storage.chunk_writer", "OwnThread", _ThreadAtOnce),
-            ("storage.upkeep", "LOOK_EVERY_S", SWEEP_EVERY_S),  # a third of the work, and of the time
+            ("storage.chunks.chunks", "CHUNK_BYTES", CHUNK_BYTES),
+            ("storage.index.content", "CHUNK_BYTES", CHUNK_BYTES),
+            ("storage.index.content", "LIST_REFS", LIST_REFS),
+            ("storage.objects.objects", "LIST_REFS", LIST_REFS),
+            ("storage.objects.objects", "INLINE_REFS_MAX", INLINE_REFS_MAX),
+            ("storage.chunks.chunk_writer", "OwnThread", _ThreadAtOnce),
+            ("storage.maintenance.repair", "LOOK_EVERY_S", SWEEP_EVERY_S),  # a third of the work, and of the time
             ("trio.to_thread", "run_sync", at_once),
-            ("storage.chunk_writer", "PACKED_BYTES_MAX", PACKED_BYTES_MAX if shape.is_packed else 0),
+            ("storage.chunks.chunk_writer", "PACKED_BYTES_MAX", PACKED_BYTES_MAX if shape.is_packed else 0),
             ("trio._core._run", "_ALLOW_DETERMINISTIC_SCHEDULING", True),
         ):
             stack.enter_context(patch(f"{module}.{name}", value))

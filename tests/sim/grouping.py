@@ -1,6 +1,6 @@
 """All groups beside the ledger on a simulated node: the real `Liveness` and stewards, driven by the agenda.
 
-What `consensus/groups/service.py` does with trio, and how `storage/indexes.py` finds or founds a bucket's group.
+What `consensus/groups/service.py` does with trio, and how `storage/index/indexes.py` finds or founds a bucket's group.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group_effects import Fenced
 from mesh.machine import ASLEEP
 from mesh.names import NodeId
-from storage.index_entries import FILES, MakeBucket
+from storage.index.index_entries import FILES, MakeBucket
 from tests.sim.agreeing import Agreeing
 from tests.sim.client import Answer, Propose
 from tests.sim.history import Outcome

@@ -1,8 +1,8 @@
 """A simulated node's part in holding pieces of files: where the table says, and handed over when that changes.
 
-What `storage/copies.py`, `moves.py` and `upkeep.py` do with trio and a disk is done here with calls and a set of names,
-step for step: the same questions in the same order, the same looks at the table before and after. `Places`, the table,
-what is agreed on it and the leader's duty are the product's own.
+What `storage/replication/replicator.py`, `moves.py` and `upkeep.py` do with trio and a disk is done here with calls and
+a set of names, step for step: the same questions in the same order, the same looks at the table before and after.
+`Places`, the table, what is agreed on it and the leader's duty are the product's own.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from consensus.layout.state import Arrived, Offer, for_layout
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger_entries import Entry
 from mesh.names import NodeId
-from storage.places import Places, others_in, partition_of_chunk
+from storage.replication.placement import Places, others_in, partition_of_chunk
 from tests.sim.agreeing import Agreeing
 from tests.sim.checkers.pieces import Pieces
 from tests.sim.client import Answer

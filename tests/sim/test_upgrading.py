@@ -12,7 +12,7 @@ import pytest
 from consensus.ledger import apply_credentials
 from consensus.log import segments
 from consensus.raft.messages import RAFT, Envelope
-from storage import files
+from storage.objects import service as files
 from tests.earlier import NoHistory
 from tests.sim.two_programs import TODAY, Program, before_files
 from tests.sim.upgrading import upgrade

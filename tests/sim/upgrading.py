@@ -27,9 +27,9 @@ from consensus.groups.directory import SLOTS
 from consensus.ledger.ledger_entries import LEDGER, ForPart, Proposal
 from consensus.log.disk import NoSpace
 from mesh.errors import DiskError, RefusedError, UpgradeNeeded
-from storage import files
-from storage.index_entries import MakeBucket
-from storage.indexes import slot_of
+from storage.index.index_entries import MakeBucket
+from storage.index.indexes import slot_of
+from storage.objects import service as files
 from tests.sim.checkers.violation import Violation
 from tests.sim.client import Answer
 from tests.sim.faults.director import Director

@@ -54,7 +54,7 @@ BUCKETS = ("zebra", "gone", "avocet")
 
 CHANGES = {
     "consensus/replica/group_effects.py": ("snapshot_entries: int = 10_000", "snapshot_entries: int = 12"),
-    "storage/rekey.py": ("REST = 1.0", "REST = 1e9"),
+    "storage/maintenance/rekey.py": ("REST = 1.0", "REST = 1e9"),
 }
 """All that is changed of that program: a snapshot after ten thousand entries would come with a log of megabytes, and
 so few files would be sealed anew before anybody could stop it."""
@@ -75,7 +75,7 @@ from consensus.log.disk import RealDisk
 from consensus.log.log_store import LogStore
 from consensus.fsm.sealed_sqlite import connect
 from mesh.security.identity import load_identity
-from storage.index_tables import open_index
+from storage.index.index_tables import open_index
 home = Path(sys.argv[1])
 me = load_identity(home / "identity")
 log = LogStore.open(RealDisk(home / "log"), me.derive_key("log"), random_bytes=os.urandom)

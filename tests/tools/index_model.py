@@ -1,7 +1,7 @@
 """The index of buckets as it is meant: dictionaries, and the functions that say what is refused.
 
-The product keeps it in tables on the disk (`storage.index_tables`), which are compared with this one, entry by entry.
-The simulator runs this one, as a part of the ledger whose file is on the simulated disk.
+The product keeps it in tables on the disk (`storage.index.index_tables`), which are compared with this one, entry by
+entry. The simulator runs this one, as a part of the ledger whose file is on the simulated disk.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from consensus.ledger.ledger_entries import Result
 from consensus.ledger.ledger_facts import Context, conflict, done, missing, refused, usage
 from mesh.errors import DamagedError, ProtocolError
 from mesh.versioned import Codec, Limits
-from storage.index_entries import (
+from storage.index.index_entries import (
     FILES,
     INDEX,
     DeleteMarker,
@@ -38,9 +38,9 @@ from storage.index_entries import (
     Version,
     Versioning,
 )
-from storage.index_expiry import is_due, wrong_expiry
-from storage.index_objects import Page
-from storage.index_rules import (
+from storage.index.index_expiry import is_due, wrong_expiry
+from storage.index.index_objects import Page
+from storage.index.index_rules import (
     BUCKET_NAME,
     PART,
     WEIGHT_MAX,

@@ -64,7 +64,7 @@ MACHINES = (
     "query/pgwire/row_codecs.py",
     "query/pgwire/scram.py",
     "query/pgwire/statements.py",
-    "storage/chunks.py",
+    "storage/chunks/chunks.py",
     "mesh/link/frame_rate.py",
     "mesh/link/framing.py",
     "mesh/link/keepalive.py",

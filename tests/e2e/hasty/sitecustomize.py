@@ -6,7 +6,8 @@ No setting does that, for it is safe only where no word between nodes is late by
 import sys
 
 if "daemon" in sys.orig_argv:
-    from storage import upkeep, uploads
+    from storage.maintenance import repair
+    from storage.objects import uploads
 
-    upkeep.SWEEP_EVERY_S, upkeep.KEPT_S, upkeep.KNOWN_S = 1.0, 2.0, 3.0
+    repair.SWEEP_EVERY_S, repair.KEPT_S, repair.KNOWN_S = 1.0, 2.0, 3.0
     uploads.LATE_S, uploads.AGAIN_S = 1.0, 0.2

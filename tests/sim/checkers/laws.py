@@ -18,8 +18,8 @@ from consensus.ledger.ledger_facts import LedgerLimits
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import MemberStatus, MeshRecord, Session
 from query.store.entries import PART as SQL
-from storage.index_entries import FILES, DeleteVersion, Expire
-from storage.index_rules import PART, is_nameless
+from storage.index.index_entries import FILES, DeleteVersion, Expire
+from storage.index.index_rules import PART, is_nameless
 from tests.sim.checkers.violation import Violation
 from tests.tools.index_model import IndexModel
 from tests.tools.store_model import StoreModel

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from storage.places import ENOUGH
+from storage.replication.placement import ENOUGH
 from tests.sim.checkers.violation import Violation
 
 

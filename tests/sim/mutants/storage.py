@@ -10,8 +10,8 @@ from consensus.ledger.ledger_entries import Result
 from consensus.ledger.ledger_facts import Context
 from query.store.rows import Rows, RowTables
 from query.store.tenures import Tenures
-from storage.index_entries import DeleteObject, Past
-from storage.places import Places
+from storage.index.index_entries import DeleteObject, Past
+from storage.replication.placement import Places
 from tests.sim.mutants.mutant import Mutant, replacing
 from tests.tools.index_model import Bucket, IndexModel, Pasts
 

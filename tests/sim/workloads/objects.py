@@ -19,7 +19,7 @@ from consensus.groups.sleeping import IDLE_ELECTIONS, OBSERVING_S
 from consensus.groups.state import GroupState
 from consensus.ledger.ledger_entries import Entry, ForPart
 from consensus.ledger.ledger_state import LedgerState
-from storage.index_entries import (
+from storage.index.index_entries import (
     FILES,
     WITHIN,
     Change,
@@ -36,7 +36,7 @@ from storage.index_entries import (
     SetVersioning,
     Versioning,
 )
-from storage.index_rules import PART, is_nameless
+from storage.index.index_rules import PART, is_nameless
 from tests.sim.checkers.witness import ABSENT
 from tests.sim.history import Operation, Outcome
 from tests.sim.workloads.workload import Workload, pick_weighted

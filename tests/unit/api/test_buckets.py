@@ -24,10 +24,10 @@ from daemon.serving_limits import OBJECT_BYTES_MAX
 from mesh.errors import ExhaustedError
 from mesh.http.asgi import asgi_handler
 from mesh.http.limits import HttpLimits
-from storage.chunk_store import ChunkStatistics
-from storage.files import Files
-from storage.indexes import STRANGERS_MAX
-from storage.versions import Versions
+from storage.chunks.chunk_store import ChunkStatistics
+from storage.index.indexes import STRANGERS_MAX
+from storage.objects.service import Files
+from storage.objects.versions import Versions
 from tests.unit.api.test_app import some_time
 from tests.unit.consensus.test_ledger_state import HOUR
 from tests.unit.http.served import END, wire_to

@@ -20,7 +20,7 @@ from daemon.pulse import Pulse
 from daemon.services import Services
 from gossip.members import MemberState
 from mesh.errors import RefusedError
-from storage.census import Spared
+from storage.maintenance.audit import Spared
 from tests.unit.consensus.test_ledger_state import member
 
 MEMBERS = [replace(member(number), trusted=True) for number in range(1, 6)]

@@ -48,7 +48,7 @@ from consensus.ledger.records import (
 )
 from mesh.errors import UpgradeNeeded
 from mesh.names import MeshId, NodeId, node_id_of
-from storage.index_entries import FILES, MakeBucket
+from storage.index.index_entries import FILES, MakeBucket
 from tests.tools.index_model import IndexModel
 
 NOW = 1_700_000_000_000

@@ -8,7 +8,7 @@ from unittest.mock import MagicMock
 
 from daemon.guest_api import GuestApi
 from mesh.names import NodeId
-from storage.shelf import Shelf
+from storage.chunks.lazy_store import Shelf
 from tests.unit.storage.test_upkeep import NAME, SEALED
 
 

@@ -17,14 +17,14 @@ from consensus.proposals.outcomes import Committed, committed
 from consensus.proposals.proposer import Decided
 from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError
 from mesh.names import NodeId
-from storage.bucket_keys import BucketKey
-from storage.chunks import ChunkCipher
-from storage.files import VERSIONS_LEVEL, Files
-from storage.index_entries import Content
-from storage.index_tables import open_index
-from storage.indexes import Indexes
-from storage.objects import Written
-from storage.uploads import Uploads
+from storage.chunks.chunks import ChunkCipher
+from storage.index.index_entries import Content
+from storage.index.index_tables import open_index
+from storage.index.indexes import Indexes
+from storage.objects.bucket_keys import BucketKey
+from storage.objects.objects import Written
+from storage.objects.service import VERSIONS_LEVEL, Files
+from storage.objects.uploads import Uploads
 
 
 class FakeLedger:

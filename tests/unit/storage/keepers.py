@@ -20,14 +20,14 @@ from consensus.ledger.ledger_facts import Context
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
-from storage.copies import Copies
-from storage.holders import Holder
-from storage.moves import Moves
-from storage.objects import Objects
-from storage.places import Places
-from storage.shelf import Shelf
-from storage.throttle import Throttle
-from storage.upkeep import Upkeep
+from storage.chunks.lazy_store import Shelf
+from storage.maintenance.rebalance import Moves
+from storage.maintenance.repair import Upkeep
+from storage.objects.objects import Objects
+from storage.replication.placement import Places
+from storage.replication.rendezvous import Holder
+from storage.replication.replicator import Copies
+from storage.replication.throttle import Throttle
 from tests.unit.mesh.nodes import Node, make_nodes, running
 from tests.unit.storage.fake_files import lone_uploads
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Mapping, Sequence
 
-from storage.chunk_index import ChunkEntry, ChunkTotals
+from storage.chunks.chunk_index import ChunkEntry, ChunkTotals
 from tests.unit.consensus.memory_disk import MemoryDisk
 
 

@@ -17,16 +17,16 @@ from consensus.log.disk import NoSpace
 from mesh.errors import DiskError, UnavailableError
 from mesh.job import Jobs
 from mesh.rpc.failures import leaves_of
-from storage import content as content_module
-from storage import copies as copies_module
-from storage import objects as objects_module
-from storage import pace
-from storage import scrub as scrub_module
-from storage.chunk_store import PACKED
-from storage.chunks import CHUNK_BYTES, ChunkCipher, name_of
-from storage.content import unpack_refs
-from storage.places import ENOUGH
-from storage.scrub import Scrub
+from storage.chunks.chunk_store import PACKED
+from storage.chunks.chunks import CHUNK_BYTES, ChunkCipher, name_of
+from storage.index import content as content_module
+from storage.index.content import unpack_refs
+from storage.maintenance import scrub as scrub_module
+from storage.maintenance.scrub import Scrub
+from storage.objects import objects as objects_module
+from storage.replication import latency
+from storage.replication import replicator as copies_module
+from storage.replication.placement import ENOUGH
 from tests.unit.mesh.nodes import soon
 from tests.unit.storage.keepers import Keeper, Mesh, keepers
 
@@ -153,7 +153,7 @@ async def test_one_slow_node_does_not_fill_the_memory_of_all(tmp_path: Path, mon
 
 
 async def test_the_last_copy_is_made_when_a_chunk_is_safe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pace, "SOONER_S", 1000.0)
+    monkeypatch.setattr(latency, "SOONER_S", 1000.0)
     async with keepers(tmp_path, 3) as (made, _):
         held: list[int] = []
         for keeper in made:
@@ -184,7 +184,7 @@ async def test_who_has_not_answered_is_not_waited_for(tmp_path: Path, monkeypatc
             for _ in range(5):
                 sealed = CIPHER.seal(os.urandom(4000)).ciphertext
                 await made[0].copies.keep(name_of(sealed), sealed, deadline=soon())
-                monkeypatch.setattr(pace, "SOONER_S", 1000.0)  # the first may have gone there
+                monkeypatch.setattr(latency, "SOONER_S", 1000.0)  # the first may have gone there
         finally:
             rest.set()
 

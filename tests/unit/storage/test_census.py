@@ -18,10 +18,10 @@ from consensus.log.disk import NoSpace
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
-from storage.census import Census
-from storage.chunks import CHUNK_BYTES, ChunkCipher, name_of
-from storage.incoming import Upload, streamed
-from storage.indexes import Indexes
+from storage.chunks.chunks import CHUNK_BYTES, ChunkCipher, name_of
+from storage.index.indexes import Indexes
+from storage.maintenance.audit import Census
+from storage.objects.incoming import Upload, streamed
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.keepers import Keeper, Mesh, keepers
 
@@ -179,7 +179,7 @@ async def test_who_is_away_is_spared_only_as_long_as_those_are_here_who_have_its
 
 
 async def test_an_object_whose_list_of_chunks_is_gone_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("storage.objects.INLINE_REFS_MAX", 1)
+    monkeypatch.setattr("storage.objects.objects.INLINE_REFS_MAX", 1)
     async with kept_by(tmp_path, 3) as kept:
         assert (await kept.census.take()).chunks == 3
         kept.lose(0, 1, 2)

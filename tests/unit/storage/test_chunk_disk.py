@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 
 from consensus.log.disk import NoSpace
-from storage.chunk_store import PACKED_BYTES_MAX, ChunkStore
-from storage.chunks import name_of
+from storage.chunks.chunk_store import PACKED_BYTES_MAX, ChunkStore
+from storage.chunks.chunks import name_of
 from tests.e2e.mounts import PowerDisk, can_mount, fill, small_disk
 
 PUTTING = """
 import random, sys, threading
 from pathlib import Path
-from storage.chunk_store import ChunkStore
-from storage.chunks import name_of
+from storage.chunks.chunk_store import ChunkStore
+from storage.chunks.chunks import name_of
 
 store = ChunkStore.open(Path(sys.argv[1]), reserve_bytes=0)
 

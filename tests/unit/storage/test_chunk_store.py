@@ -14,11 +14,11 @@ from hypothesis import strategies as st
 
 from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError, DiskError, MissingError
-from storage.chunk_folders import FOLDERS, RealFolders
-from storage.chunk_index import ChunkEntry
-from storage.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
-from storage.chunks import name_of
-from storage.packed_segments import PackedSegments
+from storage.chunks.chunk_folders import FOLDERS, RealFolders
+from storage.chunks.chunk_index import ChunkEntry
+from storage.chunks.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
+from storage.chunks.chunks import name_of
+from storage.chunks.packed_segments import PackedSegments
 from tests.unit.consensus.memory_disk import MemoryDisk, PowerCut
 from tests.unit.consensus.page_cache import nothing_in_memory, share_in_memory
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex

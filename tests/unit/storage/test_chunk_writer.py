@@ -9,9 +9,9 @@ import pytest
 import trio
 
 from mesh.errors import DamagedError, DiskError, FreecloudError, UnavailableError
-from storage.chunk_writer import TOGETHER, ChunkWriter
-from storage.chunks import name_of
-from storage.shelf import Shelf
+from storage.chunks.chunk_writer import TOGETHER, ChunkWriter
+from storage.chunks.chunks import name_of
+from storage.chunks.lazy_store import Shelf
 
 CHUNKS = {name_of(content): content for content in (b"chunk %d" % number for number in range(TOGETHER + 20))}
 

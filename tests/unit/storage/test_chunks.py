@@ -13,8 +13,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mesh.errors import DamagedError, UpgradeNeeded
-from storage import chunks
-from storage.chunks import (
+from storage.chunks import chunks
+from storage.chunks.chunks import (
     BLOCK_BYTES,
     CHUNK_BYTES,
     OVERHEAD_BYTES,

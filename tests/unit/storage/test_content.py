@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.errors import DamagedError
-from storage.chunks import CHUNK_BYTES, ChunkRef
-from storage.content import LIST_REFS, pack_refs, reach_bytes, unpack_refs, within
+from storage.chunks.chunks import CHUNK_BYTES, ChunkRef
+from storage.index.content import LIST_REFS, pack_refs, reach_bytes, unpack_refs, within
 
 
 def ref(number: int) -> ChunkRef:

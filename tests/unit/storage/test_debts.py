@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from storage.chunk_calls import NodeDebts
-from storage.debts import Debts
+from storage.maintenance.backlog import Debts
+from storage.replication.chunk_calls import NodeDebts
 from tests.unit.storage.keepers import keepers
 
 

@@ -11,9 +11,9 @@ import trio
 
 from mesh.errors import UnavailableError, UsageError
 from mesh.job import Jobs
-from storage.expiry import Expirer
-from storage.index_entries import Expiry
-from storage.rekey import Rekey
+from storage.index.index_entries import Expiry
+from storage.maintenance.expiry import Expirer
+from storage.maintenance.rekey import Rekey
 from tests.unit.storage.test_files import contents
 from tests.unit.storage.test_rekey import made_in
 

@@ -13,12 +13,12 @@ import trio
 from daemon.voters_clock import reached_by_most
 from mesh.errors import UsageError
 from mesh.job import Jobs
-from storage import expiry as expiry_module
-from storage.expiry import BELIEVED_AFTER_S, LOOK_EVERY_S, Expirer, SteadyTime
-from storage.files import Files
-from storage.index_entries import DeleteMarker, Expiry, SetExpiry, StoredObject
-from storage.index_expiry import EXPIRIES_MAX, SECONDS_MAX, is_due, wrong_expiry
-from storage.versions import Versions
+from storage.index.index_entries import DeleteMarker, Expiry, SetExpiry, StoredObject
+from storage.index.index_expiry import EXPIRIES_MAX, SECONDS_MAX, is_due, wrong_expiry
+from storage.maintenance import expiry as expiry_module
+from storage.maintenance.expiry import BELIEVED_AFTER_S, LOOK_EVERY_S, Expirer, SteadyTime
+from storage.objects.service import Files
+from storage.objects.versions import Versions
 from tests.unit.storage.fake_files import FakeLedger, fake_files
 from tests.unit.storage.test_files import PLAIN, stream
 from tests.unit.storage.test_listing import stored

@@ -22,11 +22,11 @@ from mesh.errors import (
     RefusedError,
     UnavailableError,
 )
-from storage.chunks import CHUNK_BYTES
-from storage.files import UPLOAD_S_MAX, Files
-from storage.incoming import Upload
-from storage.index_entries import FILES, DeleteObject
-from storage.index_tables import open_index
+from storage.chunks.chunks import CHUNK_BYTES
+from storage.index.index_entries import FILES, DeleteObject
+from storage.index.index_tables import open_index
+from storage.objects.incoming import Upload
+from storage.objects.service import UPLOAD_S_MAX, Files
 from tests.unit.storage.fake_files import fake_files
 
 PLAIN = Upload("text/plain")

@@ -17,14 +17,14 @@ import trio
 from mesh.errors import RefusedError, UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
-from storage.chunk_calls import FETCH, ChunkContent, FetchChunk
-from storage.chunks import ChunkCipher, name_of
-from storage.guest_calls import GUEST_FETCH, ProveChunk, proof_of
-from storage.guest_copies import LIES_MAX, GuestCopies
-from storage.guest_store import GuestStore
-from storage.holders import Holder
-from storage.places import Places
-from storage.shelf import Shelf
+from storage.chunks.chunks import ChunkCipher, name_of
+from storage.chunks.lazy_store import Shelf
+from storage.maintenance.guest_copies import LIES_MAX, GuestCopies
+from storage.replication.chunk_calls import FETCH, ChunkContent, FetchChunk
+from storage.replication.guest_calls import GUEST_FETCH, ProveChunk, proof_of
+from storage.replication.guest_store import GuestStore
+from storage.replication.placement import Places
+from storage.replication.rendezvous import Holder
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon
 from tests.unit.storage.keepers import Keeper, keepers
 
@@ -245,7 +245,7 @@ async def test_a_guest_that_claims_what_it_has_not_is_found_in_one_round(
             asked.append(question.nonce)
             return answer(sealed, question)
 
-        monkeypatch.setattr("storage.guest_store.proof_of", lie)
+        monkeypatch.setattr("storage.replication.guest_store.proof_of", lie)
         await made.copies.round()
         assert made.distrusted == [made.guests[0].id]
         assert (made.notes, made.copies.held) == (["guest.lied"], 0)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from consensus.layout.table import COPIES
 from mesh.names import NodeId
-from storage.holders import Holder, ranked
+from storage.replication.rendezvous import Holder, ranked
 
 NAMES = [blake3(number.to_bytes(4, "big")).digest() for number in range(3000)]
 

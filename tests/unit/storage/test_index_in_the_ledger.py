@@ -15,9 +15,9 @@ from consensus.fsm.parts import StoredPart
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger_entries import ForPart
 from consensus.ledger.ledger_state import LedgerState
-from storage.index_entries import FILES, Change, DeleteObject, MakeBucket
-from storage.index_rules import PART
-from storage.index_tables import IndexTables, open_index
+from storage.index.index_entries import FILES, Change, DeleteObject, MakeBucket
+from storage.index.index_rules import PART
+from storage.index.index_tables import IndexTables, open_index
 from tests.unit.consensus.test_ledger import LedgerNode, Mesh, mesh_of, propose, soon
 from tests.unit.storage.test_index_model import put
 

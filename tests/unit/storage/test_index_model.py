@@ -12,10 +12,10 @@ from consensus.ledger.ledger_entries import Done, Refused, Result
 from consensus.ledger.ledger_facts import Context
 from consensus.ledger.ledger_state import LedgerState
 from mesh.names import NodeId
-from storage import index_rules
-from storage.chunks import ChunkRef
-from storage.content import pack_refs
-from storage.index_entries import (
+from storage.chunks.chunks import ChunkRef
+from storage.index import index_rules
+from storage.index.content import pack_refs
+from storage.index.index_entries import (
     FILES,
     Change,
     Content,
@@ -26,7 +26,7 @@ from storage.index_entries import (
     ResealObject,
     SetQuota,
 )
-from storage.index_rules import wrong_key
+from storage.index.index_rules import wrong_key
 from tests.tools.index_model import IndexModel
 
 NOBODY = NodeId("nobody")

@@ -18,7 +18,7 @@ from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_head import Tables
 from consensus.ledger.ledger_entries import Refused, Result
 from consensus.ledger.ledger_facts import Context
-from storage.index_entries import (
+from storage.index.index_entries import (
     FILES,
     WITHIN,
     BucketSettings,
@@ -40,7 +40,7 @@ from storage.index_entries import (
     Version,
     Versioning,
 )
-from storage.index_tables import FIRST_TABLES, INDEX_TABLES, IndexTables
+from storage.index.index_tables import FIRST_TABLES, INDEX_TABLES, IndexTables
 from tests.tools.index_model import IndexModel, list_page
 from tests.unit.storage.test_index_model import NOBODY, code_of, put
 

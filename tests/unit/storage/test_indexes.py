@@ -26,13 +26,13 @@ from consensus.proposals.outcomes import Quorum
 from consensus.replica.group_effects import GroupConfig
 from mesh.errors import FreecloudError, MissingError, NoQuorumError, UnavailableError
 from mesh.job import Jobs
-from storage.expiry import Expirer
-from storage.files import Files
-from storage.index_entries import Change, Content, MakeBucket, RemoveBucket
-from storage.index_rules import part_of
-from storage.index_tables import IndexTables, open_index
-from storage.indexes import Indexes, slot_of
-from storage.rekey import Rekey
+from storage.index.index_entries import Change, Content, MakeBucket, RemoveBucket
+from storage.index.index_rules import part_of
+from storage.index.index_tables import IndexTables, open_index
+from storage.index.indexes import Indexes, slot_of
+from storage.maintenance.expiry import Expirer
+from storage.maintenance.rekey import Rekey
+from storage.objects.service import Files
 from tests.unit.consensus.test_ledger import LedgerNode, Mesh, mesh_of, soon, wall_ms
 from tests.unit.storage.test_index_in_the_ledger import with_index
 from tests.unit.storage.test_index_model import put

@@ -13,12 +13,13 @@ import trio
 import trio.testing
 
 from mesh.errors import DamagedError, DiskError, UnavailableError
-from storage import copies as copies_module
-from storage import last_copies, pace, plain_chunks
-from storage.chunk_calls import LEAVE
-from storage.chunk_store import PACKED_BYTES_MAX, ChunkStore
-from storage.chunks import name_of
-from storage.shelf import Shelf
+from storage.chunks import last_copies, plain_chunks
+from storage.chunks.chunk_store import PACKED_BYTES_MAX, ChunkStore
+from storage.chunks.chunks import name_of
+from storage.chunks.lazy_store import Shelf
+from storage.replication import latency
+from storage.replication import replicator as copies_module
+from storage.replication.chunk_calls import LEAVE
 from tests.unit.storage.keepers import Keeper, keepers
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 from tests.unit.storage.test_chunk_store import CHUNKS, CONTENT, NAME, NAMES, store_on
@@ -154,7 +155,7 @@ async def acquaint(made: list[Keeper]) -> None:
 async def test_two_copies_are_durable_at_the_answer_and_the_third_one_by_itself(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pace, "SOONER_S", 1000.0)
+    monkeypatch.setattr(latency, "SOONER_S", 1000.0)
     async with keepers(tmp_path, 3) as (made, _):
         await acquaint(made)
         monkeypatch.setattr(last_copies, "UNSYNCED_S", 0.5)

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from sortedcontainers import SortedDict
 
-from storage.index_entries import Content, StoredObject
+from storage.index.index_entries import Content, StoredObject
 from tests.tools.index_model import list_page
 
 KEYS = st.sets(st.text(alphabet="ab/-\U0010fffe", min_size=1, max_size=5), max_size=30)

@@ -15,10 +15,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus.log.disk import NoSpace
-from storage.chunk_index import ChunkEntry, ChunkTotals, Place
-from storage.chunk_store import PACKED_BYTES_MAX, ChunkStore
-from storage.chunks import name_of
-from storage.lmdb_index import FILE, MAP_BYTES_MIN, MARK, LmdbIndex
+from storage.chunks.chunk_index import ChunkEntry, ChunkTotals, Place
+from storage.chunks.chunk_store import PACKED_BYTES_MAX, ChunkStore
+from storage.chunks.chunks import name_of
+from storage.chunks.lmdb_index import FILE, MAP_BYTES_MIN, MARK, LmdbIndex
 from tests.unit.storage.memory_folders import MemoryIndex
 
 LARGE = bytes(PACKED_BYTES_MAX + 1)
@@ -128,7 +128,7 @@ OPENED = """
 import sys
 from dataclasses import replace
 from pathlib import Path
-from storage.chunk_store import PACKED_BYTES_MAX, ChunkStore
+from storage.chunks.chunk_store import PACKED_BYTES_MAX, ChunkStore
 store = ChunkStore.open(Path(sys.argv[1]), reserve_bytes=0)
 print(len(store.has([bytes.fromhex(name) for name in sys.argv[2:]])))
 """

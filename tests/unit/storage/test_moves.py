@@ -13,11 +13,11 @@ from consensus.ledger.ledger_entries import ForPart
 from consensus.log.disk import NoSpace
 from mesh.errors import ConflictError, UnavailableError
 from mesh.names import NodeId
-from storage import moves as moves_module
-from storage.chunk_calls import OUTDATED
-from storage.chunks import ChunkCipher, name_of
-from storage.places import partition_of_chunk
-from storage.throttle import SAVED_S, Throttle
+from storage.chunks.chunks import ChunkCipher, name_of
+from storage.maintenance import rebalance as moves_module
+from storage.replication.chunk_calls import OUTDATED
+from storage.replication.placement import partition_of_chunk
+from storage.replication.throttle import SAVED_S, Throttle
 from tests.unit.mesh.nodes import soon
 from tests.unit.storage.keepers import Keeper, Mesh, keepers
 

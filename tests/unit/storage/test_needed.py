@@ -7,7 +7,7 @@ import random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from storage.needed import NeededNames
+from storage.objects.bloom import NeededNames
 
 NAMES = st.binary(min_size=32, max_size=32)
 

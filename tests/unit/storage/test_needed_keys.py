@@ -22,7 +22,7 @@ from daemon.keys import DATA, KeyHolder, new_generation
 from daemon.sealed_secrets import SealedSecrets
 from mesh.job import Jobs
 from mesh.security.identity import create_identity
-from storage.index_entries import (
+from storage.index.index_entries import (
     FILES,
     Change,
     DeleteVersion,
@@ -33,9 +33,9 @@ from storage.index_entries import (
     StoredObject,
     Versioning,
 )
-from storage.index_rules import PART
-from storage.rekey import Rekey
-from storage.seal_counts import SealCounts, counted
+from storage.index.index_rules import PART
+from storage.index.seal_counts import SealCounts, counted
+from storage.maintenance.rekey import Rekey
 from tests.tools.index_model import IndexModel
 from tests.unit.consensus.test_leader_duties import plan
 from tests.unit.consensus.test_ledger_state import Script, member

@@ -10,13 +10,13 @@ import trio
 import trio.testing
 
 from mesh.errors import UnavailableError
-from storage import content as content_module
-from storage import objects as objects_module
-from storage import open_chunks
-from storage.chunk_store import Opened
-from storage.chunks import CHUNK_BYTES, ChunkCipher, Plain
-from storage.index_entries import Content
-from storage.objects import AHEAD, READ_AHEAD, TOGETHER, Objects
+from storage.chunks.chunk_store import Opened
+from storage.chunks.chunks import CHUNK_BYTES, ChunkCipher, Plain
+from storage.index import content as content_module
+from storage.index.index_entries import Content
+from storage.objects import cache
+from storage.objects import objects as objects_module
+from storage.objects.objects import AHEAD, READ_AHEAD, TOGETHER, Objects
 
 CIPHER = ChunkCipher(b"k" * 32)
 
@@ -194,7 +194,7 @@ async def test_a_chunk_that_many_read_at_the_same_time_is_fetched_and_opened_onc
     assert found == [b"firstotherthird"] * 5
 
 
-@pytest.mark.parametrize(("behind", "is_spared"), [(open_chunks.TRAIL_MAX, True), (open_chunks.TRAIL_MAX + 20, False)])
+@pytest.mark.parametrize(("behind", "is_spared"), [(cache.TRAIL_MAX, True), (cache.TRAIL_MAX + 20, False)])
 async def test_who_is_a_little_behind_another_reader_of_a_large_file_finds_its_chunks_open(
     monkeypatch: pytest.MonkeyPatch, behind: int, *, is_spared: bool
 ) -> None:
@@ -230,7 +230,7 @@ async def test_who_is_a_little_behind_another_reader_of_a_large_file_finds_its_c
 
 @pytest.mark.autojump
 async def test_a_small_file_stays_open_for_who_reads_it_next_until_nobody_does(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(open_chunks, "KEPT_MAX", 2)
+    monkeypatch.setattr(cache, "KEPT_MAX", 2)
     kept = Kept()
     kept.go_on.set()
     copies: Any = kept
@@ -254,9 +254,9 @@ async def test_a_small_file_stays_open_for_who_reads_it_next_until_nobody_does(m
         assert 1 <= await fetched(one) + await fetched(two) <= 2, "one of them gave way"
         await fetched(three)
         for _ in range(2):
-            await trio.sleep(open_chunks.KEPT_S - 1)
+            await trio.sleep(cache.KEPT_S - 1)
             assert await fetched(three) == 0
-        await trio.sleep(open_chunks.KEPT_S + 1)
+        await trio.sleep(cache.KEPT_S + 1)
         assert await fetched(three) == 1
         nursery.cancel_scope.cancel()
 

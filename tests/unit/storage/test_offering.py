@@ -14,8 +14,8 @@ from consensus.ledger.ledger_entries import ForPart
 from consensus.ledger.ledger_facts import Context
 from mesh.errors import NoQuorumError
 from mesh.names import NodeId
-from storage.offering import LOOK_EVERY_S, MIB, STEADY_S, Offering
-from storage.shelf import Shelf
+from storage.chunks.lazy_store import Shelf
+from storage.replication.capacity import LOOK_EVERY_S, MIB, STEADY_S, Offering
 
 ME = NodeId("me")
 

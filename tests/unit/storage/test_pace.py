@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from mesh.names import NodeId
-from storage.pace import KNOWN_S, SOONER_S, SOONER_S_MAX, Pace
+from storage.replication.latency import KNOWN_S, SOONER_S, SOONER_S_MAX, Pace
 
 NODE = NodeId("a" * 52)
 

@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 from consensus.log.disk import File
 from mesh.errors import DamagedError, DiskError, MissingError, UpgradeNeeded
 from mesh.job import Jobs
-from storage.chunk_index import NewChunk
-from storage.chunk_store import PACKED, ChunkStore
-from storage.chunks import SEALED_BYTES_MAX, name_of
-from storage.compaction import Compaction
-from storage.packed_records import HEADER_BYTES, Record, State, find_record, pack_header, parse_header
-from storage.packed_segments import PackedSegments
+from storage.chunks.chunk_index import NewChunk
+from storage.chunks.chunk_store import PACKED, ChunkStore
+from storage.chunks.chunks import SEALED_BYTES_MAX, name_of
+from storage.chunks.compaction import Compaction
+from storage.chunks.packed_records import HEADER_BYTES, Record, State, find_record, pack_header, parse_header
+from storage.chunks.packed_segments import PackedSegments
 from tests.unit.consensus.memory_disk import MemoryDisk
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 
@@ -235,7 +235,7 @@ def test_a_record_is_found_behind_anything(before: bytes, record: Record) -> Non
 def test_a_newer_record_asks_for_an_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     record = Record(0, 0, bytes(32), 5, 0)
     with monkeypatch.context() as patched:
-        patched.setattr("storage.packed_records._FORMAT", 2)
+        patched.setattr("storage.chunks.packed_records._FORMAT", 2)
         header = pack_header(record, 0)
     with pytest.raises(UpgradeNeeded):
         parse_header(header, 0, 0)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import random
 from itertools import count
 
-from storage.chunk_index import NewChunk
-from storage.chunk_store import PACKED, ChunkStore
-from storage.chunks import name_of
-from storage.packed_segments import PackedSegments
+from storage.chunks.chunk_index import NewChunk
+from storage.chunks.chunk_store import PACKED, ChunkStore
+from storage.chunks.chunks import name_of
+from storage.chunks.packed_segments import PackedSegments
 from tests.unit.consensus.memory_disk import PowerCut
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 

@@ -10,8 +10,8 @@ from consensus.layout.change import Holder as Member
 from consensus.layout.change import next_layout
 from consensus.layout.table import COPIES, PARTITIONS, Layout
 from mesh.names import NodeId
-from storage.holders import Holder, ranked
-from storage.places import NAME_BITS, Places, before, partition_of_chunk
+from storage.replication.placement import NAME_BITS, Places, before, partition_of_chunk
+from storage.replication.rendezvous import Holder, ranked
 
 A, B, C, D, E = NODES = tuple(NodeId(name) for name in "abcde")
 ALL = tuple(Holder(node, "") for node in NODES)

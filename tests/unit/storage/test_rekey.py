@@ -12,11 +12,11 @@ import trio
 from daemon.home import KeptNames
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
-from storage import rekey as rekey_module
-from storage.files import Files
-from storage.index_entries import FIRST_KEY
-from storage.rekey import KEYS_MAX, Rekey
-from storage.versions import Versions
+from storage.index.index_entries import FIRST_KEY
+from storage.maintenance import rekey as rekey_module
+from storage.maintenance.rekey import KEYS_MAX, Rekey
+from storage.objects.service import Files
+from storage.objects.versions import Versions
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger, fake_files
 from tests.unit.storage.test_files import PLAIN, contents, stream
 

@@ -10,14 +10,14 @@ import pytest
 import trio
 
 from mesh.errors import ExhaustedError
-from storage.chunk_store import Opened
-from storage.chunks import CHUNK_BYTES, Plain
-from storage.content import unpack_refs
-from storage.index_rules import version_name
-from storage.objects import Objects
-from storage.shelf import Shelf
-from storage.upkeep import KEPT_S
-from storage.versions import Versions
+from storage.chunks.chunk_store import Opened
+from storage.chunks.chunks import CHUNK_BYTES, Plain
+from storage.chunks.lazy_store import Shelf
+from storage.index.content import unpack_refs
+from storage.index.index_rules import version_name
+from storage.maintenance.repair import KEPT_S
+from storage.objects.objects import Objects
+from storage.objects.versions import Versions
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.test_files import PLAIN, contents, stream
 from tests.unit.storage.test_upkeep import upkeep_of

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from mesh.errors import ConflictError, DamagedError, ExhaustedError, MissingError
-from storage import files as files_module
-from storage.chunks import ChunkCipher
-from storage.content import WITHIN_BYTES_MAX, unpack_chunk
-from storage.files import WITHIN_LEVEL, Files
-from storage.incoming import Upload
-from storage.index_entries import WITHIN, Content, StoredObject
-from storage.objects import Objects, written_within
+from storage.chunks.chunks import ChunkCipher
+from storage.index.content import WITHIN_BYTES_MAX, unpack_chunk
+from storage.index.index_entries import WITHIN, Content, StoredObject
+from storage.objects import service as files_module
+from storage.objects.incoming import Upload
+from storage.objects.objects import Objects, written_within
+from storage.objects.service import WITHIN_LEVEL, Files
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger, FakeObjects, fake_files
 
 NO_COPIES: Any = None

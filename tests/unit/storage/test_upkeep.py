@@ -20,14 +20,14 @@ from daemon.pulse import Pulse
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
-from storage import upkeep as upkeep_module
-from storage.chunk_calls import ChunksHeld
-from storage.chunks import ChunkCipher, name_of
-from storage.holders import Holder
-from storage.places import Places
-from storage.shelf import Shelf
-from storage.throttle import Throttle
-from storage.upkeep import AGAIN_S, KEPT_S, KNOWN_S, RETURN_S, SWEEP_EVERY_S, Upkeep
+from storage.chunks.chunks import ChunkCipher, name_of
+from storage.chunks.lazy_store import Shelf
+from storage.maintenance import repair as upkeep_module
+from storage.maintenance.repair import AGAIN_S, KEPT_S, KNOWN_S, RETURN_S, SWEEP_EVERY_S, Upkeep
+from storage.replication.chunk_calls import ChunksHeld
+from storage.replication.placement import Places
+from storage.replication.rendezvous import Holder
+from storage.replication.throttle import Throttle
 from tests.unit.storage.fake_files import lone_uploads
 from tests.unit.storage.keepers import keepers
 

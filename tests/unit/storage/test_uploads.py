@@ -10,8 +10,8 @@ import trio
 
 from mesh.errors import UnreachableError
 from mesh.names import NodeId
-from storage.chunk_calls import OldestUpload
-from storage.uploads import LATE_S, UPLOAD_S_MAX, Uploads
+from storage.objects.uploads import LATE_S, UPLOAD_S_MAX, Uploads
+from storage.replication.chunk_calls import OldestUpload
 from tests.unit.storage.fake_files import lone_uploads
 
 pytestmark = pytest.mark.autojump

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from mesh.errors import ExhaustedError, MissingError, RefusedError, UsageError
-from storage.files import FEATURE_LEVEL
-from storage.index_rules import version_name
-from storage.versions import Versions
+from storage.index.index_rules import version_name
+from storage.objects.service import FEATURE_LEVEL
+from storage.objects.versions import Versions
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.test_files import PLAIN, stream
 

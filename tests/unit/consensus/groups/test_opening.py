@@ -10,8 +10,8 @@ import trio
 
 from consensus.groups.state import GroupState
 from consensus.log.disk import NoSpace
-from storage.index_entries import MakeBucket
-from storage.index_rules import part_of
+from storage.index.index_entries import MakeBucket
+from storage.index.index_rules import part_of
 from tests.unit.consensus.test_ledger import mesh_of, soon
 from tests.unit.storage.test_index_in_the_ledger import with_index
 from tests.unit.storage.test_indexes import SLOT, Filer, allow_groups

@@ -12,9 +12,9 @@ from consensus.groups.state import SESSIONS_OF_ONE_MAX, Enrol, GroupState, Seals
 from consensus.ledger.ledger_entries import LEDGER, Done, Entry, ForPart, OpenSession, Proposal, RemoveApp, Result
 from mesh.errors import DamagedError, UpgradeNeeded
 from mesh.names import NodeId
-from storage.index_entries import FILES, MakeBucket
-from storage.index_rules import part_of
-from storage.index_tables import open_index
+from storage.index.index_entries import FILES, MakeBucket
+from storage.index.index_rules import part_of
+from storage.index.index_tables import open_index
 
 A, B = NodeId("a"), NodeId("b")
 RECORD = GroupRecord(1, 1, ((A, b"first"),), A, 1)

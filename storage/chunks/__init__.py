@@ -1,0 +1,1 @@
+"""Chunk encryption and the chunk store on local disk."""

@@ -1,0 +1,403 @@
+"""The chunks on one node's disk: large ones in plain files, small ones packed, and an index that a scan makes anew.
+
+A chunk that `put` returned for survives a power cut, unless it was told that it may wait. A plain file is named by what
+is in it: temporary file, fsync of both, rename (`plain_chunks`); how small ones are packed says `packed_segments`.
+Every read compares the bytes with the name; what differs is set aside and told as damaged, so that a good copy is
+fetched from elsewhere. No key is needed for any of it: a node that isn't trusted does the same.
+
+A *generation* keeps a late deletion from removing what was stored anew meanwhile (rule F2): a chunk that is put with a
+higher one has that from then on, and a deletion names the one that it means.
+
+Everything blocks, and is called from worker threads; changes of chunks whose names begin alike wait for each other,
+reads for nobody.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from itertools import takewhile
+from pathlib import Path
+
+from consensus.log.disk import NoSpace
+from mesh.dataclass import dataclass
+from mesh.errors import DamagedError, DiskError, FreecloudError, MissingError
+from storage.chunks.chunk_folders import FOLDERS, ChunkFolders, RealFolders
+from storage.chunks.chunk_index import ChunkEntry, ChunkIndex, NewChunk
+from storage.chunks.chunks import SEALED_BYTES_MAX, Plain, misnamed
+from storage.chunks.packed_chunks import PackedChunks
+from storage.chunks.packed_segments import PackedSegments
+from storage.chunks.plain_chunks import PlainChunks
+
+PACKED_BYTES_MAX = 128 * 1024
+"""Of ciphertext. A larger chunk has a file of its own."""
+
+PACKED = "packed"
+"""The folder of the segments, beside those of the files."""
+
+CLOSE_S = 3.0
+"""For chunks that are not durable yet: whoever stops a daemon does not wait long."""
+
+Opened = Callable[[bytes | bytearray], Plain]
+"""Makes something of a chunk's bytes."""
+
+
+@dataclass(frozen=True, slots=True)
+class ChunkStatistics:
+    chunks: int
+    stored_bytes: int
+    damaged: int  # found since the store was opened
+
+
+class ChunkStore:
+    """Open with `ChunkStore.open`; any thread may call it until it is closed.
+
+    Args:
+        folders: Where the chunks lie.
+        index: What is known of them.
+        reserve_bytes: While less than this is free, no chunk is taken: the node's own log and state come first.
+        wall_clock: Seconds since 1970, for the time of a check.
+        packed_bytes_max: Of ciphertext, for a chunk to be packed.
+        segments: Where those lie, if not in a folder beside the others.
+    """
+
+    def __init__(
+        self,
+        folders: ChunkFolders,
+        index: ChunkIndex,
+        *,
+        reserve_bytes: int,
+        wall_clock: Callable[[], float] = time.time,
+        packed_bytes_max: int = PACKED_BYTES_MAX,
+        segments: PackedSegments | None = None,
+    ) -> None:
+        self._folders = folders
+        self._index = index
+        self._reserve_bytes = reserve_bytes
+        self._wall_clock = wall_clock
+        self._packed_bytes_max = packed_bytes_max
+        self._locks = tuple(threading.Lock() for _ in range(FOLDERS))
+        self._damaged = [0] * FOLDERS  # one count a lock
+        self._failure: str | None = None
+        self._plain = PlainChunks(folders, index, self._now_s)
+        self._packed = PackedChunks(segments or PackedSegments(folders.folder(PACKED)), index, self._now_s)
+        if not index.is_current:
+            self._packed.fill_index()
+            self._plain.compare_all()
+            index.forget_earlier()
+
+    @classmethod
+    def open(cls, folder: Path, *, reserve_bytes: int) -> ChunkStore:
+        """The store in this folder; an empty one becomes a new store.
+
+        After a crash it first makes its index anew, which takes seconds for a hundred thousand chunks.
+
+        Raises:
+            DiskError: The disk failed.
+            NoSpace: There is no room even for an empty index.
+        """
+        from storage.chunks.lmdb_index import LmdbIndex  # at first need: a node without files does without LMDB
+
+        folders = RealFolders(folder)
+        index = LmdbIndex(folder / "index")
+        try:
+            return cls(folders, index, reserve_bytes=reserve_bytes)
+        except FreecloudError:
+            index.close()  # as it is: the next try may be in this process
+            raise
+
+    def put(
+        self, name: bytes, ciphertext: bytes, *, generation: int = 0, is_compared: bool = False, may_wait: bool = False
+    ) -> None:
+        """Store a chunk durably. One that is there already is left alone, if it is intact.
+
+        Args:
+            name: BLAKE3 of the ciphertext.
+            ciphertext: What a `ChunkCipher` made.
+            generation: A copy that is there with a lower one gets this one.
+            is_compared, may_wait: See `NewChunk`.
+
+        Raises:
+            DamagedError: The ciphertext does not have that name.
+            NoSpace: Nothing was stored.
+            DiskError: The process must end.
+        """
+        (refused,) = self.put_many((NewChunk(name, ciphertext, generation, is_compared, may_wait),))
+        if refused is not None:
+            raise refused
+
+    def put_many(self, chunks: Sequence[NewChunk]) -> list[DamagedError | NoSpace | None]:
+        """`put` for each of these, with one sync for all that are small and new.
+
+        Returns:
+            For each of them None, or what `put` would have raised.
+
+        Raises:
+            DiskError: The process must end.
+        """
+        outcomes: dict[int, DamagedError | NoSpace | None] = {
+            number: misnamed(chunk.name)
+            for number, chunk in enumerate(chunks)
+            if len(chunk.ciphertext) > SEALED_BYTES_MAX or not (self._is_large(chunk) or chunk.has_its_name())
+        }
+        new: dict[bytes, NewChunk] = {}
+        names = [chunk.name for chunk in chunks]
+        with self._changing(names):
+            small = [chunk.name for chunk in chunks if not self._is_large(chunk)]
+            known = self._index.get_many(small) if small else {}
+            for number, chunk in enumerate(chunks):
+                if number in outcomes:
+                    continue
+                if chunk.name in known or self._is_large(chunk):
+                    outcomes[number] = _refusal(partial(self._put_alone, chunk))
+                elif chunk.name not in new or chunk.generation > new[chunk.name].generation:
+                    new[chunk.name] = chunk
+            refused = _refusal(partial(self._put_new, tuple(new.values()))) if new else None
+        return [outcomes.get(number, refused) for number in range(len(chunks))]
+
+    def unsynced(self) -> list[bytes]:
+        """The chunks that a power cut may take. It waits for nobody."""
+        return self._plain.unsynced()
+
+    def settle(self, name: bytes) -> None:
+        """Make one of those durable, if it is still there. Raises DiskError if the process must end."""
+        with self._changing((name,)), suppress(NoSpace):  # for the index; the next look at it notes that again
+            self._plain.settle(name)
+
+    def get(self, name: bytes) -> bytes:
+        """The ciphertext of that name, compared with it.
+
+        Raises:
+            MissingError: It isn't here.
+            DamagedError: It was, and is not what was stored. It has been set aside: fetch another copy and `put` it.
+            DiskError: The process must end.
+        """
+        known = self._index.get(name)
+        if known is not None:
+            # Moved, removed or rotten meanwhile: another look, with nobody changing it, says which.
+            with suppress(MissingError, DamagedError):
+                return self._part_with(known).get(name, known)
+        return self._get_for_sure(name)
+
+    def get_opened(self, name: bytes, opened: Opened) -> Plain:
+        """What `opened` makes of a chunk. Raises as `get`.
+
+        Args:
+            opened: It raises DamagedError for any other bytes than those that were sealed. So these are compared with
+                the name only if it complains, which saves as much time again.
+        """
+        known = self._index.get(name)
+        if known is not None:
+            with suppress(MissingError, DamagedError):
+                return opened(self._part_with(known).get(name, known, is_compared=False))
+        return opened(self._get_for_sure(name))
+
+    def get_opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
+        """What `get_opened` returns, if neither a disk nor another thread has to be waited for; None says no more than
+        that `get_opened` has to be asked."""
+        known = self._index.get_at_once(name)
+        sealed = None if known is None else self._part_with(known).get_at_once(name, known)
+        with suppress(DamagedError):
+            return None if sealed is None else opened(sealed)
+        return None
+
+    def get_at_once(self, name: bytes) -> bytes | None:
+        """What `get` returns, for a caller who must not wait, neither for a disk nor for another thread.
+
+        None says only that `get` has to be asked: it is so for large chunks, too.
+        """
+        known = self._index.get_at_once(name)
+        return None if known is None or known.place is None else self._packed.get_at_once(name, known)
+
+    def has(self, names: Sequence[bytes]) -> dict[bytes, int]:
+        """Those of these chunks that are here, with their generations."""
+        return {name: entry.generation for name, entry in self._index.get_many(names).items()}
+
+    def unread_for(self, names: Sequence[bytes], seconds: float) -> list[bytes]:
+        """Those of these chunks that nobody has compared with their names for so long, or that the index has lost."""
+        known = self._index.get_many(names)
+        since = self._now_s() - seconds
+        return [name for name in names if name not in known or known[name].checked_s <= since]
+
+    def check(self, name: bytes) -> None:
+        """Read a chunk for the sake of reading it, and note when. Raises what `get` raises."""
+        if self._index.get(name) is None:
+            with self._changing((name,)):
+                self._plain.compare(name)  # the name came from the folder, so the index has lost it
+        self.get(name)
+        with self._changing((name,)):
+            known = self._index.get(name)
+            if known is not None:
+                if known.place is not None:
+                    self._packed.mend(name, known)
+                self._index.change({name: replace(known, checked_s=self._now_s())})
+
+    def delete(self, name: bytes, *, generation: int | None = None) -> bool:
+        """Remove a chunk, and say whether it was here in this generation or an older one.
+
+        Args:
+            name: Which.
+            generation: What is here with a higher one was stored since, and stays. None: whatever is here.
+
+        Raises:
+            NoSpace: It is still here, for the index has no room to note that it is not.
+            DiskError: The process must end.
+        """
+        with self._changing((name,)):
+            known = self._look(name)
+            if known is None:
+                self._plain.forget_damaged(name)
+                return False
+            if generation is not None and known.generation > generation:
+                return False
+            self._part_with(known).drop(name, known)
+            return True
+
+    def names(self, *, after: bytes = b"", last: bytes = b"") -> Iterator[bytes]:
+        """All chunks that are here, in order, a 256th at a time.
+
+        Args:
+            after: Where an earlier round stopped.
+            last: None behind this; b"": to the end.
+        """
+        for first in range(after[0] if after else 0, last[0] + 1 if last else FOLDERS):
+            prefix = bytes((first,))
+            known = self._index.starting_with(prefix)
+            found = self._plain.names(prefix.hex())
+            found.update(name for name, entry in known.items() if entry.place is not None)
+            yield from sorted(name for name in found if name > after and (not last or name <= last))
+
+    def sparse_segments(self) -> list[int]:
+        """Those of which so little is in use that it is worth moving, to have the rest back."""
+        return self._packed.sparse_segments()
+
+    def compact(self, segment: int) -> Iterator[int]:
+        """Move what is in use in a segment, and remove it.
+
+        Each step moves at most a MiB or so and says how much it was; whoever asks for the next one decides when.
+
+        Raises:
+            NoSpace: There is no room even for that; what has moved has moved.
+            DiskError: The process must end.
+        """
+        for records in self._packed.parts(segment):
+            with self._changing([record.name for record in records]):
+                moved_bytes = self._packed.move(segment, records)
+            yield moved_bytes
+        self._packed.remove(segment)
+
+    def statistics(self) -> ChunkStatistics:
+        totals = self._index.totals()
+        return ChunkStatistics(totals.chunks, totals.stored_bytes, sum(self._damaged) + self._packed.damaged)
+
+    def room_bytes(self) -> int:
+        """What it still takes until the reserve begins; below zero, that has begun."""
+        return self._folders.free_bytes() - self._reserve_bytes
+
+    def close(self) -> None:
+        """Leave the index in order. Nobody may be in a call, and nobody may call any more."""
+        until = time.monotonic() + CLOSE_S
+        with suppress(DiskError):  # for what is left the next start has to look at the folders
+            for name in takewhile(lambda _: time.monotonic() < until, self.unsynced()):
+                self.settle(name)
+        self._packed.close()
+        self._index.close(is_in_order=not self.unsynced())
+
+    # --- one chunk ---------------------------------------------------------------------------------------------
+
+    @contextmanager
+    def _changing(self, names: Sequence[bytes]) -> Iterator[None]:
+        """Nobody else changes these chunks. A failure in it ends the store (fault D2)."""
+        with ExitStack() as stack:
+            for first in sorted({name[0] for name in names}):  # in order, so that no two wait for each other
+                stack.enter_context(self._locks[first])
+            if self._failure is not None:
+                raise DiskError("the chunk store failed before", why=self._failure, hint="restart the node")
+            try:
+                yield
+            except DiskError as error:
+                self._failure = str(error)
+                raise
+
+    def _is_large(self, chunk: NewChunk) -> bool:
+        """Then it has a file of its own, and is compared with its name on its way there."""
+        return len(chunk.ciphertext) > self._packed_bytes_max
+
+    def _part_with(self, known: ChunkEntry) -> PlainChunks | PackedChunks:
+        """Which part of the store has this chunk."""
+        return self._plain if known.place is None else self._packed
+
+    def _get_for_sure(self, name: bytes) -> bytes:
+        with self._changing((name,)):
+            known = self._look(name)
+            if known is None:
+                raise MissingError(f"chunk {name.hex()} is not here")
+            try:
+                return self._part_with(known).get(name, known)
+            except DamagedError:
+                self._set_aside(name, known)
+                raise
+
+    def _look(self, name: bytes, generation: int = 0) -> ChunkEntry | None:
+        """What the index knows of a chunk, once it agrees with the folder about it."""
+        known = self._index.get(name)
+        if known is not None and known.place is not None:
+            return known
+        if self._plain.has_file(name, known.generation if known else generation) == (known is not None):
+            return known
+        self._plain.compare(name)
+        return self._index.get(name)
+
+    def _put_alone(self, chunk: NewChunk) -> None:
+        """One that is here already, or large."""
+        self._plain.settle(chunk.name)
+        known = self._look(chunk.name, chunk.generation)
+        if known is not None and self._is_intact(chunk.name, known):
+            if not chunk.has_its_name():
+                raise misnamed(chunk.name)
+            if chunk.generation > known.generation:
+                self._part_with(known).renew(chunk.name, known, chunk.generation)
+            return
+        self._put_new((chunk,))
+
+    def _put_new(self, chunks: Sequence[NewChunk]) -> None:
+        """Some that are not here, either one or all of them small."""
+        self._refuse_below_reserve(sum(len(chunk.ciphertext) for chunk in chunks))
+        if self._is_large(chunks[0]):
+            self._plain.put(chunks[0])
+        else:
+            self._packed.put(chunks)
+
+    def _is_intact(self, name: bytes, known: ChunkEntry) -> bool:
+        """Whether this copy can stay; if not, it has been set aside."""
+        try:
+            self._part_with(known).get(name, known)
+        except DamagedError:
+            self._set_aside(name, known)
+            return False
+        return True
+
+    def _set_aside(self, name: bytes, known: ChunkEntry) -> None:
+        self._part_with(known).set_aside(name, known)
+        self._damaged[name[0]] += 1
+
+    def _refuse_below_reserve(self, size_bytes: int) -> None:
+        if self.room_bytes() < size_bytes:
+            why = f"the last {self._reserve_bytes // 2**20} MiB of its disk stay free"
+            raise NoSpace("this node takes no more copies", why=why, hint="free some space; it goes on by itself")
+
+    def _now_s(self) -> int:
+        return int(self._wall_clock())
+
+
+def _refusal(store: Callable[[], None]) -> DamagedError | NoSpace | None:
+    """What it was refused for, if it was."""
+    try:
+        store()
+    except (DamagedError, NoSpace) as error:
+        return error
+    return None

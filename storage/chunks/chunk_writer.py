@@ -1,0 +1,108 @@
+"""Small chunks on their way to this node's disk: those that come while it is busy are put together, with one sync."""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import field
+from functools import partial
+
+import trio
+
+from mesh.dataclass import dataclass
+from mesh.errors import DiskError, FreecloudError, UnavailableError
+from mesh.loop.future import Waiting
+from mesh.loop.own_thread import OwnThread
+from storage.chunks.chunk_store import PACKED_BYTES_MAX
+from storage.chunks.lazy_store import Shelf
+
+TOGETHER = 64
+"""Chunks at most, 8 MiB: nobody waits longer for those of others than for a few of his own."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Coming:
+    name: bytes
+    sealed: bytes
+    outcome: Waiting[FreecloudError | None] = field(default_factory=Waiting)
+
+
+class ChunkWriter:
+    """One task for the life of the daemon, with a thread of its own from the first chunk on.
+
+    How many wait is bounded by whoever calls: each of them has one chunk in memory anyway.
+    """
+
+    def __init__(self, store: Shelf) -> None:
+        self._store = store
+        self._coming: deque[_Coming] = deque()
+        self._batch: list[_Coming] = []  # under way
+        self._wanted = trio.Event()
+        self._thread = OwnThread("chunks")
+        self._is_idle = False  # the task waits, and nothing is under way
+        self._has_ended = False
+
+    @staticmethod
+    def takes(sealed: bytes) -> bool:
+        """Whether it is small: a large chunk has a file and syncs of its own, and keeps others waiting."""
+        return len(sealed) <= PACKED_BYTES_MAX
+
+    async def put(self, name: bytes, sealed: bytes) -> None:
+        """Keep a chunk durably. Raises as `Shelf.put`, and UnavailableError when the node ends."""
+        if self._has_ended:
+            raise _ending()
+        coming = _Coming(name, sealed)
+        self._coming.append(coming)
+        if self._is_idle:
+            self._begin()
+        else:
+            self._wanted.set()
+        if refused := await coming.outcome.wait():
+            raise refused
+
+    async def run(self) -> None:
+        """Write, until cancelled; what is under way then is finished first.
+
+        Raises:
+            DiskError: The process must end.
+        """
+        ended: FreecloudError = _ending()
+        try:
+            await self._wanted.wait()
+            async with self._thread:
+                while True:
+                    await trio.lowlevel.checkpoint_if_cancelled()  # while chunks come there is always a next batch
+                    if self._coming:
+                        self._begin()
+                    else:
+                        self._is_idle = True
+                    outcomes = await self._thread.finished()
+                    for coming, refused in zip(self._batch, outcomes, strict=True):
+                        coming.outcome.give(refused)
+        except DiskError as error:
+            ended = error
+            raise
+        finally:
+            self._has_ended, self._is_idle = True, False
+            for coming in (*self._batch, *self._coming):
+                coming.outcome.give(ended)
+
+    def _begin(self) -> None:
+        self._is_idle = False
+        self._batch = [self._coming.popleft() for _ in range(min(TOGETHER, len(self._coming)))]
+        self._thread.start(partial(self._put, self._batch))
+
+    def _put(self, batch: list[_Coming]) -> list[FreecloudError | None]:
+        """In the thread."""
+        if len(batch) > 1:
+            return self._store.put_many([(coming.name, coming.sealed) for coming in batch])
+        try:
+            self._store.put(batch[0].name, batch[0].sealed)
+        except DiskError:
+            raise
+        except FreecloudError as error:
+            return [error]
+        return [None]
+
+
+def _ending() -> UnavailableError:
+    return UnavailableError("this node takes no more pieces", why="it is about to end")

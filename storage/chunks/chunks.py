@@ -1,0 +1,263 @@
+"""Chunks: what a file is cut into, and how a chunk is named, compressed and sealed (rule F1).
+
+    plaintext ── keyed hash ──▶ tag ── keyed hash ──▶ chunk key
+        └── zstd, if it shrinks ──▶ AES-256-GCM ──▶ ciphertext ── BLAKE3 ──▶ name
+
+Whoever holds a ciphertext can check it against its name, and learns neither what it says nor whether two buckets hold
+the same. Whoever has the bucket's key can tell that two contents are equal by their tags, so a bucket stores what it
+has twice only once.
+
+A ciphertext is
+
+    nonce 12 | sealed: packing 1, length of what follows 4, the plaintext or a zstd frame, zeroes | GCM's tag 16
+
+The zeroes fill it up to whole blocks of the file system, which would occupy them anyway, so that a length tells less
+of what compression made. A full chunk that does not shrink gets none, for there is nothing to hide; nor does one that
+lies in the index, which only those see who may know every length.
+"""
+
+from __future__ import annotations
+
+import struct
+from enum import IntEnum
+
+from blake3 import blake3
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from mesh.dataclass import dataclass
+from mesh.errors import DamagedError, UpgradeNeeded
+from mesh.loop.allocator import unfilled
+from storage.chunks.buffers import ChunkRoom, SmallCompressor
+
+CHUNK_BYTES = 1024 * 1024
+"""Of plaintext. Garage and Ceph's gateway cut at 1 and 4 MiB; a larger one would make a range of a file dear."""
+
+KEY_BYTES = 32
+NAME_BYTES = 32
+TAG_BYTES = 32
+BLOCK_BYTES = 4096
+
+_NONCE_BYTES = 12
+_HEADER = struct.Struct("<BI")
+_GCM_TAG_BYTES = 16
+OVERHEAD_BYTES = _NONCE_BYTES + _HEADER.size + _GCM_TAG_BYTES
+SEALED_BYTES_MAX = CHUNK_BYTES + OVERHEAD_BYTES
+"""No ciphertext is longer; it fits a bulk message between members."""
+
+_packing_room, _sealing_room = ChunkRoom(), ChunkRoom()
+_small = SmallCompressor()
+
+_LEVEL = 1
+"""Of zstd. Level 3 takes five times as long for some 5 % less; here a disk waits."""
+
+_SAMPLE_BYTES = 4096
+_WORTH_IT = 15 / 16
+"""What compression must come down to: below that, each reader's time to expand it costs more than the room."""
+
+
+Plain = bytes | memoryview
+"""What a chunk says, which nobody can change; to cut the header off a MiB would be to copy it."""
+
+
+class Packing(IntEnum):
+    """How the plaintext lies in the sealed part; stored in one byte: never renumber."""
+
+    PLAIN = 0
+    ZSTD = 1
+
+
+@dataclass(frozen=True, slots=True)
+class ChunkRef:
+    """What a bucket's index keeps of a chunk: enough to find it, to open it and to know its like."""
+
+    name: bytes  # BLAKE3 of the ciphertext
+    tag: bytes  # keyed hash of the plaintext; never told to who may not read the bucket
+    size_bytes: int  # of the plaintext
+    stored_bytes: int  # of the ciphertext
+
+
+@dataclass(frozen=True, slots=True)
+class SealedChunk:
+    ref: ChunkRef
+    ciphertext: bytes
+
+
+class ChunkCipher:
+    """Seals and opens the chunks of one bucket. Holds no state: any thread may use it at any time.
+
+    Equal contents get equal names as long as the same release of zstd packs them; another release may pack them
+    otherwise, under another name and just as well. That two contents are equal is told by the tag, never by the name.
+
+    Args:
+        key: The bucket's, 32 bytes.
+    """
+
+    def __init__(self, key: bytes) -> None:
+        assert len(key) == KEY_BYTES
+        # Three keys, each for one purpose: with one key for all, a chunk whose plaintext is the tag of another one
+        # would have that one's key as its tag.
+        self._tag_key = _derived(key, "freecloud storage v1: tag of a chunk")
+        self._sealing_key = _derived(key, "freecloud storage v1: key of a chunk")
+        self._nonce_key = _derived(key, "freecloud storage v1: nonce of a chunk")
+
+    def tag_of(self, plaintext: bytes | memoryview) -> bytes:
+        """By which the bucket knows whether it has this content already, before anything is sealed."""
+        return blake3(plaintext, key=self._tag_key).digest()
+
+    def seal(self, plaintext: bytes, *, block_bytes: int = BLOCK_BYTES) -> SealedChunk:
+        """The chunk as it is stored.
+
+        Args:
+            plaintext: At most `CHUNK_BYTES`.
+            block_bytes: It is filled up to a multiple of this.
+        """
+        assert len(plaintext) <= CHUNK_BYTES
+        frame = _compressed(plaintext)
+        packing, body = (Packing.PLAIN, plaintext) if frame is None else (Packing.ZSTD, frame)
+        stored_bytes = _padded_bytes(OVERHEAD_BYTES + len(body), block_bytes)
+        packed = _packing_room.of(stored_bytes - _NONCE_BYTES - _GCM_TAG_BYTES)
+        end = _HEADER.size + len(body)
+        _HEADER.pack_into(packed, 0, packing, len(body))
+        packed[_HEADER.size : end] = body
+        packed[end:] = bytes(len(packed) - end)
+        # Of the very bytes that are sealed, so that whoever opens a plain chunk need not look whether it is of them.
+        tag = self.tag_of(packed[_HEADER.size : end] if frame is None else plaintext)
+        # The key belongs to this content alone, so any nonce would do, if a content were always packed alike. It is
+        # not: another release of zstd makes other bytes of it, and two texts under one key and one nonce give both
+        # away. So the nonce is a keyed hash of what is encrypted (as in SIV); for a plain one the tag already is that.
+        # There is nothing to bind as associated data: bucket, content and purpose are all in the key.
+        nonce = blake3(bytes((packing,)) + (frame or tag), key=self._nonce_key).digest(length=_NONCE_BYTES)
+        sealed = _sealing_room.of(stored_bytes)
+        sealed[:_NONCE_BYTES] = nonce
+        self._cipher(tag).encrypt_into(nonce, packed, None, sealed[_NONCE_BYTES:])
+        ciphertext = bytes(sealed)
+        return SealedChunk(ChunkRef(name_of(ciphertext), tag, len(plaintext), stored_bytes), ciphertext)
+
+    def open(self, ref: ChunkRef, ciphertext: bytes | bytearray) -> Plain:
+        """The plaintext that `ref` stands for, and never another one.
+
+        Its name is not compared: whoever fetched it did so, and GCM and the tag say more.
+
+        Raises:
+            DamagedError: These are not the bytes that were sealed, or not with this bucket's key.
+            UpgradeNeeded: A newer program packed them.
+        """
+        if len(ciphertext) != ref.stored_bytes or len(ciphertext) < OVERHEAD_BYTES or ref.size_bytes > CHUNK_BYTES:
+            raise damaged(ref.name, f"it has {len(ciphertext)} bytes")
+        sealed = memoryview(ciphertext)
+        room = unfilled(len(sealed) - _NONCE_BYTES - _GCM_TAG_BYTES)
+        try:
+            self._cipher(ref.tag).decrypt_into(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None, room)
+        except InvalidTag as error:
+            raise damaged(ref.name, "it does not open") from error
+        packed = memoryview(room).toreadonly()
+        packing, length = _HEADER.unpack_from(packed)
+        body = packed[_HEADER.size : _HEADER.size + length]
+        if packing == Packing.PLAIN:
+            if length != ref.size_bytes:
+                raise damaged(ref.name, "it holds something else")
+            return body  # GCM has vouched for them, under a key that belongs to these bytes alone
+        if packing == Packing.ZSTD:
+            plaintext = _expanded(ref, body)
+        else:
+            raise UpgradeNeeded(f"chunk {ref.name.hex()} was packed by a newer program", hint="upgrade this node")
+        # What was altered between hashing and packing, in the memory of the node that took the file, ends here.
+        if len(plaintext) != ref.size_bytes or self.tag_of(plaintext) != ref.tag:
+            raise damaged(ref.name, "it holds something else")
+        return plaintext
+
+    def _cipher(self, tag: bytes) -> AESGCM:
+        return AESGCM(blake3(tag, key=self._sealing_key).digest())
+
+
+class ChunkCutter:
+    """Cuts a stream into chunks: pieces of any size go in, whole chunks come out.
+
+    It holds less than one chunk between two calls.
+    """
+
+    def __init__(self) -> None:
+        self._pieces: list[memoryview] = []
+        self._held_bytes = 0
+
+    def add(self, piece: bytes) -> list[bytes]:
+        """The chunks that this piece completes, in order."""
+        chunks: list[bytes] = []
+        rest = memoryview(piece)
+        while self._held_bytes + len(rest) >= CHUNK_BYTES:
+            missing_bytes = CHUNK_BYTES - self._held_bytes
+            self._hold(rest[:missing_bytes])
+            rest = rest[missing_bytes:]
+            chunks.append(self.finish())
+        self._hold(rest)
+        return chunks
+
+    def finish(self) -> bytes:
+        """What is left, as the last and shorter chunk; empty if nothing is."""
+        if len(self._pieces) == 1 and type(whole := self._pieces[0].obj) is bytes and len(whole) == self._held_bytes:
+            chunk = whole  # it came as it is wanted
+        else:
+            chunk = b"".join(self._pieces)
+        self._pieces.clear()
+        self._held_bytes = 0
+        return chunk
+
+    def _hold(self, piece: memoryview) -> None:
+        if piece:
+            self._pieces.append(piece)
+            self._held_bytes += len(piece)
+
+
+def name_of(ciphertext: bytes | bytearray) -> bytes:
+    """The name of a sealed chunk; no key is needed for it."""
+    return blake3(ciphertext).digest()
+
+
+def damaged(name: bytes, why: str) -> DamagedError:
+    """What to raise for a copy of this chunk that isn't what was sealed; another one may be."""
+    return DamagedError(f"chunk {name.hex()} is damaged", why=why, code="damaged.chunk")
+
+
+def misnamed(name: bytes) -> DamagedError:
+    """What to raise for bytes that are to be stored under this name, and have another one."""
+    return damaged(name, "it did not arrive as it was sealed")
+
+
+def _derived(key: bytes, purpose: str) -> bytes:
+    return blake3(key, derive_key_context=purpose).digest()
+
+
+def _padded_bytes(size_bytes: int, block_bytes: int) -> int:
+    """Whole blocks, but never more than a full chunk that did not shrink."""
+    return min(-(-size_bytes // block_bytes) * block_bytes, SEALED_BYTES_MAX)
+
+
+def _compressed(plaintext: bytes) -> bytes | None:
+    """A zstd frame, or None where it would not be worth it: pictures, films and archives are compressed already."""
+    import zstandard  # at first need: a node without files does without it
+
+    if _small.compressor is None:
+        _small.compressor = zstandard.ZstdCompressor(level=_LEVEL, write_content_size=True)
+    compressor = _small.compressor
+    if len(plaintext) > 4 * _SAMPLE_BYTES:
+        # Some KiB from the beginning, the middle and the end tell it in a hundredth of the time.
+        last = len(plaintext) - _SAMPLE_BYTES
+        sample = b"".join(plaintext[start : start + _SAMPLE_BYTES] for start in (0, last // 2, last))
+        if len(compressor.compress(sample)) > len(sample) * _WORTH_IT:
+            return None
+        compressor = zstandard.ZstdCompressor(level=_LEVEL, write_content_size=True)
+    frame = compressor.compress(plaintext)
+    return frame if len(frame) <= len(plaintext) * _WORTH_IT else None
+
+
+def _expanded(ref: ChunkRef, frame: memoryview) -> bytes:
+    import zstandard
+
+    # The decompressor takes as much memory as the frame says it needs, so what it says is looked at first (attack 13).
+    try:
+        if zstandard.frame_content_size(frame) != ref.size_bytes:
+            raise damaged(ref.name, "it would expand to another size")
+        return zstandard.ZstdDecompressor().decompress(frame, max_output_size=ref.size_bytes)
+    except zstandard.ZstdError as error:
+        raise damaged(ref.name, "it does not expand") from error

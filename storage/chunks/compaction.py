@@ -1,0 +1,58 @@
+"""Giving back the room of small chunks that were deleted: what is left of their segment moves, a little at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+import trio
+
+from consensus.log.disk import NoSpace
+from mesh.job import Jobs
+from storage.chunks.lazy_store import Shelf
+
+LOOK_EVERY_S = 3600.0
+REST = 4
+"""So many times as long as a part took it rests: a fifth of what the disk can do."""
+
+
+class Compaction:
+    """One task for the life of the daemon.
+
+    Args:
+        store: This node's chunks.
+        jobs: Told of a round that has something to do.
+    """
+
+    def __init__(self, store: Shelf, jobs: Jobs) -> None:
+        self._store = store
+        self._jobs = jobs
+
+    async def run(self) -> None:
+        """Look for room that can be given back, until cancelled. A full disk passes: the node goes on with it.
+
+        Raises:
+            DiskError: The process must end.
+        """
+        while True:
+            with suppress(NoSpace):
+                await self.round()
+            await trio.sleep(LOOK_EVERY_S)
+
+    async def round(self) -> int:
+        """Empty all segments of which little is in use; returns how many."""
+        segments = await trio.to_thread.run_sync(self._store.sparse_segments)
+        if segments:
+            text = "giving back the room of small pieces that were removed"
+            with self._jobs.running("files.compact", text, len(segments)) as job:
+                for segment in segments:
+                    await self._empty(self._store.compact(segment))
+                    job.done += 1
+        return len(segments)
+
+    async def _empty(self, parts: Iterator[int]) -> None:
+        moved: int | None = 0
+        while moved is not None:
+            began = trio.current_time()
+            moved = await trio.to_thread.run_sync(next, parts, None)
+            await trio.sleep(REST * (trio.current_time() - began))

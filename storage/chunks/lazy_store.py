@@ -1,0 +1,134 @@
+"""This node's chunk store, opened when it is first needed: a node that never held a file has neither index nor library.
+
+Any thread may call it, as the store itself.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from mesh.errors import FreecloudError, MissingError
+from storage.chunks.chunk_index import NewChunk
+from storage.chunks.chunk_store import ChunkStatistics, ChunkStore, Opened
+from storage.chunks.chunks import Plain
+from storage.replication.placement import before, partition_of_chunk
+
+RESERVE_BYTES = 256 * 1024 * 1024
+"""Of the disk, which no chunk takes: the node's own log and state come first."""
+
+
+class Shelf:
+    """See `ChunkStore`, whose methods these are."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._opening = threading.Lock()
+        self._store: ChunkStore | None = None
+
+    def put(self, name: bytes, sealed: bytes, *, is_compared: bool = False, may_wait: bool = False) -> None:
+        """Keep a chunk durably. One that is here already counts as put anew: whoever judges it by its age begins again.
+
+        Raises as `ChunkStore.put`.
+        """
+        store = self._opened()
+        generation = store.has((name,)).get(name, -1) + 1
+        store.put(name, sealed, generation=generation, is_compared=is_compared, may_wait=may_wait)
+
+    def put_many(self, chunks: Sequence[tuple[bytes, bytes]]) -> list[FreecloudError | None]:
+        """`put` for each of these pairs of name and bytes; what it would have raised, or None.
+
+        Raises:
+            DiskError: The process must end.
+        """
+        store = self._opened()
+        known = store.has([name for name, _ in chunks])
+        return [*store.put_many([NewChunk(name, sealed, known.get(name, -1) + 1) for name, sealed in chunks])]
+
+    def renew(self, name: bytes) -> None:
+        """Read a chunk, and count it as put anew. Raises as `get` and `put`."""
+        self.put(name, self.get(name), is_compared=True)
+
+    def unsynced(self) -> list[bytes]:
+        return [] if self._store is None else self._store.unsynced()
+
+    def settle(self, name: bytes) -> None:
+        self._opened().settle(name)
+
+    def get(self, name: bytes) -> bytes:
+        store = self._opened_if_used()
+        if store is None:
+            raise MissingError(f"chunk {name.hex()} is not here")
+        return store.get(name)
+
+    def get_each_opened(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:
+        """`ChunkStore.get_opened` for those of these that are here."""
+        return {name: self._opened().get_opened(name, wanted[name]) for name in self.has(list(wanted))}
+
+    def get_opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
+        return None if self._store is None else self._store.get_opened_at_once(name, opened)
+
+    def get_at_once(self, name: bytes) -> bytes | None:
+        return None if self._store is None else self._store.get_at_once(name)
+
+    def has(self, names: Sequence[bytes]) -> dict[bytes, int]:
+        store = self._opened_if_used()
+        return {} if store is None else store.has(names)
+
+    def unread_for(self, names: Sequence[bytes], seconds: float) -> list[bytes]:
+        return self._opened().unread_for(names, seconds)
+
+    def check(self, name: bytes) -> None:
+        self._opened().check(name)
+
+    def delete(self, name: bytes, *, generation: int | None = None) -> bool:
+        store = self._opened_if_used()
+        return store is not None and store.delete(name, generation=generation)
+
+    def names(self, *, after: bytes = b"", last: bytes = b"") -> Iterator[bytes]:
+        store = self._opened_if_used()
+        return iter(()) if store is None else store.names(after=after, last=last)
+
+    def names_in(self, partitions: Sequence[int], after: bytes, limit: int) -> tuple[bytes, ...]:
+        """Up to so many of those in these partitions, which ascend; all behind `after`."""
+        found: list[bytes] = []
+        for partition in partitions:
+            if after and partition < partition_of_chunk(after):
+                continue
+            found += self.names(after=max(after, before(partition)), last=before(partition + 1))
+            if len(found) >= limit:
+                break
+        return tuple(found[:limit])
+
+    def sparse_segments(self) -> list[int]:
+        store = self._opened_if_used()
+        return [] if store is None else store.sparse_segments()
+
+    def compact(self, segment: int) -> Iterator[int]:
+        return self._opened().compact(segment)
+
+    def statistics(self) -> ChunkStatistics:
+        """For the loop: it knows of nothing until the store is open."""
+        return ChunkStatistics(0, 0, 0) if self._store is None else self._store.statistics()
+
+    def count(self) -> ChunkStatistics:
+        """`statistics` of what earlier starts have kept, too; after a crash it may take long to open that."""
+        self._opened_if_used()
+        return self.statistics()
+
+    def close(self) -> None:
+        with self._opening:
+            if self._store is not None:
+                self._store.close()
+                self._store = None
+
+    def _opened_if_used(self) -> ChunkStore | None:
+        is_used = self._store is not None or any(self._folder.iterdir())
+        return self._opened() if is_used else None
+
+    def _opened(self) -> ChunkStore:
+        with self._opening:
+            if self._store is None:
+                self._store = ChunkStore.open(self._folder, reserve_bytes=RESERVE_BYTES)
+            return self._store

@@ -1,0 +1,273 @@
+"""The index of chunks in one LMDB file.
+
+Commits are not synced: that costs nothing as long as the process runs. A small file beside it says how the index was
+left, and so what it is good for at the next start:
+
+- closed, and it still has the checksum that it had then: it is used as it is;
+- left open: its pages may be of different ages. A new one is made of the folders, and the old one is asked only for
+  what they would be slow to tell;
+- left open while an old one was being read: that may be what ended the process, so nothing old is read.
+
+Each value carries a checksum that covers its key, because LMDB hands out a flipped bit as if it were right (fault D4).
+Names, sizes and times lie in clear here as they do in the folder: the one tells nobody more than the other.
+"""
+
+from __future__ import annotations
+
+import struct
+import threading
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import lmdb
+from blake3 import blake3
+
+from consensus.log.disk import FILE_MODE, NoSpace, RealDisk, read_file, replace_file
+from mesh.errors import DiskError, MissingError
+from storage.chunks.chunk_index import ChunkEntry, ChunkTotals, Place
+from storage.chunks.chunks import NAME_BYTES
+
+FILE = "chunks.lmdb"
+EARLIER = "earlier.lmdb"
+MARK = "left"
+
+MAP_BYTES_MIN = 16 * 1024 * 1024
+"""Address space, not memory; holds some 100,000 chunks."""
+
+FULL = 0.8
+"""Of the map, when it is doubled: in a full one even a removal fails (pitfall 31)."""
+
+CHANGE_BYTES_MAX = 512
+"""More than one entry can take, with its share of the tree above it and of the pages that a commit copies."""
+
+_OPEN = b"open"
+_READING = b"reading an earlier one"
+_ENTRY = struct.Struct("<QIQ")
+_PACKED_ENTRY = struct.Struct("<QIQII")  # … and its place
+_TOTALS = struct.Struct("<QQ")
+_CRC = struct.Struct("<I")
+_TOTALS_KEY = b"totals"  # shorter than any name, so it is none
+_SEGMENT_KEY = struct.Struct(">7sI")  # and so are these
+
+
+class LmdbIndex:
+    """See `ChunkIndex`. One at a time may have the folder open, and none may live on across a fork.
+
+    Args:
+        folder: Of the index and of nothing else.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self._path = folder / FILE
+        self._disk = RealDisk(folder)
+        self._lock = threading.Lock()  # the map may grow only while nobody reads; a call takes some 10 µs
+        self._is_sound = True  # nothing altered was met in it so far
+        self._earlier: lmdb.Environment | None = None
+        mark = self._mark()
+        self.is_current = self._path.exists() and mark == self._closed_mark()
+        if not self.is_current:
+            if mark == _OPEN and self._path.exists():
+                replace_file(self._disk, MARK, _READING)
+                self._disk.rename(FILE, EARLIER)
+                self._earlier = self._opened_earlier()
+            else:
+                self._disk.remove(FILE)
+        if self._earlier is None:
+            self._disk.remove(EARLIER)
+            replace_file(self._disk, MARK, _OPEN)
+        with self._inside():
+            self._environment = self._opened()
+
+    def earlier(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
+        if self._earlier is None:
+            return {}
+        try:
+            return self._starting_with(self._earlier, prefix)
+        except lmdb.Error:
+            return {}  # the folders know it all
+
+    def forget_earlier(self) -> None:
+        if self._earlier is not None:
+            self._earlier.close()
+            self._earlier = None
+            self._is_sound = True  # what was altered was altered there
+            self._disk.remove(EARLIER)
+            replace_file(self._disk, MARK, _OPEN)
+        self.is_current = True
+
+    def get(self, name: bytes) -> ChunkEntry | None:
+        with self._inside(), self._environment.begin() as transaction:
+            return self._entry(name, transaction.get(name))
+
+    def get_at_once(self, name: bytes) -> ChunkEntry | None:
+        if not self._lock.acquire(blocking=False):
+            return None
+        try:
+            with self._environment.begin() as transaction:
+                return self._entry(name, transaction.get(name))
+        except lmdb.Error:
+            return None  # whoever waits is told
+        finally:
+            self._lock.release()
+
+    def get_many(self, names: Sequence[bytes]) -> dict[bytes, ChunkEntry]:
+        with self._inside(), self._environment.begin() as transaction:
+            found = ((name, self._entry(name, transaction.get(name))) for name in names)
+            return {name: entry for name, entry in found if entry is not None}
+
+    def starting_with(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
+        with self._inside():
+            return self._starting_with(self._environment, prefix)
+
+    def change(self, changes: Mapping[bytes, ChunkEntry | None]) -> None:
+        with self._inside():
+            self._make_room(len(changes))
+            with self._environment.begin(write=True) as transaction:
+                sums: dict[bytes, list[int]] = {}
+                for name, entry in changes.items():
+                    self._count(sums, self._entry(name, transaction.get(name)), -1)
+                    self._count(sums, entry, 1)
+                    if entry is None:
+                        transaction.delete(name)
+                    else:
+                        transaction.put(name, _checked(name, _packed(entry)))
+                for key, (chunks, stored_bytes) in sums.items():
+                    known = self._read_totals(transaction, key)
+                    chunks, stored_bytes = max(0, known.chunks + chunks), max(0, known.stored_bytes + stored_bytes)
+                    if chunks or key == _TOTALS_KEY:
+                        transaction.put(key, _checked(key, _TOTALS.pack(chunks, stored_bytes)))
+                    else:
+                        transaction.delete(key)
+
+    def totals(self, segment: int | None = None) -> ChunkTotals:
+        with self._inside(), self._environment.begin() as transaction:
+            return self._read_totals(transaction, _TOTALS_KEY if segment is None else _segment_key(segment))
+
+    def close(self, *, is_in_order: bool = True) -> None:
+        if self._earlier is not None:
+            self._earlier.close()
+        with self._inside():
+            self._environment.sync(True)
+            self._environment.close()
+        if not self._is_sound:
+            self._disk.remove(MARK)
+        elif self.is_current and is_in_order:
+            replace_file(self._disk, MARK, self._closed_mark())
+
+    # --- what is believed --------------------------------------------------------------------------------------
+
+    def _mark(self) -> bytes:
+        try:
+            return read_file(self._disk, MARK)
+        except MissingError:
+            return b""
+
+    def _closed_mark(self) -> bytes:
+        return b"closed " + blake3().update_mmap(self._path).hexdigest().encode()
+
+    def _starting_with(self, environment: lmdb.Environment, prefix: bytes) -> dict[bytes, ChunkEntry]:
+        found: dict[bytes, ChunkEntry] = {}
+        before = b""
+        with environment.begin() as transaction, transaction.cursor() as cursor:
+            if not cursor.set_range(prefix):
+                return found
+            for key, value in cursor:
+                if not key.startswith(prefix) or key <= before:  # in a tree of old and new pages one can go in circles
+                    break
+                before = key
+                entry = self._entry(key, value) if len(key) == NAME_BYTES else None
+                if entry is not None:
+                    found[key] = entry
+        return found
+
+    def _entry(self, name: bytes, value: bytes | None) -> ChunkEntry | None:
+        is_packed = value is not None and len(value) == _PACKED_ENTRY.size + _CRC.size
+        packed = self._intact(name, value, _PACKED_ENTRY if is_packed else _ENTRY)
+        if packed is None:
+            return None
+        generation, stored_bytes, checked_s = _ENTRY.unpack_from(packed)
+        place = Place(*_PACKED_ENTRY.unpack(packed)[3:]) if is_packed else None
+        return ChunkEntry(stored_bytes, generation, checked_s, place)
+
+    @staticmethod
+    def _count(sums: dict[bytes, list[int]], entry: ChunkEntry | None, sign: int) -> None:
+        """Add a chunk to the sums that it belongs to, or take it out of them."""
+        if entry is None:
+            return
+        for key in (_TOTALS_KEY,) if entry.place is None else (_TOTALS_KEY, _segment_key(entry.place.segment)):
+            totals = sums.setdefault(key, [0, 0])
+            totals[0] += sign
+            totals[1] += sign * entry.stored_bytes
+
+    def _read_totals(self, transaction: lmdb.Transaction[bytes], key: bytes) -> ChunkTotals:
+        packed = self._intact(key, transaction.get(key), _TOTALS)
+        return ChunkTotals(*_TOTALS.unpack(packed)) if packed is not None else ChunkTotals(0, 0)
+
+    def _intact(self, key: bytes, value: bytes | None, shape: struct.Struct) -> bytes | None:
+        """The value without its checksum; None for one that is altered, as if it weren't there."""
+        if value is None:
+            return None
+        packed = value[: shape.size]
+        if value == _checked(key, packed):
+            return packed
+        self._is_sound = False
+        return None
+
+    # --- LMDB --------------------------------------------------------------------------------------------------
+
+    def _opened(self) -> lmdb.Environment:
+        size_bytes = self._path.stat().st_size if self._path.exists() else 0
+        map_bytes = MAP_BYTES_MIN
+        while map_bytes * FULL <= size_bytes:
+            map_bytes *= 2
+        # Without LMDB's own locks: the home has one daemon, and in it the lock above lets one in at a time.
+        return lmdb.open(
+            str(self._path), map_size=map_bytes, subdir=False, sync=False, lock=False, readahead=False, mode=FILE_MODE
+        )
+
+    def _opened_earlier(self) -> lmdb.Environment | None:
+        try:
+            return lmdb.open(str(self._path.with_name(EARLIER)), subdir=False, readonly=True, create=False, lock=False)
+        except lmdb.Error:
+            return None
+
+    def _make_room(self, changes: int) -> None:
+        """Grow the map in time. Called with the lock held and outside any transaction."""
+        described = self._environment.info()
+        page_bytes = self._environment.stat()["psize"]
+        needed_bytes = (described["last_pgno"] + 1) * page_bytes + changes * CHANGE_BYTES_MAX
+        map_bytes = described["map_size"]
+        while map_bytes * FULL < needed_bytes:
+            map_bytes *= 2
+        if map_bytes != described["map_size"]:
+            self._environment.set_mapsize(map_bytes)
+
+    @contextmanager
+    def _inside(self) -> Iterator[None]:
+        """One call at a time, and its failures in the house's words."""
+        with self._lock:
+            try:
+                yield
+            except lmdb.DiskError as error:
+                raise NoSpace("the disk is full", why="cannot note a chunk in the index") from error
+            except lmdb.Error as error:
+                self._is_sound = False
+                hint = "start the node again: it makes the index anew"
+                raise DiskError("the index of chunks failed", why=str(error), hint=hint) from error
+
+
+def _packed(entry: ChunkEntry) -> bytes:
+    if entry.place is None:
+        return _ENTRY.pack(entry.generation, entry.stored_bytes, entry.checked_s)
+    place = entry.place
+    return _PACKED_ENTRY.pack(entry.generation, entry.stored_bytes, entry.checked_s, place.segment, place.offset)
+
+
+def _segment_key(segment: int) -> bytes:
+    return _SEGMENT_KEY.pack(b"segment", segment)
+
+
+def _checked(key: bytes, packed: bytes) -> bytes:
+    return packed + _CRC.pack(zlib.crc32(packed, zlib.crc32(key)))

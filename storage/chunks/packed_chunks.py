@@ -1,0 +1,229 @@
+"""The small chunks of a store: where each lies is in the index, and in the segments, from which a scan makes it anew.
+
+Of two records of one chunk, which a crash may leave, one is killed when the store is opened; until then the chunk is
+there twice, and never less than once.
+
+Who calls sees to it that nobody else changes the same chunks meanwhile.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from consensus.log.disk import NoSpace
+from mesh.errors import DamagedError
+from storage.chunks.chunk_index import ChunkEntry, ChunkIndex, NewChunk, Place
+from storage.chunks.packed_records import Record, State
+from storage.chunks.packed_segments import PackedSegments
+
+SPARSE = 0.5
+"""Of a segment is in use, or less: then what is left moves, so that the rest is free again."""
+
+MOVED_BYTES = 1024 * 1024
+"""At a time: whoever changes one of these chunks waits that long."""
+
+
+class PackedChunks:
+    """See `ChunkStore`, of which this is a part.
+
+    Args:
+        segments: Where they lie.
+        index: What is known of them, and of others.
+        now_s: Wall time, for the time of a check.
+    """
+
+    def __init__(self, segments: PackedSegments, index: ChunkIndex, now_s: Callable[[], int]) -> None:
+        self._segments = segments
+        self._index = index
+        self._now_s = now_s
+        self._lock = threading.Lock()  # for all that changes a segment
+        self.damaged = 0  # found while others were moved
+
+    def put(self, chunks: Sequence[NewChunk]) -> None:
+        """Store what isn't there, durably and with one sync.
+
+        Raises:
+            NoSpace: Nothing was stored.
+            DiskError: The process must end.
+        """
+        with self._lock:
+            self._add(chunks)
+
+    def get(self, name: bytes, known: ChunkEntry, *, is_compared: bool = True) -> bytes:
+        """The chunk's bytes, which are small and compared in any case. Raises DamagedError or DiskError."""
+        return self._segments.read(name, _place(known), known.stored_bytes)
+
+    def get_at_once(self, name: bytes, known: ChunkEntry) -> bytes | None:
+        return self._segments.read_at_once(name, _place(known), known.stored_bytes)
+
+    def renew(self, name: bytes, known: ChunkEntry, generation: int) -> None:
+        """Give a chunk this generation, durably. Raises NoSpace, if the index has no room for it, and DiskError."""
+        renewed = replace(known, generation=generation)
+        with self._lock:
+            self._index.change({name: renewed})
+            self._mark({name: renewed}, State.ALIVE)
+
+    def drop(self, name: bytes, known: ChunkEntry) -> None:
+        """Remove a chunk, durably. Raises as `renew`."""
+        with self._lock:
+            self._index.change({name: None})
+            self._mark({name: known}, State.DEAD)
+
+    def mend(self, name: bytes, known: ChunkEntry) -> None:
+        """Have a scan find this chunk, whose own bytes are right, if it wouldn't."""
+        found = self._segments.record(_place(known))
+        if found is None or (found.name, found.state, found.generation) != (name, State.ALIVE, known.generation):
+            with self._lock:
+                self._mark({name: known}, State.ALIVE)
+
+    def set_aside(self, name: bytes, known: ChunkEntry) -> None:
+        """Forget a chunk that is not what it was."""
+        self.drop(name, known)
+
+    def close(self) -> None:
+        self._segments.close()
+
+    def _add(self, chunks: Sequence[NewChunk]) -> None:
+        now_s = self._now_s()
+        entries = {
+            chunk.name: ChunkEntry(len(chunk.ciphertext), chunk.generation, now_s, place)
+            for chunk, place in zip(chunks, self._segments.append(chunks), strict=True)
+        }
+        try:
+            self._index.change(entries)
+        except NoSpace:
+            self._mark(entries, State.DEAD)
+            raise
+
+    def _mark(self, entries: Mapping[bytes, ChunkEntry], state: State) -> None:
+        by_segment: dict[int, list[Record]] = {}
+        for name, entry in entries.items():
+            place = _place(entry)
+            record = Record(place.offset, place.offset, name, entry.stored_bytes, entry.generation, state)
+            by_segment.setdefault(place.segment, []).append(record)
+        for segment, records in by_segment.items():
+            self._segments.mark(segment, records)
+
+    # --- after a crash -----------------------------------------------------------------------------------------
+
+    def fill_index(self) -> None:
+        """Tell the index, which knows of none, of all that lie here. What the crash has torn goes."""
+        segments = self._segments.segments()
+        for segment in segments:
+            records = list(self._segments.records(segment))
+            doubtful = records[-1].unit_start if records and segment == segments[-1] else None
+            alive = [record for record in records if record.state is State.ALIVE]
+            known = self._index.get_many([record.name for record in alive])
+            changes: dict[bytes, ChunkEntry | None] = {}
+            for record in alive:
+                entry = self._entry(segment, record)
+                twin = changes.get(record.name) or known.get(record.name)
+                if doubtful is not None and record.offset >= doubtful and not self._is_intact(record.name, entry):
+                    self._mark({record.name: entry}, State.DEAD)
+                elif twin is not None:
+                    changes[record.name] = self._survivor(record.name, twin, entry)
+                else:
+                    changes[record.name] = entry
+            self._segments.mark(segment, ())  # whoever wrote there may have died before its sync; it is relied on now
+            self._index.change(changes)
+        if segments:
+            self._segments.leave_alone()
+
+    def _entry(self, segment: int, record: Record) -> ChunkEntry:
+        earlier = self._index.earlier(record.name).get(record.name)
+        checked_s = earlier.checked_s if earlier is not None else 0
+        return ChunkEntry(record.stored_bytes, record.generation, checked_s, Place(segment, record.offset))
+
+    def _survivor(self, name: bytes, one: ChunkEntry, other: ChunkEntry) -> ChunkEntry:
+        """Which of two records of a chunk stays: one that is whole, and of those the newer one."""
+        loser, winner = sorted((one, other), key=lambda entry: (self._is_intact(name, entry), entry.generation))
+        self._mark({name: loser}, State.DEAD)
+        return winner
+
+    def _is_intact(self, name: bytes, entry: ChunkEntry) -> bool:
+        try:
+            self.get(name, entry)
+        except DamagedError:
+            return False
+        return True
+
+    # --- room --------------------------------------------------------------------------------------------------
+
+    def sparse_segments(self) -> list[int]:
+        """See `ChunkStore.sparse_segments`. The last one is still being filled."""
+        return [
+            segment
+            for segment in self._segments.segments()[:-1]
+            if self._index.totals(segment).stored_bytes <= self._segments.size_bytes(segment) * SPARSE
+        ]
+
+    def parts(self, segment: int) -> Iterator[list[Record]]:
+        """What is in use in a segment, a little at a time. Each part is to be moved before the next is asked for."""
+        yield from _in_parts(record for record in self._segments.records(segment) if record.state is State.ALIVE)
+        if self._index.totals(segment).chunks:
+            yield from _in_parts(self._headless(segment))
+
+    def _headless(self, segment: int) -> Iterator[Record]:
+        """What the index alone knows to be there: something has altered its header."""
+        for prefix in range(256):
+            for name, entry in self._index.starting_with(bytes((prefix,))).items():
+                if entry.place is not None and entry.place.segment == segment:
+                    yield Record(entry.place.offset, entry.place.offset, name, entry.stored_bytes, entry.generation)
+
+    def move(self, segment: int, records: Iterable[Record]) -> int:
+        """Store what is still in use of these behind all others; returns how many bytes that was.
+
+        Raises:
+            NoSpace: Nothing moved.
+            DiskError: The process must end.
+        """
+        with self._lock:
+            records = list(records)
+            known = self._index.get_many([record.name for record in records])
+            moving: list[NewChunk] = []
+            before: dict[bytes, ChunkEntry] = {}
+            for record in records:
+                here = ChunkEntry(record.stored_bytes, record.generation, 0, Place(segment, record.offset))
+                entry = known.get(record.name)
+                if entry is None and self._segments.record(_place(here)) == record:
+                    entry = here  # it was not deleted meanwhile: the index has lost it
+                if entry is None or entry.place != here.place:
+                    continue
+                try:
+                    sealed = self.get(record.name, entry)
+                except DamagedError:
+                    self._index.change({record.name: None})
+                    self.damaged += 1
+                    continue
+                moving.append(NewChunk(record.name, sealed, entry.generation))
+                before[record.name] = entry
+            if moving:
+                self._add(moving)
+                self._mark(before, State.DEAD)
+            return sum(len(chunk.ciphertext) for chunk in moving)
+
+    def remove(self, segment: int) -> None:
+        """Give back the room of a segment whose parts have all moved."""
+        with self._lock:
+            if not self._index.totals(segment).chunks:
+                self._segments.remove(segment)
+
+
+def _in_parts(records: Iterable[Record]) -> Iterator[list[Record]]:
+    part: list[Record] = []
+    part_bytes = 0
+    for record in records:
+        part.append(record)
+        part_bytes += record.stored_bytes
+        if part_bytes >= MOVED_BYTES:
+            yield part
+            part, part_bytes = [], 0
+    if part:
+        yield part
+
+
+def _place(entry: ChunkEntry) -> Place:
+    assert entry.place is not None, "it has a file of its own"
+    return entry.place

@@ -1,0 +1,105 @@
+"""What a segment of packed chunks looks like: a file of records, then zeroes.
+
+    magic 4, format 1, state 1, 0 2, length 4, unit start 4, generation 8, name 32, 0 4, crc 4 | ciphertext | zeroes
+
+- A record begins at a multiple of 64 bytes, so its header lies in one sector, which a disk writes as a whole. A header
+  can therefore be written over where it is: that is how a chunk gets a higher generation, and how it goes.
+- The *crc* covers the header and where it stands. The ciphertext needs none: the chunk's name is its hash.
+- A *unit* is what one sync covered, and each record says where its unit starts: whatever lies before was durable when
+  it was written. So only the last unit of the last segment can be torn by a crash.
+- Behind a header that makes no sense the next one is searched for, so that rot costs the chunk that it hits.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from enum import IntEnum
+
+from mesh.dataclass import dataclass
+from mesh.errors import UpgradeNeeded
+from storage.chunks.chunks import NAME_BYTES, SEALED_BYTES_MAX
+
+ALIGNMENT = 64
+_MAGIC = b"\xf5pck"
+_FORMAT = 1
+_HEADER = struct.Struct(f"<4sBB2xIIQ{NAME_BYTES}s4x")
+_CRC = struct.Struct("<I")
+_PLACE = struct.Struct("<II")  # segment, offset
+HEADER_BYTES = _HEADER.size + _CRC.size
+
+
+class State(IntEnum):
+    """Stored in one byte: never renumber."""
+
+    ALIVE = 1
+    DEAD = 2  # deleted, moved to another segment, or not what it was
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """One chunk in a segment, without its bytes."""
+
+    offset: int
+    unit_start: int
+    name: bytes
+    stored_bytes: int
+    generation: int
+    state: State = State.ALIVE
+
+    @property
+    def end(self) -> int:
+        """Where the next record begins."""
+        return self.offset + record_bytes(self.stored_bytes)
+
+
+def record_bytes(stored_bytes: int) -> int:
+    """What a chunk takes in a segment."""
+    return -(-(HEADER_BYTES + stored_bytes) // ALIGNMENT) * ALIGNMENT
+
+
+def pack_header(record: Record, segment: int) -> bytes:
+    packed = _HEADER.pack(
+        _MAGIC, _FORMAT, record.state, record.stored_bytes, record.unit_start, record.generation, record.name
+    )
+    return packed + _CRC.pack(_crc(packed, segment, record.offset))
+
+
+def parse_header(header: bytes, segment: int, offset: int) -> Record | None:
+    """The record that begins there, if one does.
+
+    Raises:
+        UpgradeNeeded: One does, and a newer program wrote it.
+    """
+    if len(header) != HEADER_BYTES or not header.startswith(_MAGIC):
+        return None
+    packed = header[: _HEADER.size]
+    if _CRC.pack(_crc(packed, segment, offset)) != header[_HEADER.size :]:
+        return None
+    _, form, state, stored_bytes, unit_start, generation, name = _HEADER.unpack(packed)
+    if form != _FORMAT or not 0 < state <= max(State):
+        raise UpgradeNeeded("a newer program packed the chunks of this node", hint="upgrade this node")
+    if stored_bytes > SEALED_BYTES_MAX or unit_start > offset:
+        return None
+    return Record(offset, unit_start, name, stored_bytes, generation, State(state))
+
+
+def find_record(window: bytes, segment: int, offset: int) -> Record | None:
+    """The first record whose header lies in these bytes.
+
+    Args:
+        window: A piece of the segment, of whole multiples of `ALIGNMENT`.
+        offset: Where it begins; one, too.
+    """
+    at = window.find(_MAGIC)
+    while at >= 0:
+        if at % ALIGNMENT == 0:
+            record = parse_header(window[at : at + HEADER_BYTES], segment, offset + at)
+            if record is not None:
+                return record
+        at = window.find(_MAGIC, at + 1)
+    return None
+
+
+def _crc(packed: bytes, segment: int, offset: int) -> int:
+    return zlib.crc32(packed, zlib.crc32(_PLACE.pack(segment, offset)))

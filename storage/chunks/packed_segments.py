@@ -1,0 +1,262 @@
+"""Small chunks on a disk, many in one file: what is put together costs one sync, and no file of its own.
+
+A segment is filled up to its bound, then the next one begins. It grows by steps of zeroes, so that most writes change
+neither its length nor where it lies: such a sync takes a third of the time. What is in a segment is written over in one
+case alone, a record's header (see `packed_records`).
+
+Source: Beaver et al., "Finding a needle in Haystack" (OSDI'10), for many small objects in few large files.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+
+from consensus.log.disk import Disk, File, NoSpace, is_unreadable
+from mesh.errors import DiskError, MissingError
+from storage.chunks.chunk_index import NewChunk, Place
+from storage.chunks.chunks import BLOCK_BYTES, damaged, name_of
+from storage.chunks.packed_records import (
+    HEADER_BYTES,
+    Record,
+    find_record,
+    pack_header,
+    parse_header,
+    record_bytes,
+)
+
+SEGMENT_BYTES = 64 * 1024 * 1024
+"""As much is moved at most, to get rid of what was deleted in it."""
+
+STEP_BYTES = 1024 * 1024
+"""By which a segment grows: the room that one costs beyond what is in it."""
+
+SEARCHED_BYTES = 64 * 1024
+"""At a time, for the next record behind what makes no sense."""
+
+_FILE = re.compile(r"([0-9a-f]{8})\.chunks")
+
+
+@dataclass(slots=True)
+class _Last:
+    """The segment that is being filled."""
+
+    segment: int
+    file: File
+    end: int  # where the next record begins
+    size_bytes: int  # with the zeroes behind it
+
+
+class PackedSegments:
+    """All segments of one store. Reads may come from any thread at any time, all else from one at a time.
+
+    Args:
+        disk: A folder of their own.
+        segment_bytes: The bound of each.
+        step_bytes: By which they grow.
+    """
+
+    def __init__(self, disk: Disk, *, segment_bytes: int = SEGMENT_BYTES, step_bytes: int = STEP_BYTES) -> None:
+        self._disk = disk
+        self._segment_bytes = segment_bytes
+        self._step_bytes = step_bytes
+        self._last: _Last | None = None  # looked for when it is first needed
+        self._may_go_on = True  # in the last segment of an earlier process
+
+    def segments(self) -> list[int]:
+        """Their numbers, the last one being filled."""
+        return [int(found[1], 16) for file in self._disk.list() if (found := _FILE.fullmatch(file))]
+
+    def size_bytes(self, segment: int) -> int:
+        with self._opened(segment) as file:
+            return self._disk.size(file)
+
+    # --- writing -----------------------------------------------------------------------------------------------
+
+    def append(self, chunks: Sequence[NewChunk]) -> list[Place]:
+        """Store these with one sync; they are durable when it returns where they lie.
+
+        Raises:
+            NoSpace: None of them was stored.
+            DiskError: The process must end.
+        """
+        needed_bytes = sum(record_bytes(len(chunk.ciphertext)) for chunk in chunks)
+        last = self._last_with_room(needed_bytes)
+        is_longer = last.end + needed_bytes > last.size_bytes
+        if is_longer:
+            self._lengthen(last, last.end + needed_bytes)
+        parts: list[bytes] = []
+        places: list[Place] = []
+        offset = last.end
+        for chunk in chunks:
+            record = Record(offset, last.end, chunk.name, len(chunk.ciphertext), chunk.generation)
+            padding = bytes(record.end - offset - HEADER_BYTES - len(chunk.ciphertext))
+            parts += (pack_header(record, last.segment), chunk.ciphertext, padding)
+            places.append(Place(last.segment, offset))
+            offset = record.end
+        if is_longer:
+            self._disk.pwrite(last.file, last.end, b"".join(parts))
+            self._disk.fsync(last.file)  # the zeroes, too
+        else:
+            self._disk.pwrite_synced(last.file, last.end, b"".join(parts))
+        if not last.end:
+            self._disk.sync_folder()
+        last.end = offset
+        return places
+
+    def mark(self, segment: int, records: Iterable[Record]) -> None:
+        """Write the headers of these records anew, durably: nothing else of a record ever changes.
+
+        Raises:
+            DiskError: The process must end.
+        """
+        try:
+            with self._opened(segment) as file:
+                for record in records:
+                    if self._is_readable(file, record):
+                        # All before it is durable by now, whatever it was when the record was written.
+                        header = pack_header(replace(record, unit_start=record.offset), segment)
+                        self._disk.pwrite(file, record.offset, header)
+                self._disk.fsync(file)
+        except MissingError:
+            if self._last is not None and self._last.segment == segment:
+                self.close()  # somebody has removed it: what goes there now would be gone, too
+
+    def _is_readable(self, file: File, record: Record) -> bool:
+        """Whether a scan can find this header. One that can't be read can't be written either: it shares a page."""
+        try:
+            return bool(self._disk.read(file, record.offset, HEADER_BYTES))
+        except DiskError as error:
+            if is_unreadable(error):
+                return False
+            raise
+
+    def leave_alone(self) -> None:
+        """Add nothing to the segments there are, after a crash: who knows what lies behind their last records. Returns
+        when it is durable which there are."""
+        self._may_go_on = False
+        self._disk.sync_folder()
+
+    def remove(self, segment: int) -> None:
+        """Forget a segment that is not the last one. Its records are all dead, so it may come back after a crash."""
+        self._disk.remove(_file_name(segment))
+
+    def close(self) -> None:
+        if self._last is not None:
+            self._disk.close(self._last.file)
+            self._last = None
+
+    def _last_with_room(self, needed_bytes: int) -> _Last:
+        """The segment where so many bytes are to go."""
+        last = self._last or (self._found_last() if self._may_go_on else None)
+        if last is None or (last.end and last.end + needed_bytes > self._segment_bytes):
+            self.close()
+            segment = max(self.segments(), default=-1) + 1
+            last = _Last(segment, self._disk.create(_file_name(segment)), 0, 0)
+        self._last = last
+        return last
+
+    def _found_last(self) -> _Last | None:
+        """As an earlier process left it."""
+        segments = self.segments()
+        if not segments:
+            return None
+        end = 0
+        for record in self.records(segments[-1]):
+            end = record.end
+        file = self._disk.open(_file_name(segments[-1]))
+        return _Last(segments[-1], file, end, self._disk.size(file))
+
+    def _lengthen(self, last: _Last, needed_bytes: int) -> None:
+        wanted_bytes = -(-needed_bytes // self._step_bytes) * self._step_bytes
+        try:
+            self._disk.preallocate(last.file, wanted_bytes)
+        except NoSpace:
+            if not last.end:  # an empty one is of no use to anybody
+                self.close()
+                self._disk.remove(_file_name(last.segment))
+            raise
+        last.size_bytes = wanted_bytes
+
+    # --- reading -----------------------------------------------------------------------------------------------
+
+    def read(self, name: bytes, place: Place, stored_bytes: int) -> bytes:
+        """The ciphertext that lies there, if it has its name.
+
+        Raises:
+            DamagedError: These are other bytes, or nothing is there.
+        """
+        try:
+            with self._opened(place.segment) as file:
+                found = self._disk.read(file, place.offset + HEADER_BYTES, stored_bytes)
+        except MissingError as error:
+            raise damaged(name, "its segment is gone") from error
+        except DiskError as error:
+            if is_unreadable(error):
+                raise damaged(name, "the disk cannot read it") from error
+            raise
+        if name_of(found) != name:
+            raise damaged(name, "its bytes have changed")
+        return found
+
+    def read_at_once(self, name: bytes, place: Place, stored_bytes: int) -> bytes | None:
+        """`read`, if no disk has to be waited for. None says nothing of the chunk."""
+        try:
+            with self._opened(place.segment) as file:
+                found = self._disk.read_at_once(file, place.offset + HEADER_BYTES, stored_bytes)
+        except MissingError:
+            return None
+        return bytes(found) if found is not None and name_of(found) == name else None
+
+    def record(self, place: Place) -> Record | None:
+        """What a scan would find there."""
+        with self._opened(place.segment) as file:
+            return parse_header(self._readable(file, place.offset, HEADER_BYTES), place.segment, place.offset)
+
+    def records(self, segment: int) -> Iterator[Record]:
+        """Those of a segment in order, the dead ones, too."""
+        with self._opened(segment) as file:
+            size_bytes = self._disk.size(file)
+            offset = 0
+            while offset < size_bytes:
+                record = parse_header(self._readable(file, offset, HEADER_BYTES), segment, offset)
+                if record is None:
+                    record = self._next_record(file, segment, offset, size_bytes)
+                    if record is None:
+                        return
+                yield record
+                offset = record.end
+
+    def _next_record(self, file: File, segment: int, offset: int, size_bytes: int) -> Record | None:
+        """The first one behind what makes no sense."""
+        for start in range(offset, size_bytes, SEARCHED_BYTES):
+            record = find_record(self._readable(file, start, SEARCHED_BYTES), segment, start)
+            if record is not None:
+                return record
+        return None
+
+    def _readable(self, file: File, offset: int, size_bytes: int) -> bytes:
+        """The bytes there, with zeroes for what the disk cannot read: one bad sector must not hide a whole segment."""
+        try:
+            return self._disk.read(file, offset, size_bytes)
+        except DiskError as error:
+            if not is_unreadable(error):
+                raise
+        if size_bytes <= BLOCK_BYTES:
+            return bytes(size_bytes)
+        pieces = range(offset, offset + size_bytes, BLOCK_BYTES)
+        return b"".join(self._readable(file, start, BLOCK_BYTES) for start in pieces)
+
+    @contextmanager
+    def _opened(self, segment: int) -> Iterator[File]:
+        file = self._disk.open(_file_name(segment))
+        try:
+            yield file
+        finally:
+            self._disk.close(file)
+
+
+def _file_name(segment: int) -> str:
+    return f"{segment:08x}.chunks"

@@ -1,0 +1,265 @@
+"""The chunks of a store that have files of their own, named by what is in them (see `chunk_folders`).
+
+Who calls sees to it that nobody else changes a chunk of the same folder meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from consensus.log.disk import Disk, NoSpace, is_unreadable, read_file
+from mesh.errors import DamagedError, DiskError, MissingError
+from storage.chunks.chunk_folders import (
+    DAMAGED,
+    TEMPORARY,
+    ChunkFolders,
+    file_name,
+    folder_name,
+    generations,
+    leftovers,
+)
+from storage.chunks.chunk_index import ChunkEntry, ChunkIndex, NewChunk
+from storage.chunks.chunks import SEALED_BYTES_MAX, damaged, misnamed, name_of
+
+UNSYNCED_MAX = 1024
+"""Chunks that wait to be made durable. A start after a crash reads them all: a GiB, in some seconds."""
+
+
+class PlainChunks:
+    """See `ChunkStore`, of which this is a part.
+
+    Args:
+        folders: Where they lie.
+        index: What is known of them, and of others.
+        now_s: Wall time, for the time of a check.
+    """
+
+    def __init__(self, folders: ChunkFolders, index: ChunkIndex, now_s: Callable[[], int]) -> None:
+        self._folders = folders
+        self._index = index
+        self._now_s = now_s
+        self._unsynced: dict[bytes, None] = {}  # they have their temporary names
+
+    def put(self, chunk: NewChunk) -> None:
+        """Store what isn't there; without room for all of it, nothing stays.
+
+        Raises:
+            DamagedError: Its bytes have another name.
+            NoSpace, DiskError: As the disk says.
+        """
+        disk = self._disk(chunk.name)
+        file = file_name(chunk.name, chunk.generation)
+        try:
+            may_wait = chunk.may_wait and len(self._unsynced) < UNSYNCED_MAX
+            _write(disk, file + TEMPORARY, chunk, may_wait=may_wait)
+            if may_wait:
+                self._unsynced[chunk.name] = None
+            else:
+                _name(disk, file)
+            entry = ChunkEntry(len(chunk.ciphertext), chunk.generation, self._now_s())
+            self._index.change({chunk.name: entry})
+        except (NoSpace, DamagedError):
+            self._unsynced.pop(chunk.name, None)
+            disk.remove(file + TEMPORARY)
+            disk.remove(file)
+            raise
+        self.forget_damaged(chunk.name)
+
+    def unsynced(self) -> list[bytes]:
+        """Those that wait for `settle`; anybody may ask at any time."""
+        return list(self._unsynced)
+
+    def settle(self, name: bytes) -> None:
+        """Make a chunk durable, if it waits for that."""
+        if name not in self._unsynced:
+            return
+        known, disk = self._index.get(name), self._disk(name)
+        if known is None or not self.has_file(name, known.generation):
+            self.compare(name)
+            return
+        file = file_name(name, known.generation)
+        _sync(disk, file + TEMPORARY)
+        _name(disk, file)
+        del self._unsynced[name]
+
+    def get(self, name: bytes, known: ChunkEntry, *, is_compared: bool = True) -> bytes:
+        """The chunk's bytes, compared with its name or not. Raises MissingError, DamagedError or DiskError."""
+        disk = self._disk(name)
+        file = disk.open(self._file(name, known.generation))
+        try:
+            # One byte more than any chunk has: whatever length a damaged inode claims, no memory is taken for it.
+            # Who opens it finds out whether the index was right, and spares a call for each MiB.
+            size_bytes = disk.size(file) if is_compared else known.stored_bytes
+            ciphertext = disk.read(file, 0, min(size_bytes, SEALED_BYTES_MAX + 1))
+        except DiskError as error:
+            if is_unreadable(error):
+                raise damaged(name, "the disk cannot read it") from error
+            raise
+        finally:
+            disk.close(file)
+        if is_compared and name_of(ciphertext) != name:
+            raise damaged(name, "its bytes have changed")
+        return ciphertext
+
+    def get_at_once(self, name: bytes, known: ChunkEntry) -> bytes | bytearray | None:
+        """The chunk's bytes, not compared, if no disk has to be waited for. None says nothing of the chunk."""
+        disk = self._disk(name)
+        try:
+            file = disk.open(self._file(name, known.generation))
+        except MissingError:
+            return None
+        try:
+            return disk.read_at_once(file, 0, known.stored_bytes)
+        finally:
+            disk.close(file)
+
+    def renew(self, name: bytes, known: ChunkEntry, generation: int) -> None:
+        """Give a chunk that is settled this generation, durably."""
+        disk = self._disk(name)
+        disk.rename(file_name(name, known.generation), file_name(name, generation))
+        disk.sync_folder()
+        self._index.change({name: replace(known, generation=generation)})
+
+    def drop(self, name: bytes, known: ChunkEntry) -> None:
+        """Remove a chunk, durably."""
+        disk = self._disk(name)
+        disk.remove(self._file(name, known.generation))
+        self._unsynced.pop(name, None)
+        disk.sync_folder()
+        self._index.change({name: None})
+
+    def set_aside(self, name: bytes, known: ChunkEntry) -> None:
+        """Forget a chunk that is not what it was; its file stays until a good copy comes."""
+        # In its folder, and not by copying: there may be no room, and its sectors may be the ones that can't be read.
+        disk = self._disk(name)
+        disk.rename(self._file(name, known.generation), name.hex() + DAMAGED)
+        self._unsynced.pop(name, None)
+        disk.sync_folder()
+        self._index.change({name: None})
+
+    def forget_damaged(self, name: bytes) -> None:
+        self._disk(name).remove(name.hex() + DAMAGED)
+
+    def has_file(self, name: bytes, generation: int) -> bool:
+        return _size_bytes(self._disk(name), self._file(name, generation)) is not None
+
+    def names(self, prefix: str) -> set[bytes]:
+        """Those in the folder of this name, if there is one."""
+        if prefix not in self._folders.existing():
+            return set()
+        unsynced = self._unsynced_in(bytes.fromhex(prefix))  # first: one may get its name in between
+        return {*unsynced, *generations(self._folders.folder(prefix).list())}
+
+    def compare_all(self) -> None:
+        """Fill the index from the folders, and clear what a crash left in them."""
+        for prefix in self._folders.existing():
+            self.compare(bytes.fromhex(prefix))
+
+    def compare(self, name: bytes) -> None:
+        """Bring the index in line with the folder of this chunk.
+
+        What the index knows to be packed stays so, also if there is a file of it: then the index had once lost it.
+        """
+        disk, prefix = self._disk(name), name[:1]
+        known = self._index.starting_with(prefix)
+        earlier = self._index.earlier(prefix)
+        changes: dict[bytes, ChunkEntry | None] = {}
+        files = disk.list()
+        if unnamed := [file for file in files if file.endswith(TEMPORARY)]:
+            for file in unnamed:
+                _finish(disk, file)
+            files = disk.list()
+        for finished in self._unsynced_in(prefix):
+            del self._unsynced[finished]
+        chunks = generations(files)
+        packed = {found for found, entry in known.items() if entry.place is not None}
+        for file in leftovers(files, chunks.keys() | packed):
+            disk.remove(file)
+        for found, several in chunks.items():
+            for older in several[:-1]:
+                disk.remove(file_name(found, older))
+            entry = known.pop(found, None)
+            if entry is None or (entry.place is None and entry.generation != several[-1]):
+                changes[found] = _entry(disk, found, several[-1], earlier.get(found))
+        if changes:
+            disk.sync_folder()  # whoever renamed it may have died before this, and from now on it is relied on
+        changes.update(dict.fromkeys(known.keys() - packed))
+        if changes:
+            self._index.change(changes)
+
+    def _unsynced_in(self, prefix: bytes) -> list[bytes]:
+        return [name for name in self.unsynced() if name.startswith(prefix)]
+
+    def _file(self, name: bytes, generation: int) -> str:
+        return file_name(name, generation) + (TEMPORARY if name in self._unsynced else "")
+
+    def _disk(self, name: bytes) -> Disk:
+        return self._folders.folder(folder_name(name))
+
+
+def _write(disk: Disk, file: str, chunk: NewChunk, *, may_wait: bool) -> None:
+    """A new file, whose bytes are durable unless they may wait; one that an interrupted call has left is gone."""
+    disk.remove(file)
+    opened = disk.create(file)
+    try:
+        disk.pwrite(opened, 0, chunk.ciphertext)
+        if not may_wait and not chunk.is_compared:
+            disk.let_go(opened)  # the disk begins with them while they are compared
+        if not chunk.has_its_name():
+            raise misnamed(chunk.name)
+        if not may_wait:
+            disk.fsync(opened)
+            disk.let_go(opened)  # they are for later, and to keep them all costs new memory for each
+    finally:
+        disk.close(opened)
+
+
+def _name(disk: Disk, file: str) -> None:
+    """Durable under its temporary name, by which `compare` finds it if a crash takes the next one back. The system
+    makes both durable at once, and would need as long again for the other name."""
+    disk.sync_folder()
+    disk.rename(file + TEMPORARY, file)
+
+
+def _sync(disk: Disk, file: str) -> None:
+    opened = disk.open(file)
+    try:
+        disk.fsync(opened)
+        disk.let_go(opened)
+    finally:
+        disk.close(opened)
+
+
+def _finish(disk: Disk, file: str) -> None:
+    """Give what was being written the name that it was to have, if all of it is there."""
+    final = file.removesuffix(TEMPORARY)
+    _sync(disk, file)  # first: it may be whole in the system's memory alone, also after a sync that failed (fault D2)
+    try:
+        is_whole = [name_of(read_file(disk, file))] == list(generations((final,)))
+    except DiskError as error:
+        if not is_unreadable(error):
+            raise
+        is_whole = False
+    if is_whole:
+        _name(disk, final)
+    else:
+        disk.remove(file)
+
+
+def _entry(disk: Disk, name: bytes, generation: int, earlier: ChunkEntry | None) -> ChunkEntry:
+    """What the index is to know of a file that it doesn't know."""
+    if earlier is not None:
+        return replace(earlier, generation=generation, place=None)
+    return ChunkEntry(_size_bytes(disk, file_name(name, generation)) or 0, generation, 0)
+
+
+def _size_bytes(disk: Disk, file: str) -> int | None:
+    try:
+        opened = disk.open(file)
+    except MissingError:
+        return None
+    try:
+        return disk.size(opened)
+    finally:
+        disk.close(opened)

@@ -1,0 +1,165 @@
+"""The index's table of buckets: what each of them holds is counted with every entry, and written down once a batch."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import closing
+
+from consensus.fsm.sqlite_state import SqliteState, Value
+from mesh.dataclass import dataclass
+from storage.index.index_entries import INDEX, BucketRecord, BucketSettings, Past, opened
+from storage.index.index_rules import size_of, weight_of
+from storage.index.seal_counts import SealCounts, counted, pack_counts, unpack_counts
+
+CREATE_BUCKETS = (
+    """CREATE TABLE buckets (
+        number INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, record BLOB NOT NULL, objects INTEGER NOT NULL,
+        size_bytes INTEGER NOT NULL, weight INTEGER NOT NULL, sealed BLOB NOT NULL) STRICT""",
+)
+CREATE_SETTINGS = (
+    "ALTER TABLE buckets ADD COLUMN old_versions INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE buckets ADD COLUMN settings BLOB NOT NULL DEFAULT x''",
+)
+"""Records stay as they are: what an older program wrote has to be the same on every node (rule C7)."""
+
+_COLUMNS = "number, record, objects, size_bytes, weight, sealed, old_versions, settings"
+_FIND = f"SELECT {_COLUMNS} FROM buckets WHERE name = ?"  # noqa: S608  # a constant of this file
+_EACH = f"SELECT {_COLUMNS} FROM buckets WHERE name >= ? ORDER BY name"  # noqa: S608  # so is this
+_MAKE = "INSERT INTO buckets (number, name, record, objects, size_bytes, weight, sealed) VALUES (?, ?, ?, 0, 0, 0, x'')"
+_SET = "UPDATE buckets SET record = ?, settings = ? WHERE number = ?"
+_REMOVE = "DELETE FROM buckets WHERE number = ?"
+_COUNT = "UPDATE buckets SET objects = ?, size_bytes = ?, weight = ?, sealed = ?, old_versions = ? WHERE number = ?"
+
+UNSET = BucketSettings()
+
+FOUND_MAX = 64
+"""Buckets that are remembered: each request asks for its own a few times."""
+
+
+@dataclass(frozen=True, slots=True)
+class BucketFacts:
+    """One bucket as it is now."""
+
+    number: int  # by which its objects are found
+    name: str
+    bucket_id: str
+    created_ms: int
+    objects: int
+    size_bytes: int  # of all objects' contents, old versions' too
+    weight: int  # of the records of all of them
+    quota_bytes: int  # of the contents; 0: none
+    sealed: SealCounts
+    old_versions: int
+    settings: BucketSettings
+
+
+class Buckets:
+    """The table. See `IndexTables` for what its entries mean."""
+
+    def __init__(self, state: SqliteState) -> None:
+        self._state = state
+        self._weight: int | None = None  # None: not added up yet
+        self._changed: dict[str, BucketFacts] = {}  # since the batch began
+        self._found: dict[str, BucketFacts] = {}  # as they stand in the table
+        self._known_at = state.generation
+        state.before_commit(self._write_changed)
+
+    def find(self, name: str) -> BucketFacts | None:
+        """The bucket of this name."""
+        self._forget_undone()
+        if name in self._changed:
+            return self._changed[name]
+        found = self._found.get(name)
+        if found is None and (row := self._state.row(_FIND, (name,))) is not None:
+            if len(self._found) >= FOUND_MAX:
+                self._found.clear()
+            found = self._found[name] = _facts(row)
+        return found
+
+    def each(self, first: str = "") -> Generator[BucketFacts, None, None]:
+        """All from this name on, by name, as they were before this batch. To be used up before anything changes."""
+        with closing(self._state.rows(_EACH, (first,))) as rows:
+            yield from map(_facts, rows)
+
+    @property
+    def weight(self) -> int:
+        """Of all records."""
+        self._forget_undone()
+        if self._weight is None:
+            assert not self._changed, "the first to change a bucket has asked for the weight before"
+            self._weight = sum(bucket.weight for bucket in self.each())
+        return self._weight
+
+    def make(self, name: str, bucket_id: str, created_ms: int, quota_bytes: int, number: int | None = None) -> None:
+        """Without a `number` it gets the one behind the highest."""
+        record = BucketRecord(name, bucket_id, created_ms, quota_bytes, ())
+        self._state.run(_MAKE, (number, name, INDEX.encode(record)))
+
+    def remove(self, bucket: BucketFacts) -> None:
+        self._changed.pop(bucket.name, None)
+        self._found.pop(bucket.name, None)
+        self._state.run(_REMOVE, (bucket.number,))
+
+    def set(self, bucket: BucketFacts) -> None:
+        """Its quota and its settings are these now."""
+        record = BucketRecord(bucket.name, bucket.bucket_id, bucket.created_ms, bucket.quota_bytes, ())
+        settings = b"" if bucket.settings == UNSET else INDEX.encode(bucket.settings)
+        self._state.run(_SET, (INDEX.encode(record), settings, bucket.number))
+        self._found.pop(bucket.name, None)
+        if bucket.name in self._changed:
+            self._changed[bucket.name] = bucket
+
+    def count(self, bucket: BucketFacts, gone: Past | None, come: Past | None, *, objects: int) -> None:
+        """One version of an object has gone, or come, or both, and there are so many objects more."""
+        weight = weight_of(come) - weight_of(gone)
+        self._weight = self.weight + weight
+        self._changed[bucket.name] = BucketFacts(  # `replace` takes three times as long
+            bucket.number,
+            bucket.name,
+            bucket.bucket_id,
+            bucket.created_ms,
+            bucket.objects + objects,
+            bucket.size_bytes + size_of(come) - size_of(gone),
+            bucket.weight + weight,
+            bucket.quota_bytes,
+            counted(bucket.sealed, gone, come),
+            bucket.old_versions + (come is not None) - (gone is not None) - objects,
+            bucket.settings,
+        )
+
+    def _forget_undone(self) -> None:
+        if self._known_at != self._state.generation:
+            self._changed.clear()
+            self._found.clear()
+            self._weight, self._known_at = None, self._state.generation
+
+    def _write_changed(self) -> None:
+        self._forget_undone()
+        rows = [
+            (each.objects, each.size_bytes, each.weight, pack_counts(each.sealed), each.old_versions, each.number)
+            for each in self._changed.values()
+        ]
+        self._state.run_each(_COUNT, rows)
+        self._found.update(self._changed)
+        self._changed.clear()
+
+
+def _facts(row: tuple[Value, ...]) -> BucketFacts:
+    number, packed, objects, size_bytes, weight, sealed, old_versions, settings = row
+    record = opened(packed, BucketRecord)
+    assert isinstance(number, int) and isinstance(objects, int), "the table is STRICT"
+    assert isinstance(size_bytes, int) and isinstance(weight, int), "the table is STRICT"
+    assert isinstance(sealed, bytes) and isinstance(old_versions, int), "the table is STRICT"
+    return BucketFacts(
+        number,
+        record.name,
+        record.bucket_id,
+        record.created_ms,
+        objects,
+        size_bytes,
+        weight,
+        record.quota_bytes,
+        unpack_counts(sealed),
+        old_versions,
+        opened(settings, BucketSettings) if settings else UNSET,
+    )

@@ -1,0 +1,285 @@
+"""What is agreed on about files: buckets, objects, and the entries that change them.
+
+An object's bytes lie in chunks; here stands which ones. They are listed in the record itself as long as they are few,
+else in chunks of their own, as deep as it takes. A small object's only chunk lies in the record.
+
+Source: the semantics of conditional writes are HTTP's (RFC 9110 section 13).
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import TypeVar
+
+from mesh.dataclass import dataclass
+from mesh.errors import DamagedError, ProtocolError
+from mesh.versioned import Codec, Limits
+
+T = TypeVar("T")
+
+FILES = Codec()
+"""Of entries: each is one message of the ledger."""
+
+INDEX = Codec(Limits(total_bytes_max=1024 * 1024 * 1024, bytes_max=64 * 1024, items_max=10_000_000))
+"""Of what stands in the tables."""
+
+WITHIN = -1
+"""The depth of a content that lies in the index itself."""
+
+FIRST_KEY = 0
+"""The generation of what was sealed while a bucket had one key for ever: the oldest that it has now."""
+
+Fields = tuple[tuple[str, str], ...]
+"""HTTP fields that come back with the object: names in lower case, in the order of the names."""
+
+
+@FILES.message("files.content")
+@INDEX.message("files.content")
+@dataclass(frozen=True, slots=True)
+class Content:
+    """Where an object's bytes are."""
+
+    size_bytes: int
+    depth: int  # 0: `refs` are of its chunks; more: of chunks that list the next level; WITHIN: they hold the bytes
+    refs: bytes  # as `content.pack_refs` writes them, or `content.pack_chunk`
+    generation: int = 0  # of the bucket's key that opens them
+
+
+@FILES.message("files.make-bucket")
+@dataclass(frozen=True, slots=True)
+class MakeBucket:
+    """Refused as `conflict` if there is one of this name."""
+
+    name: str
+    bucket_id: str  # by which its keys are found
+    quota_bytes: int = 0  # of all its objects' contents; 0: as much as there is room
+
+
+@FILES.message("files.remove-bucket")
+@dataclass(frozen=True, slots=True)
+class RemoveBucket:
+    """Refused as `conflict` while it holds anything."""
+
+    name: str
+
+
+@FILES.message("files.set-quota")
+@dataclass(frozen=True, slots=True)
+class SetQuota:
+    """What is in the bucket stays there, also if it is more."""
+
+    name: str
+    quota_bytes: int  # 0: none
+
+
+class Versioning(Enum):
+    """What becomes of an object that is put again or removed; as in S3 a bucket never returns to `NEVER`."""
+
+    NEVER = "never"  # it is gone, as in a bucket that nobody asked to keep anything
+    ON = "on"  # it stays as an old version
+    OFF = "off"  # it stays if it was put while this was on
+
+
+@FILES.message("files.set-versioning")
+@dataclass(frozen=True, slots=True)
+class SetVersioning:
+    """Old versions stay where they are."""
+
+    name: str
+    versioning: Versioning
+
+
+@dataclass(frozen=True, slots=True)
+class Expiry:
+    """What becomes of objects whose keys begin so, without anybody's doing. None: nothing."""
+
+    prefix: str
+    after_s: int | None  # since it was put an object is removed, as if somebody did
+    old_after_s: int | None  # since another one took its place an old version is removed, for good
+    old_kept: int  # as many old versions of each object stay, however old they are
+
+
+@FILES.message("files.set-expiry")
+@dataclass(frozen=True, slots=True)
+class SetExpiry:
+    """Instead of what was set before."""
+
+    name: str
+    expiry: tuple[Expiry, ...]
+
+
+@FILES.message("files.expire")
+@dataclass(frozen=True, slots=True)
+class Expire:
+    """Remove those of these versions whose time has come; whoever proposes this may have seen them as they were.
+
+    With none of them it tells what time it is: whatever is put from then on is no older.
+    """
+
+    bucket: str
+    versions: tuple[tuple[str, int], ...]  # keys, and numbers
+    now_ms: int  # as `storage.maintenance.expiry` has it; never later than the leader's clock is taken to be
+
+
+@FILES.message("files.put-object")
+@dataclass(frozen=True, slots=True)
+class PutObject:
+    """The object's bytes are on their holders already.
+
+    `if_match`, `if_none_match`: entity tags, or ("*",) for any; () asks for nothing. Refused as `precondition`.
+    """
+
+    bucket: str
+    bucket_id: str  # the bytes are sealed under a key of it: another one of that name cannot open them
+    key: str
+    etag: str
+    content_type: str
+    fields: Fields
+    content: Content
+    if_match: tuple[str, ...]
+    if_none_match: tuple[str, ...]
+
+
+@FILES.message("files.delete-object")
+@dataclass(frozen=True, slots=True)
+class DeleteObject:
+    """Where versions are kept, a `DeleteMarker` is its newest one then."""
+
+    bucket: str
+    key: str
+    if_match: tuple[str, ...]
+
+
+@FILES.message("files.reseal-object")
+@dataclass(frozen=True, slots=True)
+class ResealObject:
+    """The same bytes under a newer key; refused as `conflict` if the object's are not where they were any more."""
+
+    bucket: str
+    bucket_id: str
+    key: str
+    before: Content
+    now: Content
+
+
+@FILES.message("files.delete-version")
+@dataclass(frozen=True, slots=True)
+class DeleteVersion:
+    """For good. If it was the newest, the one before it is that again."""
+
+    bucket: str
+    key: str
+    version: int
+
+
+@FILES.message("files.restore-version")
+@dataclass(frozen=True, slots=True)
+class RestoreVersion:
+    """Put an old version once more, without its bytes; it stays where it is, too."""
+
+    bucket: str
+    key: str
+    version: int
+
+
+@FILES.message("files.reseal-version")
+@dataclass(frozen=True, slots=True)
+class ResealVersion:
+    """As `ResealObject`, of a version that may have become an old one meanwhile."""
+
+    bucket: str
+    bucket_id: str
+    key: str
+    version: int
+    before: Content
+    now: Content
+
+
+Change = (
+    MakeBucket
+    | RemoveBucket
+    | SetQuota
+    | SetVersioning
+    | SetExpiry
+    | Expire
+    | PutObject
+    | DeleteObject
+    | ResealObject
+    | DeleteVersion
+    | RestoreVersion
+    | ResealVersion
+)
+
+
+@INDEX.message("files.object")
+@dataclass(frozen=True, slots=True)
+class StoredObject:
+    """One object as it is now."""
+
+    key: str
+    etag: str
+    content_type: str
+    fields: Fields
+    content: Content
+    modified_ms: int  # the leader's clock
+
+
+@INDEX.message("files.delete-marker")
+@dataclass(frozen=True, slots=True)
+class DeleteMarker:
+    """Stands among an object's versions where it was removed."""
+
+    key: str
+    modified_ms: int  # the leader's clock
+
+
+Past = StoredObject | DeleteMarker
+"""What a version can be."""
+
+
+@dataclass(frozen=True, slots=True)
+class Version:
+    """What an object is, or was."""
+
+    number: int  # later ones have higher numbers; for its name see `index_rules.version_name`
+    is_newest: bool
+    past: Past
+
+
+@INDEX.message(
+    "files.bucket-settings",
+    version=3,
+    upgrades={1: lambda fields: [*fields, []], 2: lambda fields: [*fields, 0]},
+)
+@dataclass(frozen=True, slots=True)
+class BucketSettings:
+    """What was set for a bucket; written only if something was."""
+
+    versioning: Versioning = Versioning.NEVER
+    expiry: tuple[Expiry, ...] = ()
+    reached_ms: int = 0  # the time at the last `Expire`: a leader whose clock is behind it does not know better
+
+
+@INDEX.message("files.bucket")
+@dataclass(frozen=True, slots=True)
+class BucketRecord:
+    name: str
+    bucket_id: str
+    created_ms: int
+    quota_bytes: int
+    objects: tuple[StoredObject, ...]  # by key
+
+
+def opened(record: object, expected: type[T]) -> T:
+    """What a row of the index says, of which `INDEX` has written this column.
+
+    Raises:
+        DamagedError: `damaged.state`.
+    """
+    assert isinstance(record, bytes), "the table is STRICT"
+    try:
+        found: object = INDEX.decode(record)
+    except ProtocolError as error:  # the page did open: it is what was written
+        raise DamagedError("a record of the index cannot be read", why=str(error), code="damaged.state") from error
+    assert isinstance(found, expected), "nothing else is written there"
+    return found

@@ -1,0 +1,310 @@
+"""The index's tables of objects: what each is now, and beside it, for buckets that keep them, its old versions.
+
+The newest version of an object lies among the objects, all others among the versions, so that whoever has none pays
+nothing for them. Where the newest says that the object was removed, it lies there, too. A version that moves from one
+table to the other keeps its number.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Generator
+from contextlib import closing
+from itertools import chain, islice
+
+from consensus.fsm.sqlite_state import SqliteState, Value
+from mesh.dataclass import dataclass
+from storage.index.index_buckets import BucketFacts
+from storage.index.index_entries import INDEX, WITHIN, Content, DeleteMarker, Past, StoredObject, Version, opened
+from storage.index.index_rules import is_nameless
+
+NUMBER_MAX = 2**63 - 1
+"""What a column holds."""
+
+CREATE_OBJECTS = (
+    """CREATE TABLE objects (
+        bucket INTEGER NOT NULL, key BLOB NOT NULL, record BLOB NOT NULL, PRIMARY KEY (bucket, key)
+    ) STRICT, WITHOUT ROWID""",
+)
+"""Records are written by `INDEX`. A key is UTF-8: its bytes have the order of its characters, in all planes."""
+
+CREATE_VERSIONS = (
+    "ALTER TABLE objects ADD COLUMN version INTEGER NOT NULL DEFAULT 0",
+    """CREATE TABLE versions (
+        bucket INTEGER NOT NULL, key BLOB NOT NULL, record BLOB NOT NULL, version INTEGER NOT NULL,
+        PRIMARY KEY (bucket, key, version DESC)) STRICT, WITHOUT ROWID""",
+    "CREATE UNIQUE INDEX nameless_versions ON versions (bucket, key) WHERE version % 2 = 0",
+)
+
+CREATE_WITHIN = (
+    "ALTER TABLE objects ADD COLUMN within BLOB NOT NULL DEFAULT x''",
+    "ALTER TABLE versions ADD COLUMN within BLOB NOT NULL DEFAULT x''",
+)
+"""The bytes of small objects, which their records lack: in the last column, so that a listing does not read them."""
+
+_FIND = "SELECT record, version, within FROM objects WHERE bucket = ? AND key = ?"
+_PUT = """INSERT INTO objects VALUES (?, ?, ?, ?, ?)
+    ON CONFLICT DO UPDATE SET record = excluded.record, version = excluded.version, within = excluded.within"""
+_DELETE = "DELETE FROM objects WHERE bucket = ? AND key = ?"
+_LIST = "SELECT key, record FROM objects WHERE bucket = ? AND key >= ? AND key < ? ORDER BY key"
+
+_FIND_OLD = "SELECT record, version, within FROM versions WHERE bucket = ? AND key = ? AND version = ?"
+_FIND_NAMELESS = "SELECT record, version, within FROM versions WHERE bucket = ? AND key = ? AND version % 2 = 0"
+_FIND_LAST = "SELECT record, version, within FROM versions WHERE bucket = ? AND key = ? ORDER BY version DESC LIMIT 1"
+_NEXT = "SELECT record FROM versions WHERE bucket = ? AND key = ? AND version > ? ORDER BY version LIMIT 1"
+_NEWER = "SELECT count(*) FROM (SELECT 1 FROM versions WHERE bucket = ? AND key = ? AND version > ? LIMIT ?)"
+_OLDER = "SELECT 1 FROM versions WHERE bucket = ? AND key = ? AND version < ? LIMIT 1"
+_PUT_OLD = "INSERT INTO versions VALUES (?, ?, ?, ?, ?)"
+_DELETE_NAMELESS = "DELETE FROM versions WHERE bucket = ? AND key = ? AND version % 2 = 0"
+_KEEP = "INSERT INTO versions SELECT bucket, key, record, version, within FROM objects WHERE bucket = ? AND key = ?"
+
+_DELETE_VERSION = tuple(
+    f"DELETE FROM {table} WHERE bucket = ? AND key = ? AND version = ?"  # noqa: S608  # constants of this file
+    for table in ("objects", "versions")
+)
+_REWRITE = tuple(
+    f"UPDATE {table} SET record = ?, within = ? WHERE bucket = ? AND key = ? AND version = ?"  # noqa: S608  # so are these
+    for table in ("objects", "versions")
+)
+
+_EACH_NEWEST = (
+    "SELECT key, version, record, within, 1 FROM objects WHERE bucket = ? AND key >= ? AND key < ? ORDER BY key"
+)
+_EACH_OF_ONE = """SELECT key, version, record, within, 0 FROM versions WHERE bucket = ? AND key = ? AND version < ?
+    ORDER BY version DESC"""
+_EACH_OLD = """SELECT key, version, record, within, 0 FROM versions WHERE bucket = ? AND key > ? AND key < ?
+    ORDER BY key, version DESC"""
+FOUND_MAX = 128
+"""Objects that are remembered, 8 KiB each at most: who puts one is told what became of it, and few are read often."""
+
+_END = b"\xff"
+"""Behind all keys: no character begins so."""
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """What was found, in the order of the keys."""
+
+    objects: tuple[StoredObject, ...]
+    prefixes: tuple[str, ...]  # what keys share up to the delimiter, which is part of it; each stands for one or more
+    after: str  # to be asked for more with; "" if this was all
+
+
+class ObjectTables:
+    """Both tables. What is changed here is counted by whoever changes it."""
+
+    def __init__(self, state: SqliteState) -> None:
+        self._state = state
+        self._found: dict[tuple[int, str], tuple[Past, int]] = {}  # by bucket and key, the oldest first
+        self._known_at = state.generation
+        state.on_rest(self._found.clear)
+
+    def find(self, bucket: BucketFacts, key: str) -> StoredObject | None:
+        """The object of this key."""
+        stored, _ = self.newest(bucket, key) or (None, 0)
+        assert not isinstance(stored, DeleteMarker), "such lie among the old versions"
+        return stored
+
+    def newest(self, bucket: BucketFacts, key: str) -> tuple[Past, int] | None:
+        """It, and the number of its version."""
+        self._forget_undone()
+        found = self._found.get((bucket.number, key))
+        if found is None and (row := self._state.row(_FIND, (bucket.number, _key(key)))) is not None:
+            found = _numbered(row)
+            self._remember(bucket, key, found)
+        return found
+
+    def _remember(self, bucket: BucketFacts, key: str, found: tuple[Past, int]) -> None:
+        if len(self._found) >= FOUND_MAX:
+            del self._found[next(iter(self._found))]
+        self._found[bucket.number, key] = found
+
+    def _forget_undone(self) -> None:
+        if self._known_at != self._state.generation:
+            self._found.clear()
+            self._known_at = self._state.generation
+
+    def _forget(self, bucket: BucketFacts, key: str) -> None:
+        """It is about to be another one."""
+        self._forget_undone()
+        self._found.pop((bucket.number, key), None)
+
+    def find_version(self, bucket: BucketFacts, key: str, number: int | None) -> tuple[Past, int] | None:
+        """The version of this number, or the nameless one; what it is, and its number."""
+        place, now = (bucket.number, _key(key)), self.newest(bucket, key)
+        if now is not None and (is_nameless(now[1]) if number is None else now[1] == number):
+            return now
+        if not bucket.old_versions:
+            return None
+        asked = (_FIND_NAMELESS, place) if number is None else (_FIND_OLD, (*place, number))
+        row = self._state.row(*asked)
+        return None if row is None else _numbered(row)
+
+    def newer(self, bucket: BucketFacts, key: str, number: int, *, limit: int) -> tuple[Past | None, int]:
+        """The version that came next after this one, and how many have; no more than `limit` are counted."""
+        place = bucket.number, _key(key), number
+        following, counted = self._state.row(_NEXT, place), self._state.row(_NEWER, (*place, limit))
+        assert counted is not None and isinstance(counted[0], int), "a count is a number"
+        newest = self.newest(bucket, key)
+        if newest is None or newest[1] <= number:
+            return None if following is None else _past(following[0]), counted[0]
+        return newest[0] if following is None else _past(following[0]), min(counted[0] + 1, limit)
+
+    def has_older(self, bucket: BucketFacts, key: str, number: int) -> bool:
+        """Whether there is a version from before this one."""
+        return self._state.row(_OLDER, (bucket.number, _key(key), number)) is not None
+
+    # --- changing ---------------------------------------------------------------------------------------------
+
+    def put(self, bucket: BucketFacts, stored: StoredObject, number: int) -> None:
+        """Have this be the object, and what it was gone."""
+        record, within = _written(stored)
+        self._forget(bucket, stored.key)
+        self._state.run(_PUT, (bucket.number, _key(stored.key), record, number, within))
+        self._remember(bucket, stored.key, (stored, number))
+
+    def delete(self, bucket: BucketFacts, key: str) -> None:
+        """Have what the object was be gone."""
+        self._forget(bucket, key)
+        self._state.run(_DELETE, (bucket.number, _key(key)))
+
+    def keep(self, bucket: BucketFacts, key: str) -> None:
+        """Have what the object is, if there is one, stay as an old version; it is to be put or deleted next."""
+        self._state.run(_KEEP, (bucket.number, _key(key)))
+
+    def put_old(self, bucket: BucketFacts, past: Past, number: int) -> None:
+        """Have this be an old version."""
+        record, within = _written(past)
+        self._state.run(_PUT_OLD, (bucket.number, _key(past.key), record, number, within))
+
+    def delete_nameless(self, bucket: BucketFacts, key: str) -> None:
+        """Of the old versions."""
+        self._state.run(_DELETE_NAMELESS, (bucket.number, _key(key)))
+
+    def delete_version(self, bucket: BucketFacts, key: str, number: int) -> None:
+        """Whether it is the object or an old one."""
+        self._forget(bucket, key)
+        for statement in _DELETE_VERSION:
+            self._state.run(statement, (bucket.number, _key(key), number))
+
+    def rewrite(self, bucket: BucketFacts, stored: StoredObject, number: int) -> None:
+        """Have this version say so, whether it is the object or an old one."""
+        self._forget(bucket, stored.key)
+        for statement in _REWRITE:
+            self._state.run(statement, (*_written(stored), bucket.number, _key(stored.key), number))
+
+    def give_back(self, bucket: BucketFacts, key: str) -> bool:
+        """Have the last of the old versions be the object, of which there is none; False if it says that it is none."""
+        row = self._state.row(_FIND_LAST, (bucket.number, _key(key)))
+        past, number = (None, 0) if row is None else _numbered(row)
+        if not isinstance(past, StoredObject):
+            return False
+        self.delete_version(bucket, key, number)
+        self.put(bucket, past, number)
+        return True
+
+    # --- looking through them ---------------------------------------------------------------------------------
+
+    def list_page(
+        self, bucket: BucketFacts, *, prefix: str = "", delimiter: str = "", after: str = "", limit: int
+    ) -> Page:
+        """See `IndexTables.list_page`."""
+        found: list[StoredObject] = []
+        prefixes: list[str] = []
+        last = after
+        first = _key(prefix) if after < prefix else _key(after) + b"\0"
+        if delimiter and after.endswith(delimiter) and after.startswith(prefix) and len(after) > len(prefix):
+            first = _behind(_key(after))
+        end = _behind(_key(prefix)) if prefix else _END
+        while True:
+            with closing(self._state.rows(_LIST, (bucket.number, first, end))) as rows:
+                for packed, record in rows:
+                    if len(found) + len(prefixes) == limit:
+                        return Page(tuple(found), tuple(prefixes), last)
+                    key = _text(packed)
+                    cut = key.find(delimiter, len(prefix)) if delimiter else -1
+                    if cut >= 0:
+                        last = key[: cut + len(delimiter)]
+                        prefixes.append(last)
+                        break
+                    found.append(opened(record, StoredObject))
+                    last = key
+                else:
+                    return Page(tuple(found), tuple(prefixes), "")
+            first = _behind(_key(last))
+
+    def versions(self, bucket: BucketFacts, *, prefix: str, after: tuple[str, int], limit: int) -> list[Version]:
+        """See `IndexTables.versions`."""
+        key, number = after
+        first, below = (_key(prefix), NUMBER_MAX) if key < prefix or not key else (_key(key), number)
+        end = _behind(_key(prefix)) if prefix else _END
+        if first >= end:
+            return []
+        with closing(self._each(bucket.number, first, end, below)) as found:
+            return list(islice(found, limit))
+
+    def _each(self, bucket: int, first: bytes, end: bytes, below: int) -> Generator[Version, None, None]:
+        """Those from the key `first` to before `end`; of the first, those with numbers `below`."""
+        last: Value = None if below == NUMBER_MAX else first
+        with (
+            closing(self._state.rows(_EACH_NEWEST, (bucket, first, end))) as newest,
+            closing(self._state.rows(_EACH_OF_ONE, (bucket, first, below))) as of_one,
+            closing(self._state.rows(_EACH_OLD, (bucket, first, end))) as old,
+        ):
+            for key, number, record, within, is_object in heapq.merge(newest, chain(of_one, old), key=_place):
+                assert isinstance(number, int), "the table is STRICT"
+                if key != first or number < below:
+                    yield Version(number, bool(is_object) or key != last, _past(record, within))
+                    last = key
+
+
+def _numbered(row: tuple[Value, ...]) -> tuple[Past, int]:
+    record, number, within = row
+    assert isinstance(number, int), "the table is STRICT"
+    return _past(record, within), number
+
+
+def _past(record: Value, within: Value = b"") -> Past:
+    """What a record says; of a small object whose bytes are not given, all but these."""
+    past: object = opened(record, object)
+    assert isinstance(past, StoredObject | DeleteMarker), "nothing else is written there"
+    if within and isinstance(past, StoredObject):
+        assert isinstance(within, bytes), "the table is STRICT"
+        return _with_refs(past, within)
+    return past
+
+
+def _written(past: Past) -> tuple[bytes, bytes]:
+    """Its record, and its bytes if they lie in the index."""
+    if not isinstance(past, StoredObject) or past.content.depth != WITHIN:
+        return INDEX.encode(past), b""
+    return INDEX.encode(_with_refs(past, b"")), past.content.refs
+
+
+def _with_refs(stored: StoredObject, refs: bytes) -> StoredObject:
+    """As `replace` would make it, in a third of the time: it is so with each small object."""
+    content = Content(stored.content.size_bytes, stored.content.depth, refs, stored.content.generation)
+    told = stored.key, stored.etag, stored.content_type, stored.fields
+    return StoredObject(*told, content, stored.modified_ms)
+
+
+def _place(row: tuple[Value, ...]) -> tuple[bytes, int]:
+    """In the order of the keys, later versions first."""
+    key, number, *_ = row
+    assert isinstance(key, bytes) and isinstance(number, int), "the table is STRICT"
+    return key, -number
+
+
+def _key(key: str) -> bytes:
+    """As it is written and ordered. What a caller looks for may hold what no entry can (half of a pair)."""
+    return key.encode(errors="surrogatepass")
+
+
+def _text(key: Value) -> str:
+    assert isinstance(key, bytes), "the table is STRICT"
+    return key.decode()
+
+
+def _behind(start: bytes) -> bytes:
+    """The first bytes behind all that begin so; the last one of a character is never the last there is."""
+    return start[:-1] + bytes((start[-1] + 1,))

@@ -1,0 +1,173 @@
+"""What may stand in the index of buckets, and why something is refused: the same words on every node."""
+
+from __future__ import annotations
+
+import re
+
+from consensus.ledger.ledger_entries import Refused
+from consensus.ledger.ledger_facts import conflict, usage
+from mesh.errors import Kind
+from storage.index.index_entries import Past, StoredObject, Versioning
+
+PART = "files"
+"""Of the ledger; that of a group has its slot behind it (`part_of`)."""
+
+BUCKET_NAME = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
+"""What every client of S3 takes, without the dots that certificates do not."""
+
+KEY_BYTES_MAX = 1024
+"""As S3 has it."""
+
+WEIGHT_MAX = 1024 * 1024 * 1024
+"""Of the records of all objects of one group, as `weight_of` counts them: some four million small files."""
+
+OBJECT_OVERHEAD_BYTES = 200
+
+NAMELESS = "null"
+"""Of versions that were put while none were kept. The word is that of S3, whose clients know it."""
+
+VERSION_NAME = re.compile(r"[0-9a-f]{12}")
+
+SIZE_MAX = 2**63 - 1
+"""Of all contents of a bucket: what a column holds."""
+
+
+def part_of(slot: int) -> str:
+    """The name of a group's index, in its log and on the disk."""
+    return f"{PART}.{slot}"
+
+
+def no_bucket(name: str) -> Refused:
+    return Refused("bucket.missing", Kind.MISSING.value, f"no bucket {name!r}", "", "see `freecloud storage buckets`")
+
+
+def not_empty(name: str, objects: int, old_versions: int) -> Refused:
+    why, hint = f"{objects} objects are in it", ""
+    if old_versions:
+        why += f", and {old_versions} old versions"
+        hint = f"see `freecloud storage versions --bucket {name}`; `freecloud storage rm --all-versions` removes them"
+    return Refused("bucket.not-empty", Kind.CONFLICT.value, f"the bucket {name} is not empty", why, hint)
+
+
+def wrong_bucket_name(name: str) -> Refused:
+    return usage(f"{name!r} cannot be a bucket's name", "3 to 63 of a-z, 0-9 and -, with no - at its ends")
+
+
+def too_many(weight_max: int) -> Refused:
+    why = f"their names and places may take {weight_max >> 20} MiB"
+    return Refused("limit.objects", Kind.EXHAUSTED.value, "the index of this bucket holds too many objects", why, "")
+
+
+def over_quota(name: str, quota_bytes: int) -> Refused:
+    why = f"its quota is {amount(quota_bytes)}"
+    hint = f"remove something, old versions too, or see `freecloud storage quota {name} --help`"
+    return Refused("limit.quota", Kind.EXHAUSTED.value, f"the bucket {name} has no room for this", why, hint)
+
+
+def size_of(past: Past | None) -> int:
+    """Of its contents."""
+    return past.content.size_bytes if isinstance(past, StoredObject) else 0
+
+
+def is_over_quota(quota_bytes: int, held_bytes: int, replaced: Past | None, size_bytes: int) -> bool:
+    """Whether an object of this size is too much for a bucket that holds so many bytes, `replaced` among them.
+
+    What makes it smaller never is, also where a quota was set below what is there.
+    """
+    grown = size_bytes - size_of(replaced)
+    return 0 < quota_bytes < held_bytes + grown and grown > 0
+
+
+def wrong_quota(quota_bytes: int) -> str:
+    """Why no bucket can have this one; "" if it can."""
+    return "" if 0 <= quota_bytes <= SIZE_MAX else f"it is 0 to {SIZE_MAX} bytes"
+
+
+def another_by_now(key: str) -> Refused:
+    return conflict(f"the object {key!r} was not sealed anew", "it was changed meanwhile")
+
+
+def amount(size_bytes: int) -> str:
+    """So many bytes, exactly, in the largest unit that has a whole number of them."""
+    for shift, unit in ((40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")):
+        if size_bytes and not size_bytes % (1 << shift):
+            return f"{size_bytes >> shift} {unit}"
+    return f"{size_bytes} bytes"
+
+
+def wrong_key(key: str) -> str:
+    """Why this can be no object's key; "" if it can. Keys are names and never paths: `..` and `//` mean themselves."""
+    size = len(key.encode(errors="surrogatepass"))
+    if not 1 <= size <= KEY_BYTES_MAX:
+        return f"it has {size} bytes, and may have 1 to {KEY_BYTES_MAX}"
+    if any(char < " " or char == "\x7f" for char in key):
+        return "it holds a control character"
+    return ""
+
+
+def version_number(versioning: Versioning, index: int) -> int:
+    """Of what is put or removed by this entry: a log's indexes rise, so later versions have higher numbers.
+
+    An even number has no name of its own: an object has at most one such version, and the next one takes its place.
+    """
+    return 0 if versioning is Versioning.NEVER else 2 * index + (versioning is Versioning.ON)
+
+
+def is_nameless(number: int) -> bool:
+    return number % 2 == 0
+
+
+def version_name(number: int) -> str:
+    """What people call a version of this number; later ones sort behind earlier ones."""
+    return NAMELESS if is_nameless(number) else f"{number >> 1:012x}"
+
+
+def number_of(name: str) -> int | None:
+    """Of the version that is called so; None for `NAMELESS`, which any even number is.
+
+    Raises:
+        ValueError: None can be called so.
+    """
+    if name == NAMELESS:
+        return None
+    if not VERSION_NAME.fullmatch(name):
+        raise ValueError(f"{name!r} is no version")
+    return 2 * int(name, 16) + 1
+
+
+def no_version(key: str, bucket: str) -> Refused:
+    hint = f"see `freecloud storage versions --bucket {bucket}`"
+    return Refused("version.missing", Kind.MISSING.value, f"no such version of {key!r} in {bucket}", "", hint)
+
+
+def was_removed(key: str) -> Refused:
+    return usage(f"this version of {key!r} has no contents", "it says that the object was removed")
+
+
+def wrong_versioning() -> Refused:
+    return usage("a bucket cannot forget that it kept versions", "it can keep no more of them")
+
+
+def weight_of(past: Past | None) -> int:
+    """Bytes of memory that a version's record takes, roughly."""
+    if isinstance(past, StoredObject):
+        fields = sum(len(name) + len(value) for name, value in past.fields)
+        return OBJECT_OVERHEAD_BYTES + len(past.key) + len(past.content_type) + len(past.content.refs) + fields
+    return 0 if past is None else OBJECT_OVERHEAD_BYTES + len(past.key)
+
+
+def unmet_condition(
+    known: StoredObject | None, if_match: tuple[str, ...], if_none_match: tuple[str, ...]
+) -> Refused | None:
+    """Why the write may not happen (RFC 9110 13.1.1, 13.1.2)."""
+    etag = None if known is None else known.etag
+    if if_match and (etag is None or (if_match != ("*",) and etag not in if_match)):
+        found = "there is none" if etag is None else f"its tag is {etag}"
+        return _precondition("the object is not the one that was expected", found)
+    if if_none_match and etag is not None and (if_none_match == ("*",) or etag in if_none_match):
+        return _precondition("there is such an object already", f"its tag is {etag}")
+    return None
+
+
+def _precondition(what: str, why: str) -> Refused:
+    return Refused("precondition", Kind.CONFLICT.value, what, why, "look again and decide anew")

@@ -1,0 +1,273 @@
+"""Where a bucket's index lies: in one of sixteen groups, by its name (rule F2), so that all about it has one order.
+
+Buckets that were made before there were groups stay where they are, in the ledger's own log. No more come there, so a
+copy of the ledger that knows of groups knows all of those.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, suppress
+from functools import lru_cache, partial
+from math import inf
+
+import trio
+
+from consensus.fsm.sqlite_part import SqlitePart
+from consensus.groups.directory import GROUPS_LEVEL, SLOTS
+from consensus.groups.hosted import HostedGroup
+from consensus.groups.placement import ARC
+from consensus.groups.service import Groups
+from consensus.groups.steward import seals_of
+from consensus.layout.table import partition_of
+from consensus.ledger.apply_credentials import OLD_SEAL
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import ForPart
+from consensus.proposals.outcomes import Committed
+from consensus.raft.quorum import is_quorum
+from mesh.errors import FreecloudError, UnavailableError
+from storage.index.index_buckets import FOUND_MAX, BucketFacts
+from storage.index.index_entries import FILES, Change, MakeBucket
+from storage.index.index_rules import PART, no_bucket
+from storage.index.index_tables import IndexTables
+from storage.objects.incoming import error_of
+
+FRESH_S = 2.0
+"""For the leader to say how new a copy has to be. It does so in milliseconds, or there is none."""
+
+FRESH_S_MAX = 8.0
+"""As long as this node knows one: a loaded machine, or one whose leader has just died."""
+
+STRANGERS_MAX = 16
+"""So many refreshes within `FRESH_S` are made for callers who have proved nothing."""
+
+Log = Ledger | HostedGroup
+Opened = Callable[[], AbstractContextManager[IndexTables]]
+"""One index of this node, for a moment. Raises UnavailableError if it has none for now."""
+
+
+@lru_cache(FOUND_MAX)
+def slot_of(bucket_name: str) -> int:
+    """Of the group that a bucket of this name lies in, for ever: the one on whose arc of the ring the name falls."""
+    return SLOTS[partition_of(bucket_name.encode(errors="surrogatepass")) // ARC]
+
+
+def _has_no_quorum(log: Log, *, is_late: bool) -> bool:
+    """Of one whose barrier has failed. While enough voters of a group answer, they are given the time to elect."""
+    if not isinstance(log, HostedGroup):
+        return log.leader is None
+    quorum = log.quorum()
+    return not is_quorum(log.group.configuration, [*quorum.reached]) or (is_late and not quorum.has_leader)
+
+
+class Indexes:
+    """All of them, from this node.
+
+    Args:
+        ledger: Has the old one, and names the groups.
+        groups: Have the others; None: this mesh is of before there were any.
+    """
+
+    def __init__(self, ledger: Ledger, groups: Groups | None = None) -> None:
+        self._ledger = ledger
+        self._groups = groups
+        self._strangers_at = deque([-inf] * STRANGERS_MAX, STRANGERS_MAX)
+
+    # --- this node's copies -----------------------------------------------------------------------------------
+
+    def of(self, bucket_name: str) -> AbstractContextManager[IndexTables]:
+        """The one that a bucket of this name is in, if there is such a bucket.
+
+        Raises:
+            MissingError: There is no such index, and hence no such bucket.
+            UnavailableError: This node has no copy for now.
+        """
+        log = self._log_of(bucket_name)
+        if log is None and slot_of(bucket_name) in self._ledger.state.directory.groups:
+            raise UnavailableError("this node has not opened the index of this bucket yet", hint="ask another node")
+        if log is None:
+            raise error_of(no_bucket(bucket_name))
+        return self._opened(log)
+
+    def each(self) -> Iterator[Opened]:
+        """Those that have ever had anything; the others stay closed."""
+        logs: list[Log] = [self._ledger, *(() if self._groups is None else self._groups.hosted.values())]
+        parts = [(log, self._part_of(log)) for log in logs]
+        return (partial(self._opened, log) for log, part in parts if part.applied or part.wanted is not None)
+
+    def buckets_at_hand(self) -> list[BucketFacts]:
+        """By name, without those in `unavailable`: not for who concludes anything from what is missing."""
+        found: list[BucketFacts] = []
+        for opened in self.each():
+            with suppress(UnavailableError), opened() as index:
+                found += index.buckets()
+        return sorted(found, key=lambda bucket: bucket.name)
+
+    def unavailable(self) -> list[int]:
+        """The slots of those that this node has no copy of for now; 0: the ledger's."""
+        logs: dict[int, Log | None] = {0: self._ledger}
+        if self._groups is not None:
+            logs |= {slot: self._groups.hosted.get(slot) for slot in self._ledger.state.directory.groups}
+        return sorted(slot for slot, log in logs.items() if log is None or self._part_of(log).wanted is not None)
+
+    def group_of(self, bucket_name: str) -> int:
+        """The slot of the group that a bucket lies in; 0: in the ledger."""
+        return 0 if self._log_of(bucket_name) is self._ledger else slot_of(bucket_name)
+
+    def _log_of(self, bucket_name: str) -> Log | None:
+        """As this node knows it; None: a group that was not founded."""
+        mesh = self._ledger.state.mesh
+        if self._groups is None or mesh is None or mesh.feature_level < GROUPS_LEVEL:
+            return self._ledger
+        if (old := self._part_of(self._ledger)).applied or old.wanted is not None:
+            with self._opened(self._ledger) as index:
+                if index.bucket(bucket_name) is not None:
+                    return self._ledger
+        return self._groups.hosted.get(slot_of(bucket_name))
+
+    def _part_of(self, log: Log) -> SqlitePart[IndexTables]:
+        part = log.part if isinstance(log, HostedGroup) else log.state.part(PART)
+        assert isinstance(part, SqlitePart), "the part of this name is an index"
+        return part
+
+    def _opened(self, log: Log) -> AbstractContextManager[IndexTables]:
+        part = self._part_of(log)
+        if part.wanted is not None:
+            why = "it fetches the index of all files from another one"
+            raise UnavailableError("this node does not know which files there are", why=why, hint="ask another node")
+        if self._groups is not None and isinstance(log, HostedGroup):
+            self._groups.note_used(log.slot)
+        return part.reading()
+
+    # --- bringing them up to date -----------------------------------------------------------------------------
+
+    async def refresh(self, bucket_name: str, *, or_old: bool = False) -> float:
+        """Bring a bucket up to what was finished before this call. A ledger that has no leader is left as it is.
+
+        Args:
+            or_old: So is a group that has lost its quorum (rule T5); for who only reads, and tells the age.
+
+        Returns:
+            0, or the age in seconds of the copy that was left; inf: it is of before this start.
+
+        Raises:
+            UnavailableError: No leader has answered in time.
+        """
+        log, age_s = self._at_hand(bucket_name), 0.0
+        if not isinstance(log, HostedGroup):
+            age_s = await self.refresh_ledger()
+            log = await self._group_of(bucket_name, trio.current_time() + FRESH_S_MAX)
+        return age_s if log is None else await self._refresh(log, or_old=or_old)
+
+    async def refresh_ledger(self) -> float:
+        """The same for the ledger, and the keys in it."""
+        return await self._refresh(self._ledger, or_old=True)
+
+    async def refresh_all(self) -> dict[int, float]:
+        """The same for all buckets, and no group fails it. Returns the ages of the copies that were left, by slot."""
+        ages = {0: await self.refresh_ledger()}
+
+        async def refresh(groups: Groups, slot: int) -> None:
+            try:
+                if (hosted := await groups.open(slot, deadline=trio.current_time() + FRESH_S_MAX)) is not None:
+                    ages[slot] = await self._refresh(hosted, or_old=True)
+            except UnavailableError:
+                ages[slot] = self._age_of(groups.hosted[slot]) if slot in groups.hosted else inf
+
+        if self._groups is not None:
+            async with trio.open_nursery() as nursery:
+                for slot in self._ledger.state.directory.groups:
+                    nursery.start_soon(refresh, self._groups, slot)
+        return {slot: age_s for slot, age_s in ages.items() if age_s}
+
+    async def refresh_for_stranger(self, bucket_name: str) -> None:
+        """The ledger and a bucket, if that is soon done and was not asked for too often: anybody can ask for it."""
+        now = trio.current_time()
+        if now - self._strangers_at[0] < FRESH_S:
+            return
+        self._strangers_at.append(now)
+        with trio.move_on_after(FRESH_S), suppress(UnavailableError):
+            await self.refresh_ledger()
+            if (hosted := await self._group_of(bucket_name, now + FRESH_S)) is not None:
+                await self._refresh(hosted, or_old=False)
+
+    async def catch_up_groups(self, *, deadline: float) -> None:
+        """Behind a barrier of the ledger, one of all groups; raises as that. For who may not go by an old copy."""
+        if self._groups is not None and (failures := await self._groups.read_barriers(deadline=deadline)):
+            raise failures[min(failures)]
+
+    async def _refresh(self, log: Log, *, or_old: bool) -> float:
+        if log.is_newest():
+            return 0.0
+        last = trio.current_time() + FRESH_S_MAX
+        while True:
+            try:
+                await log.read_barrier(deadline=min(last, trio.current_time() + FRESH_S))
+            except UnavailableError:
+                is_late = trio.current_time() >= last
+                if or_old and _has_no_quorum(log, is_late=is_late):
+                    return self._age_of(log)
+                if is_late:
+                    raise
+            else:
+                return 0.0
+
+    def _age_of(self, log: Log) -> float:
+        """Of a copy whose barrier has failed. A leader that sleeps does not notice being cut off; the ledger does."""
+        own_s = log.group.age(trio.current_time()) if isinstance(log, HostedGroup) else 0.0
+        return max(FRESH_S, own_s, self._ledger.age() if self._ledger.leader is None else 0.0)
+
+    def _at_hand(self, bucket_name: str) -> Log | None:
+        """`_log_of`; the ledger while its own index is being fetched, for that is what has to be waited for."""
+        try:
+            return self._log_of(bucket_name)
+        except UnavailableError:
+            return self._ledger
+
+    async def _group_of(self, bucket_name: str, deadline: float) -> HostedGroup | None:
+        """Of a bucket that is not in the ledger; it may have been named just now."""
+        if self._groups is None or self._at_hand(bucket_name) is self._ledger:
+            return None
+        return await self._groups.open(slot_of(bucket_name), deadline=deadline)
+
+    # --- changing ---------------------------------------------------------------------------------------------
+
+    async def change(self, bucket_name: str, change: Change, *, sealed_under: int = 0, deadline: float) -> Committed:
+        """Have the index of this bucket take this. Raises as `Ledger.propose`; for `sealed_under` see `ForPart`."""
+        payload, log = FILES.encode(change), self._at_hand(bucket_name)
+        if log is self._ledger:
+            try:
+                return await self._ledger.propose(ForPart(PART, payload, sealed_under), deadline=deadline)
+            except FreecloudError as error:
+                if self._groups is None or error.stable_code not in ("bucket.missing", "bucket.elsewhere"):
+                    raise
+                await self._ledger.read_barrier(deadline=deadline)  # it was removed there, or groups have come since
+                if self._at_hand(bucket_name) is self._ledger:
+                    raise
+        if not isinstance(log, HostedGroup):
+            log = await self._find_group(bucket_name, founds=isinstance(change, MakeBucket), deadline=deadline)
+        if 0 < sealed_under < seals_of(self._ledger.state).generation:  # its leader may not have heard of that yet
+            raise error_of(OLD_SEAL)
+        return await log.propose(ForPart(log.part.name, payload, sealed_under), deadline=deadline)
+
+    async def _find_group(self, bucket_name: str, *, founds: bool, deadline: float) -> HostedGroup:
+        assert self._groups is not None, "without them all lies in the ledger"
+        if founds:
+            return await self._groups.found(slot_of(bucket_name), deadline=deadline)
+        await self._ledger.read_barrier(deadline=deadline)
+        hosted = await self._groups.open(slot_of(bucket_name), deadline=deadline)
+        if hosted is None:
+            raise error_of(no_bucket(bucket_name))
+        return hosted
+
+    async def retire_keys(self, bucket_name: str, *, deadline: float) -> float:
+        """Have this copy know all that will ever lie under the keys before the generation that is returned.
+
+        The ledger takes nothing under an old key by itself, so there a barrier is enough for all but the newest.
+        """
+        await self._ledger.read_barrier(deadline=deadline)
+        hosted = await self._group_of(bucket_name, deadline)
+        if self._groups is None or hosted is None:
+            return inf
+        return await self._groups.retire_keys(hosted, deadline=deadline)

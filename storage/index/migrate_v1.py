@@ -1,0 +1,172 @@
+"""The index of buckets as the first programs with files left it, turned into today's. Imported only when one is met.
+
+Until 52c653e6 it lay whole in each snapshot of the ledger. Then it had tables, and 0104fb17 gave those, their records
+and two entries more fields without a new number: so they are known by their shape.
+
+One replica finds a bucket in its snapshot, another in its tables, a third comes by the entry that made it. All have to
+end with the same rows (rule C7), so nothing here depends on where something was found.
+"""
+
+from __future__ import annotations
+
+import hashlib
+
+from consensus.fsm.sqlite_state import SqliteState, Value
+from consensus.ledger.ledger_entries import Done, encode_result
+from mesh.dataclass import dataclass
+from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
+from mesh.versioned import Codec
+from storage.index.index_buckets import CREATE_BUCKETS, CREATE_SETTINGS
+from storage.index.index_entries import (
+    FIRST_KEY,
+    INDEX,
+    BucketRecord,
+    Content,
+    Fields,
+    MakeBucket,
+    PutObject,
+    StoredObject,
+)
+from storage.index.index_rules import weight_of
+from storage.index.seal_counts import pack_counts
+
+FIRST = Codec(INDEX.limits)
+
+NO_TERM = 0
+"""Of the mark of an index that was taken out of a snapshot, which does not say what its last entry was."""
+
+_ADD_BUCKET = "INSERT INTO buckets (number, name, record, objects, size_bytes, weight, sealed) VALUES (?,?,?,?,?,?,?)"
+_ADD_OBJECT = "INSERT INTO objects (bucket, key, record) VALUES (?, ?, ?)"
+
+
+@FIRST.message("files.content")
+@dataclass(frozen=True, slots=True)
+class _Content:
+    size_bytes: int
+    depth: int
+    refs: bytes
+
+    def today(self) -> Content:
+        return Content(self.size_bytes, self.depth, self.refs, FIRST_KEY)
+
+
+@FIRST.message("files.make-bucket")
+@dataclass(frozen=True, slots=True)
+class _MakeBucket:
+    name: str
+    bucket_id: str
+
+
+@FIRST.message("files.put-object")
+@dataclass(frozen=True, slots=True)
+class _PutObject:
+    bucket: str
+    bucket_id: str
+    key: str
+    etag: str
+    content_type: str
+    fields: Fields
+    content: _Content
+    if_match: tuple[str, ...]
+    if_none_match: tuple[str, ...]
+
+    def today(self) -> PutObject:
+        told = self.bucket, self.bucket_id, self.key, self.etag, self.content_type, self.fields
+        return PutObject(*told, self.content.today(), self.if_match, self.if_none_match)
+
+
+@FIRST.message("files.object")
+@dataclass(frozen=True, slots=True)
+class _Object:
+    key: str
+    etag: str
+    content_type: str
+    fields: Fields
+    content: _Content
+    modified_ms: int
+
+    def today(self) -> StoredObject:
+        return StoredObject(self.key, self.etag, self.content_type, self.fields, self.content.today(), self.modified_ms)
+
+
+@FIRST.message("files.bucket")
+@dataclass(frozen=True, slots=True)
+class _Bucket:
+    name: str
+    bucket_id: str
+    created_ms: int
+    objects: tuple[_Object, ...]  # none in the tables
+
+
+@FIRST.message("files.index")
+@dataclass(frozen=True, slots=True)
+class _Index:
+    buckets: tuple[_Bucket, ...]
+
+
+def number_of(name: str) -> int:
+    """Of a bucket of those days. Others are counted as they are made, but a snapshot does not tell that order."""
+    return int.from_bytes(hashlib.sha256(name.encode()).digest()[:8]) >> 2
+
+
+def read_entry(payload: bytes) -> MakeBucket | PutObject | None:
+    """What an entry says that today's codec cannot read; None if it is none of those days."""
+    try:
+        entry: object = FIRST.decode(payload)
+    except (ProtocolError, UpgradeNeeded):
+        return None
+    if isinstance(entry, _MakeBucket):
+        return MakeBucket(entry.name, entry.bucket_id)
+    return entry.today() if isinstance(entry, _PutObject) else None
+
+
+def read_snapshot(payload: bytes) -> tuple[_Bucket, ...]:
+    """Raises DamagedError if it is no index."""
+    try:
+        return FIRST.decode(payload, _Index).buckets
+    except ProtocolError as error:
+        raise DamagedError("not a snapshot of the index of files", why=str(error), code="damaged.snapshot") from error
+
+
+def fill(state: SqliteState, payload: bytes, at: int) -> None:
+    """Have the tables be what a snapshot at this entry held; blocks.
+
+    What they were is dropped, at each start until there is a newer snapshot: all that came since is in the log.
+    """
+    buckets = read_snapshot(payload)
+    state.throw_away()
+    with state.batch():
+        for bucket in buckets:
+            number, objects = number_of(bucket.name), [each.today() for each in bucket.objects]
+            size_bytes = sum(each.content.size_bytes for each in objects)
+            _add_bucket(state, bucket, len(objects), size_bytes, sum(map(weight_of, objects)))
+            state.run_each(_ADD_OBJECT, ((number, each.key.encode(), INDEX.encode(each)) for each in objects))
+        state.run("INSERT INTO answers VALUES (?, ?, ?)", (at, NO_TERM, encode_result(Done(""))))
+        state.advance(at, NO_TERM)
+
+
+def convert_tables(state: SqliteState) -> None:
+    """Make today's of the first tables, which have had all upgrades by now. Blocks; a crash leaves one or the other."""
+    state.connection.create_scalar_function("of_today", _record_of_today, 1)
+    with state.batch():
+        rows = list(state.rows("SELECT number, record, objects, size_bytes, weight FROM buckets"))
+        for statement in ("DROP TABLE buckets", *CREATE_BUCKETS, *CREATE_SETTINGS):  # a digest minds the columns' order
+            state.run(statement)
+        for number, record, objects, size_bytes, weight in rows:
+            assert isinstance(record, bytes) and isinstance(objects, int), "the table is STRICT"
+            bucket = FIRST.decode(record, _Bucket)
+            _add_bucket(state, bucket, objects, size_bytes, weight)
+            moved = "UPDATE objects SET bucket = ?, record = of_today(record) WHERE bucket = ?"
+            state.run(moved, (number_of(bucket.name), number))
+
+
+def _record_of_today(*columns: object) -> bytes:
+    (record,) = columns
+    assert isinstance(record, bytes), "the table is STRICT"
+    return INDEX.encode(FIRST.decode(record, _Object).today())
+
+
+def _add_bucket(state: SqliteState, bucket: _Bucket, objects: int, size_bytes: Value, weight: Value) -> None:
+    record = INDEX.encode(BucketRecord(bucket.name, bucket.bucket_id, bucket.created_ms, 0, ()))
+    sealed = pack_counts(((FIRST_KEY, objects),) if objects else ())
+    state.run(_ADD_BUCKET, (number_of(bucket.name), bucket.name, record, objects, size_bytes, weight, sealed))

@@ -1,0 +1,39 @@
+"""How many of a bucket's objects each of its keys opens: a key that opens none any more can be forgotten."""
+
+from __future__ import annotations
+
+import struct
+
+from storage.index.index_entries import Past, StoredObject
+
+SealCounts = tuple[tuple[int, int], ...]
+"""(generation of the key, objects), by generation; none that opens nothing."""
+
+_ONE = struct.Struct(">QQ")
+
+
+def counted(counts: SealCounts, before: Past | None, now: Past | None) -> SealCounts:
+    """The same when one version is another now."""
+    old, new = _generation(before), _generation(now)
+    if old == new:
+        return counts
+    changed = dict(counts)
+    for generation, sign in ((old, -1), (new, 1)):
+        if generation is not None:
+            changed[generation] = changed.get(generation, 0) + sign
+    return tuple(sorted(each for each in changed.items() if each[1]))
+
+
+def _generation(past: Past | None) -> int | None:
+    """Of the key that opens it; None if there is nothing to open."""
+    return past.content.generation if isinstance(past, StoredObject) else None
+
+
+def pack_counts(counts: SealCounts) -> bytes:
+    """16 bytes each."""
+    return b"".join([_ONE.pack(*each) for each in counts])
+
+
+def unpack_counts(packed: bytes) -> SealCounts:
+    """What `pack_counts` wrote."""
+    return tuple([(generation, objects) for generation, objects in _ONE.iter_unpack(packed)])

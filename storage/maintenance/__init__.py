@@ -1,0 +1,1 @@
+"""Background repair, rebalancing, scrubbing, expiry and key rotation."""

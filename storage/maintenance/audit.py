@@ -1,0 +1,341 @@
+"""Counting the copies of all that objects need: from the index to the nodes, where `upkeep` goes the other way.
+
+The layout says who should have a chunk, and a node knows only what it has. So nothing else finds an object of which no
+copy is left, or that a node which is about to be removed has the last ones. Nodes answer by their indexes, which know
+nothing of rot: so they read the copies for whose sake another node may go.
+
+Source: `hdfs fsck`, and the scan by which HDFS ends a decommissioning.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import field
+from functools import partial
+from itertools import compress
+
+import trio
+
+from consensus.layout.table import COPIES
+from mesh.dataclass import dataclass
+from mesh.errors import DamagedError, FreecloudError, MissingError, UnavailableError
+from mesh.job import Jobs
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
+from storage.index.index_buckets import BucketFacts
+from storage.index.index_entries import WITHIN, StoredObject, Version
+from storage.objects.bloom import pages_of
+from storage.objects.service import Files
+from storage.replication.chunk_calls import VOUCH, FetchChunk
+from storage.replication.guest_calls import GUEST_ASK, Named
+from storage.replication.hedged_fetch import first_given
+from storage.replication.placement import ENOUGH, Places
+from storage.replication.replicator import Copies
+
+EVERY_S = 6 * 3600.0
+AGAIN_S = 600.0
+"""While something is lost: a node may have come back with it."""
+
+SPARED_S = 600.0
+"""So long it is remembered that a member can be spared. What is put since the count began has a copy on one other node,
+and nobody knows on which: so that holds only while none of them has gone, is silent, has started anew, or drains."""
+
+NAMED_MAX = 1000
+BATCH = 512
+READ_AT_ONCE = 4
+ASK_S = 5.0
+GIVE_S = 60.0
+
+Owner = tuple[str, str, int]
+"""Of a chunk: bucket, key, and the number of an old version; -1 for the object as it is."""
+
+Readers = Callable[[set[NodeId], set[NodeId]], set[NodeId]]
+"""Who of those that say they have a chunk is to read it, before that is believed; it is told who answers, too."""
+
+
+@dataclass(slots=True)
+class Count:
+    """What a census has found so far. Old versions count as objects, and a chunk once for each that needs it."""
+
+    answering: set[NodeId]
+    stale: list[int]  # groups without a quorum: they may have objects that this node does not know
+    readers: Readers
+    guests: set[NodeId]  # that have not failed to give what they were asked for
+    objects: int = 0
+    chunks: int = 0
+    short: int = 0  # chunks with fewer copies than there could be, among those who answer
+    lost: int = 0  # objects that need a chunk which none of those has
+    named: list[Owner] = field(default_factory=list)  # the first of these
+    unlisted: int = 0  # other objects, whose list of chunks could not be read this time
+    rescued: int = 0  # chunks that only a guest had
+    last_lost: Owner | None = None
+
+    def lose(self, owner: Owner) -> None:
+        """What is lost of one object is told in a row."""
+        if owner != self.last_lost:
+            self.lost, self.last_lost = self.lost + 1, owner
+            if len(self.named) < NAMED_MAX:
+                self.named.append(owner)
+
+
+@dataclass(slots=True)
+class Spared:
+    """Whether a member may go."""
+
+    left: int = 0  # chunks that too few others have still; an object whose chunks are not known counts as one
+    relies_on: set[NodeId] = field(default_factory=set)  # none of them may be removed before it
+
+
+Counted = Callable[[Count, Mapping[bytes, set[NodeId]]], Awaitable[None]]
+"""Told of some more chunks, and who has each."""
+
+
+def _readers_for(member: NodeId, having: set[NodeId], answering: set[NodeId]) -> set[NodeId]:
+    """One that is silent may have whatever lacks a copy."""
+    may_have = member in having if member in answering else len(having) < COPIES
+    return having - {member} if may_have else set()
+
+
+class Census:
+    """Takes one when it is asked to, and now and then.
+
+    Args:
+        files: What refers to chunks.
+        copies, peers: The ways to them.
+        places: Who should hold what.
+        members: The trusted ones, and what tells one start of each from another.
+        here: Those of them that seem to be alive.
+        guests: All others; what only they have is brought back.
+        jobs: Told of what is under way.
+        note: Told of losses, as (kind, text).
+    """
+
+    def __init__(
+        self,
+        files: Files,
+        copies: Copies,
+        peers: Peers,
+        *,
+        places: Callable[[], Places],
+        members: Callable[[], Mapping[NodeId, object]],
+        here: Callable[[], Collection[NodeId]],
+        guests: Callable[[], Collection[NodeId]],
+        jobs: Jobs,
+        note: Callable[[str, str], None],
+    ) -> None:
+        self._files, self._copies, self._peers = files, copies, peers
+        self._places, self._members, self._here, self._guests = places, members, here, guests
+        self._jobs, self._note = jobs, note
+        self._sparing = trio.Lock()
+        self._spared: dict[NodeId, tuple[Spared, float]] = {}  # and until when that holds
+        self._spared_among: object = None
+        self.lost = 0
+        """As in `Count`, at the last one here."""
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        due = trio.current_time() + EVERY_S
+        while True:
+            await trio.sleep(AGAIN_S)
+            if self.lost or trio.current_time() >= due:
+                with suppress(FreecloudError):  # an index is being fetched: it stays due
+                    await self.take()
+                    due = trio.current_time() + EVERY_S
+
+    async def take(self, counted: Counted | None = None, readers: Readers = lambda *_: set()) -> Count:
+        """Count all; of a group that has no quorum, what this node knows.
+
+        Raises:
+            UnavailableError: This node has no copy of some index for now.
+        """
+        stale = sorted(await self._files.indexes.refresh_all())
+        if lacking := self._files.indexes.unavailable():
+            why = f"it has no copy of group {lacking[0]} yet"
+            raise UnavailableError("this node does not know all files", why=why, hint="ask another node")
+        count, waiting = (
+            Count(set(self._here()), stale, readers, set(self._guests())),
+            list[tuple[Owner, bytes | None]](),
+        )
+        total = sum(bucket.objects + bucket.old_versions for bucket in self._files.buckets())
+        with self._jobs.running("files.census", "counting the copies of all files", total) as job:
+            for opened in self._files.indexes.each():
+                async for page in pages_of(opened):
+                    for bucket, version in page:
+                        await self._add(bucket, version, count, waiting, counted)
+                    job.done += len(page)
+            await self._count(count, waiting, counted)
+        if count.rescued:
+            self._note("files.rescued", f"{count.rescued} pieces were brought back from nodes that are not trusted")
+            if count.unlisted:  # their lists may be among them
+                return await self.take(counted, readers)
+        if count.short or count.lost:
+            self._spared.clear()
+        if count.lost > self.lost:
+            self._note("files.lost", f"{count.lost} objects cannot be read; `freecloud storage check` names them")
+        self.lost = count.lost
+        return count
+
+    async def spare(self, member: NodeId) -> Spared:
+        """Give others what too few have beside this member. If it is silent, all that nobody has may be with it.
+
+        Raises:
+            UnavailableError: As `take`; or the member answers, and may have chunks of objects that are not known here.
+        """
+        async with self._sparing:
+            among = dict(self._members()), set(self._here()), self._places().others
+            if among != self._spared_among:
+                self._spared, self._spared_among = {}, among
+            if member in self._spared and trio.current_time() < self._spared[member][1]:
+                return self._spared[member][0]
+            spared = Spared(relies_on=set(self._members()) - {member})
+            count = await self.take(partial(self._hand_over, member, spared), partial(_readers_for, member))
+            if count.stale and member in count.answering:
+                raise UnavailableError("not all files are known", why=f"group {count.stale[0]} has no quorum")
+            spared.left += count.unlisted
+            if not (spared.left or count.stale):
+                self._spared[member] = spared, trio.current_time() + SPARED_S
+            return spared
+
+    async def _hand_over(self, member: NodeId, spared: Spared, count: Count, held: Mapping[bytes, set[NodeId]]) -> None:
+        others = set(self._here()) - {member}
+        staying = others.intersection(each.node_id for each in self._places().others) or others
+        for name, having in held.items():
+            if member in having:
+                spared.left += not await self._spread(name, having, staying, count.answering)
+            elif member not in count.answering:
+                spared.left += not having
+
+    async def _spread(
+        self,
+        name: bytes,
+        having: set[NodeId],
+        others: set[NodeId],
+        answering: set[NodeId],
+        guests: Sequence[NodeId] = (),
+    ) -> bool:
+        """Whether enough of those others have this chunk, by now; who is given it is added to `having`."""
+        wanted = max(1, min(ENOUGH, len(others))) - len(having & others)
+        if wanted <= 0:
+            return True
+        deadline, lacking = trio.current_time() + GIVE_S, (others & answering) - having
+        sealed = await first_given(self._peers, name, sorted(having), guests, deadline=deadline)
+        for node_id in dict.fromkeys([*self._places().order(name), *sorted(lacking)]):
+            if sealed is not None and wanted and node_id in lacking:
+                with suppress(FreecloudError):  # the next one; what nobody takes is counted
+                    await self._copies.give(node_id, name, sealed, deadline=deadline)
+                    having.add(node_id)
+                    wanted -= 1
+        return not wanted
+
+    async def _add(
+        self,
+        bucket: BucketFacts,
+        version: Version,
+        count: Count,
+        waiting: list[tuple[Owner, bytes | None]],
+        counted: Counted | None,
+    ) -> None:
+        """The chunks of one version to those that are to be asked for; None stands for those of an unreadable list."""
+        if not isinstance(version.past, StoredObject):
+            return
+        count.objects += 1
+        owner = bucket.name, version.past.key, -1 if version.is_newest else version.number
+        if version.past.content.depth == WITHIN:
+            return
+        names = self._files.chunks_of(bucket, version.past.content)
+        while True:
+            try:
+                waiting.append((owner, await anext(names)))
+            except StopAsyncIteration:
+                return
+            except FreecloudError:
+                waiting.append((owner, None))
+            if len(waiting) >= BATCH:
+                await self._count(count, waiting, counted)
+
+    async def _count(self, count: Count, waiting: list[tuple[Owner, bytes | None]], counted: Counted | None) -> None:
+        """Their holders are asked, and everybody for those that have too few copies there."""
+        places, copies = self._places(), min(COPIES, len(self._members()))
+        held: dict[bytes, set[NodeId]] = {name: set() for _, name in waiting if name is not None}
+        await self._ask({name: places.holders(name) for name in held}, held, count.answering)
+        few = {name: count.answering.difference(places.holders(name)) for name in held if len(held[name]) < COPIES}
+        await self._ask(few, held, count.answering)
+        await self._read(held, count)
+        for guest in sorted(count.guests):
+            if names := [name for name, having in held.items() if not having]:
+                await self._rescue(guest, names, held, count)
+        for owner, name in waiting:
+            count.chunks += name is not None
+            if name is None:
+                count.unlisted += owner != count.last_lost  # else the list itself is what is lost
+            elif not held[name]:
+                count.lose(owner)
+            elif len(held[name]) < copies:
+                count.short += 1
+        waiting.clear()
+        if counted is not None:
+            await counted(count, held)
+
+    async def _ask(
+        self, whom: Mapping[bytes, Collection[NodeId]], held: Mapping[bytes, set[NodeId]], answering: set[NodeId]
+    ) -> None:
+        """Add who has each to `held`. Who is silent is not waited for again."""
+        by_node: dict[NodeId, list[bytes]] = defaultdict(list)
+        for name, nodes in whom.items():
+            for node_id in answering.intersection(nodes):
+                by_node[node_id].append(name)
+
+        async def ask(node_id: NodeId, names: Sequence[bytes]) -> None:
+            try:
+                told = await self._copies.ask(node_id, names, deadline=trio.current_time() + ASK_S)
+            except FreecloudError:
+                answering.discard(node_id)
+                return
+            for name, has in zip(names, told.held, strict=False):
+                if has:
+                    held[name].add(node_id)
+
+        async with trio.open_nursery() as nursery:
+            for node_id, names in by_node.items():
+                nursery.start_soon(ask, node_id, names)
+
+    async def _read(self, held: Mapping[bytes, set[NodeId]], count: Count) -> None:
+        """Take those out of `held` who cannot read what they said they have; they have set it aside then."""
+
+        async def read(node_id: NodeId, names: Iterator[bytes]) -> None:
+            for name in names:
+                if node_id not in count.answering:
+                    held[name].remove(node_id)
+                    continue
+                try:
+                    await self._peers.call(node_id, VOUCH, FetchChunk(name), deadline=trio.current_time() + ASK_S)
+                except FreecloudError as error:
+                    held[name].remove(node_id)
+                    if not isinstance(error, MissingError | DamagedError):
+                        count.answering.discard(node_id)
+
+        by_node: dict[NodeId, list[bytes]] = defaultdict(list)
+        for name, having in held.items():
+            for node_id in count.readers(having, count.answering):
+                by_node[node_id].append(name)
+        async with trio.open_nursery() as nursery:
+            for node_id, names in by_node.items():
+                for shared in [iter(names)] * READ_AT_ONCE:
+                    nursery.start_soon(read, node_id, shared)
+
+    async def _rescue(self, guest: NodeId, names: list[bytes], held: Mapping[bytes, set[NodeId]], count: Count) -> None:
+        """Give trusted nodes those of these chunks that a guest has."""
+        count.guests.remove(guest)
+        try:
+            told = await self._peers.call(guest, GUEST_ASK, Named(tuple(names)), deadline=trio.current_time() + ASK_S)
+        except FreecloudError:
+            return
+        for name in compress(names, told.held):
+            deadline = trio.current_time() + GIVE_S
+            await self._spread(name, held[name], set(count.answering), count.answering, (guest,))
+            count.rescued += bool(held[name])
+            if trio.current_time() >= deadline:
+                return
+        count.guests.add(guest)

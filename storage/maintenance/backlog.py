@@ -1,0 +1,58 @@
+"""Copies that are missing anywhere, and how long it takes to make them: each node knows its own part, and is asked."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import trio
+
+from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
+from storage.maintenance.rebalance import Moves
+from storage.maintenance.repair import Upkeep
+from storage.replication.chunk_calls import DEBTS, AskDebts, Debt, NodeDebts
+
+ASK_S = 2.0
+"""Somebody waits at a terminal."""
+
+
+class Debts:
+    """Those of this node, and the way to those of others.
+
+    Args:
+        peers: How they are asked.
+        server: Where they ask.
+        upkeep: Gives what others lack.
+        moves: Fetches what this node is to hold.
+    """
+
+    def __init__(self, peers: Peers, server: RpcServer, upkeep: Upkeep, moves: Moves) -> None:
+        self._peers = peers
+        self._upkeep = upkeep
+        self._moves = moves
+        server.register(DEBTS, self._serve)
+
+    async def of(self, nodes: Iterable[NodeId]) -> dict[NodeId, NodeDebts]:
+        """What those of these nodes say that answer in time."""
+        told: dict[NodeId, NodeDebts] = {}
+        deadline = trio.current_time() + ASK_S
+
+        async def ask(node_id: NodeId) -> None:
+            try:
+                told[node_id] = await self._peers.call(node_id, DEBTS, AskDebts(), deadline=deadline)
+            except (UnavailableError, OutcomeUnknown):
+                return  # whoever asked is shown who is silent
+            except FreecloudError:
+                told[node_id] = NodeDebts((), None)  # it is there, and an older program
+
+        async with trio.open_nursery() as nursery:
+            for node_id in nodes:
+                nursery.start_soon(ask, node_id)
+        return told
+
+    async def _serve(self, caller: Caller, asked: AskDebts) -> NodeDebts:
+        owed = tuple(Debt(node_id, copies) for node_id, copies in self._upkeep.owed().items())
+        times = self._upkeep.left_s(), self._moves.left_s()
+        return NodeDebts(owed, None if None in times else max(each or 0.0 for each in times))

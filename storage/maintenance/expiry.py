@@ -1,0 +1,176 @@
+"""Objects and old versions that go by themselves, where their bucket wants that (`index_expiry` says when).
+
+The leader looks through such buckets now and then; whoever sets something has it looked at once. Nothing hangs on who
+looks, or how often: each entry is judged anew where it is applied. But what time it is does matter, for a clock that is
+set forward would empty buckets. So no single clock is believed, and no jump before it has lasted (`SteadyTime`); and
+what is put under a leader whose clock is behind counts from the last look (`BucketSettings.reached_ms`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from consensus.ledger.ledger import Ledger
+from mesh.errors import FreecloudError, MissingError
+from mesh.job import Job, Jobs
+from storage.index.index_buckets import BucketFacts
+from storage.index.index_entries import Expire, Expiry, SetExpiry
+from storage.index.index_expiry import may_be_due
+from storage.objects.redact import short_id, without_names
+from storage.objects.service import VERSIONS_LEVEL, Files
+
+LOOK_EVERY_S = 3600.0
+PAGE = 200
+AT_ONCE = 50
+"""Are removed by one entry, which holds up all others for some milliseconds."""
+
+CHANGE_S = 30.0
+REST = 1.0
+"""As long as an entry took it rests: half of what the ledger can do is left to others."""
+
+JUMP_MS = 60_000
+"""No clock drifts so far between two looks."""
+
+BELIEVED_AFTER_S = 24 * 3600.0
+"""Time for somebody to notice that the clocks of the mesh are wrong."""
+
+
+class SteadyTime:
+    """What time it is, by a clock that may be set forward by mistake: it is believed when that has lasted for a day."""
+
+    def __init__(self) -> None:
+        self._ahead_ms: int | None = None  # of the time since the machine's start
+        self._jump: tuple[int, float] | None = None  # how far ahead it has been at least, and since when
+
+    def told(self, wall_ms: int, boottime_s: float) -> int:
+        """Milliseconds since the epoch.
+
+        Args:
+            wall_ms: As the clock has it.
+            boottime_s: Of a clock that nobody can set, and that goes on while the machine sleeps.
+        """
+        since_boot_ms = int(boottime_s * 1000)
+        ahead_ms = wall_ms - since_boot_ms
+        if self._ahead_ms is None or ahead_ms <= self._ahead_ms + JUMP_MS:
+            self._ahead_ms, self._jump = ahead_ms, None
+        elif self._jump is None or ahead_ms > self._jump[0] + JUMP_MS:
+            self._jump = ahead_ms, boottime_s  # another jump is another mistake
+        elif boottime_s - self._jump[1] >= BELIEVED_AFTER_S:
+            self._ahead_ms, self._jump = ahead_ms, None
+        else:
+            self._jump = min(ahead_ms, self._jump[0]), self._jump[1]
+        return self._ahead_ms + since_boot_ms
+
+
+class Expirer:
+    """One task for the life of the daemon.
+
+    Args:
+        files: Where things expire.
+        ledger: Whose leader looks.
+        now_ms: A time that most of those who decide have reached by their own clocks; None if they could not be asked.
+        jobs: Told of what is under way.
+        note: Told of what was done, as (kind, text).
+        boottime: Seconds that go on counting while the machine sleeps.
+    """
+
+    def __init__(
+        self,
+        files: Files,
+        ledger: Ledger,
+        now_ms: Callable[[], Awaitable[int | None]],
+        jobs: Jobs,
+        note: Callable[[str, str], None],
+        *,
+        boottime: Callable[[], float],
+    ) -> None:
+        self._files = files
+        self._ledger = ledger
+        self._now_ms = now_ms
+        self._boottime = boottime
+        self._time = SteadyTime()
+        self._jobs = jobs
+        self._note = note
+        self._asked = trio.Event()
+
+    async def set(self, bucket_name: str, expiry: tuple[Expiry, ...], *, deadline: float) -> None:
+        """Have this be what goes by itself in a bucket, from now on.
+
+        Raises:
+            UsageError: No bucket can have this.
+            MissingError: There is none of this name.
+        """
+        self._files.check_level(VERSIONS_LEVEL)
+        await self._files.change(bucket_name, SetExpiry(bucket_name, expiry), deadline)
+        self._asked.set()
+
+    async def run(self) -> None:
+        """Look when it is time, or somebody has asked, until cancelled."""
+        while True:
+            with trio.move_on_after(LOOK_EVERY_S):
+                await self._asked.wait()
+            is_asked, self._asked = self._asked.is_set(), trio.Event()
+            try:
+                if is_asked or self._ledger.is_leader:
+                    await self.round()
+                else:
+                    await self._look()  # whoever comes to lead has to know which jump of the clocks is new
+            except FreecloudError as error:
+                self._note("files.expiry", f"not all that has expired is removed yet: {without_names(error)}")
+
+    async def round(self) -> int:
+        """Remove all that is due; returns how many versions were.
+
+        Raises:
+            FreecloudError: Not now; what is left is there the next time.
+        """
+        removed = 0
+        failure: FreecloudError | None = None
+        wanted, now_ms = await self._look()
+        for bucket in wanted:
+            where = f"in the bucket {short_id(bucket.bucket_id)}"
+            total = bucket.objects + bucket.old_versions
+            try:
+                with self._jobs.running("files.expire", f"removing what has expired {where}", total) as job:
+                    expired = await self._expire(bucket, now_ms, job)
+            except MissingError:
+                continue  # the bucket has gone
+            except FreecloudError as error:
+                failure = error  # the next one may lie in a group that has a quorum
+                continue
+            removed += expired
+            if expired:
+                self._note("files.expired", f"{expired} objects and old versions {where} have expired")
+        if failure is not None:
+            raise failure
+        return removed
+
+    async def _look(self) -> tuple[list[BucketFacts], int]:
+        """Where anything expires, and what time it is; nowhere, if nobody can say that."""
+        wanted = [bucket for bucket in self._files.indexes.buckets_at_hand() if bucket.settings.expiry]
+        wall_ms = await self._now_ms() if wanted else None
+        return ([], 0) if wall_ms is None else (wanted, self._time.told(wall_ms, self._boottime()))
+
+    async def _expire(self, bucket: BucketFacts, now_ms: int, job: Job) -> int:
+        after, removed = ("", 0), 0
+        await self._files.change(bucket.name, Expire(bucket.name, (), now_ms), trio.current_time() + CHANGE_S)
+        while True:
+            await trio.lowlevel.checkpoint()  # there may be millions, and few of them due
+            with self._files.index(bucket.name) as index:
+                page = index.versions(bucket, after=after, limit=PAGE)
+                places = [
+                    (each.past.key, each.number) for each in page if may_be_due(bucket.settings.expiry, each, now_ms)
+                ]
+                due = [place for place in places if index.is_due(bucket, *place, now_ms)]
+            for first in range(0, len(due), AT_ONCE):
+                began = trio.current_time()
+                change = Expire(bucket.name, tuple(due[first : first + AT_ONCE]), now_ms)
+                done = await self._files.change(bucket.name, change, began + CHANGE_S)
+                removed += int(done.detail)
+                await trio.sleep(REST * (trio.current_time() - began))
+            job.done += len(page)
+            if not page:
+                return removed
+            after = page[-1].past.key, page[-1].number

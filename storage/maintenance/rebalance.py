@@ -1,0 +1,223 @@
+"""Taking over partitions: a node that is to hold one fetches all that its holders have of it, and says when it has it.
+
+The most endangered first: those with the fewest living holders. A few chunks at a time, from whoever gives them first;
+so a node that joins takes a little from each of the others, and none of them is held up. What is written meanwhile
+comes here by itself, for writers know the heirs (rule C6), and once a holder has said what it has it takes nothing more
+from writers who do not.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from itertools import islice
+from math import inf
+
+import trio
+
+from consensus.layout.state import Arrived, for_layout
+from consensus.layout.table import Layout
+from consensus.ledger.ledger import Ledger
+from mesh.errors import DiskError, FreecloudError
+from mesh.job import Job, Jobs
+from mesh.names import NodeId
+from storage.chunks.lazy_store import Shelf
+from storage.replication.placement import partition_of_chunk
+from storage.replication.replicator import Copies
+from storage.replication.throttle import Throttle
+
+TOGETHER = 32
+"""Partitions that are asked for at once: an empty node is done with few calls, and the names of a full one's, some
+30,000, take few MiB."""
+
+AHEAD = 4
+"""Chunks on their way here at once: while one is written, others come."""
+
+TELL_S = 5.0
+"""What has arrived is told so often while more is on its way. Each word of it is an entry in the ledger."""
+
+AGAIN_S = 5.0
+"""After something did not come: a holder that is away, a disk that is full."""
+
+LIST_S = 30.0
+FETCH_S = 60.0
+PROPOSE_S = 10.0
+
+
+class Moves:
+    """One task for the life of the daemon.
+
+    Args:
+        me: This node.
+        store: Its chunks.
+        copies: The way to those of others.
+        ledger: Says what is to come here, and is told what has.
+        is_here: Whether a node answers, as far as is known.
+        wait: Returns when something changed in the mesh, or at the given time.
+        throttle: Is paid for each chunk.
+        jobs: Told of what is under way.
+        note: Told of what was done, as (kind, text).
+    """
+
+    def __init__(
+        self,
+        me: NodeId,
+        store: Shelf,
+        copies: Copies,
+        ledger: Ledger,
+        *,
+        is_here: Callable[[NodeId], bool],
+        wait: Callable[[float], Awaitable[None]],
+        throttle: Throttle,
+        jobs: Jobs,
+        note: Callable[[str, str], None],
+    ) -> None:
+        self._me = me
+        self._store = store
+        self._copies = copies
+        self._ledger = ledger
+        self._is_here = is_here
+        self._wait = wait
+        self._throttle = throttle
+        self._jobs = jobs
+        self._note = note
+        self._taken = 0  # chunks, since it was last told
+        self._going: tuple[Job, float] | None = None  # and since when, as long as all of it comes
+
+    def left_s(self) -> float | None:
+        """Until all that is to come here has, at the pace so far; None: there is none yet, or something is stuck."""
+        if not self._ledger.state.layout.awaited(self._me):
+            return 0.0
+        if self._going is None or not self._going[0].done:
+            return None
+        job, began = self._going
+        return (trio.current_time() - began) * (job.total - job.done) / job.done
+
+    async def run(self) -> None:
+        """Take over what the layout gives to this node, until cancelled.
+
+        Raises:
+            DiskError: The process must end.
+        """
+        while True:
+            awaited = self._ledger.state.layout.awaited(self._me)
+            if not awaited:
+                await self._wait(inf)
+            elif not await self.take_over(awaited):
+                await trio.sleep(AGAIN_S)
+
+    async def take_over(self, awaited: Mapping[int, int]) -> bool:
+        """Fetch these partitions; returns whether all that still are to come here have come.
+
+        Args:
+            awaited: Each with the version in which its move began.
+        """
+        table = self._ledger.state.layout.table
+        assert table is not None, "it says what is to come"
+        order = iter(sorted(awaited, key=lambda partition: (self._living(table, partition), partition)))
+        arrived: dict[int, int] = {}
+        told_at, is_whole = trio.current_time(), True
+        with self._jobs.running("files.move", "taking over what others held", len(awaited)) as job:
+            self._going = job, told_at
+            while batch := list(islice(order, TOGETHER)):
+                still = self._ledger.state.layout.awaited(self._me)
+                wanted = {partition: still[partition] for partition in batch if partition in still}
+                came = await self._take(wanted)
+                arrived.update({partition: wanted[partition] for partition in came})
+                is_whole &= len(came) == len(wanted)
+                job.done += len(batch)
+                if not is_whole:
+                    self._going = None
+                if trio.current_time() >= told_at + TELL_S:
+                    is_whole &= await self._tell(arrived)
+                    told_at, arrived = trio.current_time(), {}
+                if still.keys() - awaited.keys():
+                    break  # what begins to move now may be in greater danger than the rest
+            is_whole &= await self._tell(arrived)
+        self._going = None
+        return is_whole
+
+    def _living(self, table: Layout, partition: int) -> int:
+        return sum(map(self._is_here, table.holders(partition)))
+
+    async def _take(self, wanted: Mapping[int, int]) -> list[int]:
+        """Those of these partitions of which all has come."""
+        names, told = await self._list(wanted)
+        failed = await self._fetch_all(await trio.to_thread.run_sync(self._lacking, names))
+        return [partition for partition in told if partition not in failed]
+
+    async def _list(self, wanted: Mapping[int, int]) -> tuple[set[bytes], list[int]]:
+        """What the holders have of these partitions, and for which of them enough have said it.
+
+        What was acknowledged is on more than half of the holders, so it is enough to hear the other half.
+        """
+        table = self._ledger.state.layout.table
+        assert table is not None, "it says what is to come"
+        by_node: dict[NodeId, list[int]] = defaultdict(list)
+        for partition in wanted:
+            for node_id in table.holders(partition):
+                by_node[node_id].append(partition)
+        names: set[bytes] = set()
+        heard: set[NodeId] = set()
+
+        async def ask(node_id: NodeId, partitions: Sequence[int]) -> None:
+            try:
+                found = await self._copies.names_on(node_id, partitions, deadline=trio.current_time() + LIST_S)
+            except FreecloudError:
+                return  # others may do
+            names.update(found)
+            heard.add(node_id)
+
+        async with trio.open_nursery() as nursery:
+            for node_id, partitions in by_node.items():
+                nursery.start_soon(ask, node_id, partitions)
+        held_by = {partition: table.holders(partition) for partition in wanted}
+        return names, [at for at, nodes in held_by.items() if 2 * len(heard.intersection(nodes)) >= len(nodes)]
+
+    def _lacking(self, names: set[bytes]) -> list[bytes]:
+        """In a thread."""
+        held = self._store.has(tuple(names)).keys() - self._store.unsynced()
+        return sorted(name for name in names if name not in held)
+
+    async def _fetch_all(self, names: Sequence[bytes]) -> set[int]:
+        """Have these chunks here; returns the partitions of which one did not come. Nobody waits long in vain."""
+        failed: set[int] = set()
+        waiting = iter(names)
+
+        async def fetch_some() -> None:
+            for name in waiting:
+                if partition_of_chunk(name) not in failed and not await self._fetch(name):
+                    failed.add(partition_of_chunk(name))
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(AHEAD):
+                nursery.start_soon(fetch_some)
+        return failed
+
+    async def _fetch(self, name: bytes) -> bool:
+        """Whether this chunk is here now."""
+        try:
+            sealed = await self._copies.fetch(name, deadline=trio.current_time() + FETCH_S)
+            await trio.to_thread.run_sync(self._store.put, name, sealed)
+        except DiskError:
+            raise
+        except FreecloudError as error:
+            self._note("files.move", f"a piece of a file could not be taken over yet: {error}")
+            return False
+        self._taken += 1
+        await self._throttle.pay(len(sealed))
+        return True
+
+    async def _tell(self, arrived: Mapping[int, int]) -> bool:
+        """Whether the mesh knows that these have arrived."""
+        if not arrived:
+            return True
+        entry = for_layout(Arrived(tuple(sorted(arrived.items()))))
+        try:
+            await self._ledger.propose(entry, deadline=trio.current_time() + PROPOSE_S)
+        except FreecloudError:
+            return False  # it is looked at again, and costs next to nothing then
+        if self._taken:
+            self._note("files.moved", f"{self._taken} pieces of files came here from their holders")
+        self._taken = 0
+        return True

@@ -1,0 +1,213 @@
+"""Sealing anew what lies under keys that a removed node knows, and forgetting keys that open nothing (rule T7).
+
+Nothing is noted of how far this is: each object's record says which key opens it, so whoever goes on, here or on
+another node, goes on with what is left. An object that somebody changes meanwhile is his. Which buckets were asked for
+outlives the daemon, and so does the work on them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import Protocol
+
+import trio
+
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import NoSpace
+from mesh.errors import FreecloudError, MissingError
+from mesh.job import Job, Jobs
+from storage.index.index_buckets import BucketFacts
+from storage.index.index_entries import FIRST_KEY, StoredObject
+from storage.objects.bucket_keys import BucketKeys
+from storage.objects.redact import short_id, without_names
+from storage.objects.service import Files
+
+LOOK_EVERY_S = 3600.0
+
+AGAIN_S = 600.0
+"""What could not be done, because a piece is not to be had or there is no leader, is tried again after this time."""
+
+KEYS_MAX = 100
+"""Of one bucket, before it is sealed anew unasked: all of them lie in one secret, which has room for some 1,800."""
+
+REST = 1.0
+"""As long as a piece took it rests: half of what disks and links can do is left to others."""
+
+PAGE = 200
+ASK_S = 10.0
+BEGIN_S = 60.0
+CHANGE_S = 30.0
+FAILURES_MAX = 10
+"""In a row: then it is no single object that cannot be read."""
+
+
+class KeptNames(Protocol):
+    """A few names that outlive the daemon."""
+
+    def read(self) -> Sequence[str]: ...
+
+    def write(self, names: Sequence[str]) -> None:
+        """Instead of those before; raises NoSpace or DiskError."""
+
+
+class Rekey:
+    """One task for the life of the daemon.
+
+    Args:
+        files: What is sealed.
+        ledger: Whose leader forgets keys.
+        keys: Of buckets.
+        jobs: Told of what is under way.
+        note: Told of what was done, as (kind, text).
+        kept: Where the buckets stand that were asked for, by their ids: their names are nobody's who finds the disk.
+    """
+
+    def __init__(
+        self,
+        files: Files,
+        ledger: Ledger,
+        keys: BucketKeys,
+        jobs: Jobs,
+        note: Callable[[str, str], None],
+        kept: KeptNames,
+    ) -> None:
+        self._files = files
+        self._ledger = ledger
+        self._keys = keys
+        self._jobs = jobs
+        self._note = note
+        self._kept = kept
+        self._wanted: dict[str, None] = {}  # ids of buckets, in the order in which they were asked for
+        self._asked = trio.Event()
+
+    def old(self, buckets: Iterable[BucketFacts]) -> int:
+        """How many objects of these buckets older keys open, as this node knows it."""
+        objects = 0
+        for bucket in buckets:
+            with suppress(MissingError):  # a moment after it was made, or before this node was given its key
+                newest = self._keys.generations(bucket.bucket_id)[0]
+                objects += sum(count for generation, count in bucket.sealed if generation != newest)
+        return objects
+
+    async def ask(self, buckets: Iterable[BucketFacts]) -> None:
+        """Have these sealed anew, one after the other, in the background.
+
+        Raises:
+            NoSpace: The disk is full, and nothing was noted.
+        """
+        if old := [bucket.bucket_id for bucket in buckets if self.old([bucket])]:
+            self._wanted.update(dict.fromkeys(old))
+            await self._note_wanted()
+            self._asked.set()
+
+    async def _note_wanted(self) -> None:
+        await trio.to_thread.run_sync(self._kept.write, tuple(self._wanted))
+
+    async def run(self) -> None:
+        """Do what was asked for, before this start too, and forget keys now and then, until cancelled."""
+        if before := await trio.to_thread.run_sync(self._kept.read):
+            self._wanted.update(dict.fromkeys(before))
+            self._asked.set()
+        while True:
+            with trio.move_on_after(AGAIN_S if self._wanted else LOOK_EVERY_S):
+                await self._asked.wait()
+            self._asked = trio.Event()
+            is_mine = bool(self._wanted) or self._ledger.is_leader
+            for bucket_id in tuple(self._wanted):
+                if await self._has_done(bucket_id):
+                    del self._wanted[bucket_id]
+                    with suppress(NoSpace):  # then it is looked at once more at the next start
+                        await self._note_wanted()
+            if is_mine:
+                await self.tidy()
+
+    async def _has_done(self, bucket_id: str) -> bool:
+        """Seal a bucket anew; whether nothing is left to do."""
+        try:
+            await self._ledger.read_barrier(deadline=trio.current_time() + BEGIN_S)
+            found = _named(self._files.indexes.buckets_at_hand(), bucket_id)
+            if not found:  # or its group has not told this node of it yet
+                await self._files.indexes.catch_up_groups(deadline=trio.current_time() + BEGIN_S)
+                found = _named(self._files.buckets(), bucket_id)
+            if found:
+                await self._files.refresh(found[0])
+                await self.reseal(found[0])
+            return not found or not self.old([self._files.bucket(found[0])])
+        except FreecloudError:
+            return False
+
+    async def reseal(self, name: str) -> int:
+        """Seal all objects of a bucket under its newest key that are not; returns how many were."""
+        done, which = 0, "a bucket"
+        try:
+            bucket = self._files.bucket(name)
+            total, which = self.old([bucket]), f"the bucket {short_id(bucket.bucket_id)}"
+            with self._jobs.running("files.rekey", f"sealing {which} under its newest key", total) as job:
+                try:
+                    await self._reseal_all(name, job)
+                finally:
+                    done = job.done
+        except FreecloudError as error:
+            self._note("files.rekey", f"{which} is not sealed anew yet: {without_names(error)}")
+        if done:
+            self._note("files.rekeyed", f"{done} objects in {which} were sealed under its newest key")
+        return done
+
+    async def _reseal_all(self, name: str, job: Job) -> None:
+        """Raises what the last object has failed with, if any did; the others are sealed all the same."""
+        after, failures = ("", 0), 0
+        failure: FreecloudError | None = None
+        while True:
+            await trio.lowlevel.checkpoint()  # there may be millions, and few of them old
+            bucket = self._files.bucket(name)
+            with self._files.index(name) as index:
+                page = index.versions(bucket, after=after, limit=PAGE)
+            newest = self._keys.generations(bucket.bucket_id)[0]
+            for version in page:
+                stored = version.past
+                if not isinstance(stored, StoredObject) or stored.content.generation == newest:
+                    continue
+                try:
+                    job.done += await self._files.reseal(name, stored, version.number, change_s=CHANGE_S, rest=REST)
+                    failures = 0
+                except FreecloudError as error:
+                    failure, failures = error, failures + 1
+                    if failures == FAILURES_MAX:
+                        raise
+            if not page:
+                break
+            after = page[-1].past.key, page[-1].number
+        if failure is not None:
+            raise failure
+
+    async def tidy(self) -> None:
+        """Have the mesh forget keys that open nothing; a bucket that needs many is sealed anew."""
+        with suppress(FreecloudError):  # in an hour again
+            buckets = self._files.indexes.buckets_at_hand()
+            await self.ask(bucket for bucket in buckets if len(bucket.sealed) > KEYS_MAX)
+            for bucket in buckets:
+                with suppress(FreecloudError):  # it got another key meanwhile, is gone, or its group has no quorum
+                    if self._needless(bucket):
+                        await self._forget(bucket.name)
+
+    async def _forget(self, name: str) -> None:
+        """Of what an older key opens there is only ever less, once the index takes nothing that was sealed under it.
+        What is restored lies as its version does, which is there, too: it is never the first that a key opens.
+
+        So it is enough that this copy has all that there was by then.
+        """
+        taken_from = await self._files.indexes.retire_keys(name, deadline=trio.current_time() + ASK_S)
+        bucket = self._files.bucket(name)  # nothing is awaited from here on, until the keys have been looked at
+        if needless := frozenset(each for each in self._needless(bucket) if each < taken_from):
+            await self._keys.forget(bucket.bucket_id, needless, deadline=trio.current_time() + ASK_S)
+
+    def _needless(self, bucket: BucketFacts) -> frozenset[int]:
+        """Generations of keys that open nothing any more, and never will."""
+        kept = self._keys.generations(bucket.bucket_id)
+        needed = {kept[-1] if generation == FIRST_KEY else generation for generation, _ in bucket.sealed}
+        return frozenset(kept[1:]) - needed
+
+
+def _named(buckets: Iterable[BucketFacts], bucket_id: str) -> list[str]:
+    return [bucket.name for bucket in buckets if bucket.bucket_id == bucket_id]

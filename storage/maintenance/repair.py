@@ -1,0 +1,348 @@
+"""Keeping files: missing copies are made, chunks go where they belong, and what nothing refers to is thrown away.
+
+Every node looks after what it holds itself, so there is no list of debts that could be lost, and no leader: of those
+who hold a chunk the first in the table gives it to whom it is missing. Whole partitions are moved by those who are to
+have them (`storage.maintenance.rebalance`). What a node has and is not to hold, since its partition has moved on or it
+stood in for somebody, goes only when all who are to hold it know the same of its place (rule C6), and have just read
+theirs.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from math import inf
+
+import trio
+
+from consensus.layout.table import COPIES
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import NoSpace
+from mesh.errors import DamagedError, FreecloudError, MissingError
+from mesh.job import Jobs
+from mesh.names import NodeId
+from storage.chunks.lazy_store import Shelf
+from storage.objects.bloom import NeededNames
+from storage.objects.service import Files
+from storage.objects.uploads import Uploads
+from storage.replication.chunk_calls import OUTDATED
+from storage.replication.placement import Places
+from storage.replication.replicator import Copies
+from storage.replication.throttle import Throttle
+
+LOOK_EVERY_S = 600.0
+"""Without a change of the layout: copies that were not made at once, and chunks that somebody else has lost. After a
+change that is so more often, so the first looks come sooner, each after twice as long as the one before."""
+
+AGAIN_S = 15.0
+"""While copies are missing that could not be made, and after a change of the layout."""
+
+RETURN_S, RETURN_REST = 1.0, 5
+"""So soon after a node has returned it is looked what it lacks; one that comes and goes takes a fifth of the time."""
+
+SWEEP_EVERY_S = 1800.0
+KEPT_S = 2700.0
+"""How long a chunk stays that nothing refers to, and longer while it may be of an object that is still on its way. By
+this start's own clock: one that was set forward must not cost a file. With that, what is deleted is gone everywhere in
+less than two hours."""
+
+KNOWN_S = 3 * SWEEP_EVERY_S
+"""So long what a sweep has found needless is taken for that. An object that was on its way then may need it by now, and
+copies of it have to be made, also if no later sweep could look through the index."""
+
+SWEEP_REST = 20
+"""So many times as long as a sweep took nobody has another one made for the sake of a few pieces."""
+
+PUT_OFF_MAX = 16 * 1024
+"""Chunks that lack a copy and have another one wait until all those were found that have none; so many at most."""
+
+BATCH = 512
+ASK_S = 10.0
+GIVE_S = 60.0
+
+
+class Upkeep:
+    """One task for the life of the daemon.
+
+    Args:
+        me: This node.
+        store: Its chunks.
+        copies: The way to those of others.
+        files: What refers to chunks.
+        uploads: What will refer to some.
+        ledger: Asked whether this node's copy of the index is up to date before anything is thrown away.
+        places: Who holds what now.
+        wait: Returns when something changed in the mesh, or at the given time.
+        throttle: Is paid for each copy that is given.
+        jobs: Told of what is under way.
+        note: Told of what was done, as (kind, text).
+        present: The members that answer, each with its start. One that is new here has missed what came meanwhile.
+    """
+
+    def __init__(
+        self,
+        me: NodeId,
+        store: Shelf,
+        copies: Copies,
+        files: Files,
+        uploads: Uploads,
+        ledger: Ledger,
+        *,
+        places: Callable[[], Places],
+        wait: Callable[[float], Awaitable[None]],
+        throttle: Throttle,
+        jobs: Jobs,
+        note: Callable[[str, str], None],
+        present: Callable[[], frozenset[tuple[NodeId, bytes]]] = frozenset,
+    ) -> None:
+        self._present = present
+        self._me = me
+        self._store = store
+        self._copies = copies
+        self._files = files
+        self._uploads = uploads
+        self._ledger = ledger
+        self._places = places
+        self._wait = wait
+        self._throttle = throttle
+        self._jobs = jobs
+        self._note = note
+        self._needless: dict[bytes, tuple[int, float]] = {}  # chunks, their generation, and since when
+        self._swept_at = -inf  # when that was last found
+        self._sure_until = -inf  # what has been needless for longer was on no object's way then
+        self._again_at = -inf  # from when on `repair` may sweep
+        self._refusing: set[NodeId] = set()  # who took no copy in this round: each try costs a whole chunk
+        self._put_off: dict[bytes, Sequence[NodeId]] = {}  # who lacks each
+        self._not_taken: Counter[NodeId] = Counter()  # copies, in this round
+        self._stuck: Counter[NodeId] = Counter()  # the same in the last one
+        self._has_seen_all = True  # in this round
+        self._given, self._giving_s = 0, 0.0  # in this round, and how long that took
+
+    def owed(self) -> Counter[NodeId]:
+        """Copies that this node has found missing on others and not given yet."""
+        waiting = Counter(node_id for lacking in self._put_off.values() for node_id in lacking)
+        return (waiting + self._not_taken) | self._stuck
+
+    def left_s(self) -> float | None:
+        """Until they are given, at the pace so far; None: there is none yet, or somebody does not take them."""
+        if self._stuck or self._not_taken or (self._put_off and not self._given):
+            return None
+        if self._given and not self._has_seen_all:
+            return None  # nobody knows how many more will be found
+        return len(self._put_off) * self._giving_s / max(1, self._given)
+
+    async def run(self) -> None:
+        """Look after what is here, until cancelled. A full disk passes: the node goes on with it.
+
+        Raises:
+            DiskError: The process must end.
+        """
+        seen, due, pause_s = -1, 0.0, AGAIN_S
+        sweep_at = trio.current_time() + SWEEP_EVERY_S
+        present, rested_at = self._present(), 0.0
+        while True:
+            places, now = self._places(), trio.current_time()
+            before, present = present, self._present()
+            if present - before:
+                due, pause_s = min(due, max(now + RETURN_S, rested_at)), AGAIN_S / 2
+            has_settled = places.version != seen and not places.has_moves
+            if has_settled or now >= due:
+                seen, pause_s = (places.version, AGAIN_S) if has_settled else (seen, min(2 * pause_s, LOOK_EVERY_S))
+                with suppress(NoSpace):
+                    await self.repair()
+                due = trio.current_time() + (AGAIN_S if self._stuck else pause_s)
+                rested_at = now + RETURN_REST * (trio.current_time() - now)
+            if now >= sweep_at:
+                with suppress(NoSpace):
+                    await self.sweep()
+                sweep_at = trio.current_time() + SWEEP_EVERY_S
+            await self._wait(min(due, sweep_at))
+
+    # --- copies -----------------------------------------------------------------------------------------------
+
+    async def repair(self) -> int:
+        """Look through all chunks here once. Returns how many copies are still missing."""
+        self._refusing.clear()
+        self._put_off.clear()
+        self._has_seen_all = False
+        self._not_taken, self._given, self._giving_s = Counter(), 0, 0.0
+        names = await trio.to_thread.run_sync(self._store.names)  # it may have to open the store first
+        with self._jobs.running("files.repair", "looking for missing copies", self._store.statistics().chunks) as job:
+            while batch := await _next(names):
+                await self._repair(batch, may_put_off=len(self._put_off) < PUT_OFF_MAX)
+                job.done += len(batch)
+            job.total, self._has_seen_all = job.done + len(self._put_off), True
+            while batch := list(islice(self._put_off, BATCH)):
+                await self._repair(batch, may_put_off=False)  # all is asked anew: hours may have passed
+                for name in batch:
+                    self._put_off.pop(name, None)
+                job.done += len(batch)
+        if self._given:
+            self._note("files.repaired", f"{self._given} copies were made")
+        self._stuck = self._not_taken
+        return self._stuck.total()
+
+    async def _repair(self, names: Sequence[bytes], *, may_put_off: bool) -> None:
+        """Give these to whom they are missing, and let go of those that belong elsewhere."""
+        places = self._places()
+        # Who was away for long is in no table, until the mesh has seen that it is back: what it has is not in the way.
+        is_known = places.table is not None and self._me in places.table.nodes
+        wanted = {name: places.holders(name) for name in names}
+        # Who is given one of these meanwhile, or vouches for it, has one of a higher generation, which stays.
+        here = await trio.to_thread.run_sync(self._store.has, names)
+        held, agreed = await self._ask_around(wanted)
+        for name, nodes in wanted.items():
+            lacking = [node_id for node_id in nodes if node_id != self._me and held.get((node_id, name)) is False]
+            having = [node_id for node_id in nodes if node_id == self._me or held.get((node_id, name))]
+            is_giver = bool(lacking) and (not having or having[0] == self._me)
+            if not is_giver and (self._me in nodes or places.is_moving(name) or not is_known):
+                continue  # it belongs here, or may come to do so, or may be needed where it goes
+            if await self._is_garbage(name, here.get(name)):
+                continue  # with a new copy for each that is gone it would live for ever
+            if is_giver and may_put_off and len({self._me, *having}) > 1:
+                self._put_off[name] = lacking
+            elif is_giver:
+                self._not_taken.update(await self._give(name, lacking))
+                self._put_off.pop(name, None)
+            elif len(having) == COPIES and agreed.issuperset(nodes):
+                are_sure = await self._copies.vouched(name, nodes, deadline=trio.current_time() + ASK_S)
+                if are_sure and name in here and self._places().accepts(name, places.version):
+                    with suppress(NoSpace):  # it goes another time; those that were put off must have their turn
+                        await trio.to_thread.run_sync(partial(self._store.delete, name, generation=here[name]))
+                        self._needless.pop(name, None)  # if it comes again, its generations begin anew
+
+    async def _is_garbage(self, name: bytes, generation: int | None) -> bool:
+        """`_is_needless`, after another sweep if an object may have been on its way in the last one."""
+        is_needless = self._is_needless(name, generation)
+        is_open = self._needless[name][1] >= self._sure_until if is_needless else self._again_at == -inf
+        if is_open and trio.current_time() >= self._again_at:
+            with suppress(NoSpace):
+                await self.sweep()
+            return self._is_needless(name, generation)
+        return is_needless
+
+    def _is_needless(self, name: bytes, generation: int | None) -> bool:
+        """Whether no object needed it at the last sweep, and nobody has put it here since."""
+        return self.was_needless(name) and self._needless[name][0] == generation
+
+    async def _ask_around(
+        self, wanted: dict[bytes, tuple[NodeId, ...]]
+    ) -> tuple[dict[tuple[NodeId, bytes], bool], set[NodeId]]:
+        """Who of those that are to hold them does, as far as they answer; and who knows the same of their places."""
+        by_node: dict[NodeId, list[bytes]] = defaultdict(list)
+        for name, nodes in wanted.items():
+            for node_id in nodes:
+                if node_id != self._me:
+                    by_node[node_id].append(name)
+        held: dict[tuple[NodeId, bytes], bool] = {}
+        agreed: set[NodeId] = set()
+
+        async def ask(node_id: NodeId, names: Sequence[bytes]) -> None:
+            try:
+                told = await self._copies.ask(node_id, names, deadline=trio.current_time() + ASK_S)
+            except FreecloudError:
+                return  # it may have them: whoever does not answer for long is no holder any more
+            held.update({(node_id, name): has for name, has in zip(names, told.held, strict=False)})
+            if told.agrees:
+                agreed.add(node_id)
+
+        async with trio.open_nursery() as nursery:
+            for node_id, names in by_node.items():
+                nursery.start_soon(ask, node_id, names)
+        return held, agreed
+
+    async def _give(self, name: bytes, nodes: Sequence[NodeId]) -> set[NodeId]:
+        """Have these nodes keep a chunk that is here; returns those who do not."""
+        began, lacking = trio.current_time(), set(nodes)
+        try:
+            sealed = await trio.to_thread.run_sync(self._store.get, name)
+        except (MissingError, DamagedError):
+            return lacking  # another one who has it gives it
+        for node_id in nodes:
+            if node_id in self._refusing:
+                continue
+            try:
+                await self._copies.give(node_id, name, sealed, deadline=trio.current_time() + GIVE_S)
+            except FreecloudError as error:
+                if error.stable_code != OUTDATED:
+                    self._refusing.add(node_id)
+                continue
+            lacking.remove(node_id)
+            await self._throttle.pay(len(sealed))
+        self._given += len(nodes) - len(lacking)
+        self._giving_s += trio.current_time() - began
+        return lacking
+
+    # --- garbage ----------------------------------------------------------------------------------------------
+
+    async def needed(self) -> NeededNames:
+        """The names of all chunks that an object refers to now.
+
+        Raises:
+            FreecloudError: This node's copy of the index may be behind, or a list of chunks cannot be read.
+        """
+        await self._ledger.read_barrier(deadline=trio.current_time() + ASK_S)
+        try:
+            return await self._files.needed_chunks()
+        except FreecloudError as error:
+            self._note("files.collect", f"nothing is thrown away while it is not known what all files need: {error}")
+            raise
+
+    def was_needless(self, name: bytes) -> bool:
+        """Whether no object needed a chunk that is here at the last sweep."""
+        return name in self._needless and trio.current_time() < self._swept_at + KNOWN_S
+
+    async def sweep(self) -> int:
+        """Throw away what no object refers to, and nobody has put here for long; returns how many chunks.
+
+        A copy of the index that is behind would miss what is new, and a list of chunks that cannot be read may name
+        any: then nothing is thrown away. Uploads are asked for first: what has ended since is in the index, and what
+        has begun since has put its chunks here anew.
+        """
+        self._again_at = trio.current_time() + AGAIN_S
+        names = await trio.to_thread.run_sync(self._store.names)
+        batch = await _next(names)
+        if not batch:
+            return 0  # whoever has never held a file does without the index as well
+        began = await self._uploads.all_began_after()
+        asked_at = trio.current_time()
+        until = min(began, asked_at - KEPT_S)
+        try:
+            needed = await self.needed()
+        except FreecloudError:
+            return 0
+        removed, self._swept_at, self._sure_until = 0, trio.current_time(), began
+        self._again_at = self._swept_at + max(AGAIN_S, SWEEP_REST * (self._swept_at - asked_at))
+        before, self._needless = self._needless, {}
+        text = "throwing away what no file needs"
+        with self._jobs.running("files.collect", text, self._store.statistics().chunks) as job:
+            while batch:
+                needless = [name for name in batch if name not in needed]
+                now = trio.current_time()
+                removed += await trio.to_thread.run_sync(self._drop, needless, before, until, now)
+                job.done += len(batch)
+                batch = await _next(names)
+        if removed:
+            self._note("files.collected", f"{removed} pieces that no file needs were removed")
+        return removed
+
+    def _drop(self, names: Sequence[bytes], before: dict[bytes, tuple[int, float]], until: float, now: float) -> int:
+        """In a thread: remove what has been needless since then or longer, and note what is so now."""
+        removed = 0
+        for name, generation in self._store.has(names).items():
+            known, since = before.get(name, (generation, now))
+            if known != generation:
+                since = now  # somebody has put it here again
+            if since <= until and self._store.delete(name, generation=generation):
+                removed += 1
+            else:
+                self._needless[name] = (generation, since)
+        return removed
+
+
+async def _next(names: Iterator[bytes]) -> list[bytes]:
+    """Some more of them; each is a look into a folder. Few at once, for nobody can end a thread."""
+    return await trio.to_thread.run_sync(lambda: list(islice(names, BATCH)))

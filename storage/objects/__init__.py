@@ -1,0 +1,1 @@
+"""Uploading, reading, versioning and sharing objects."""

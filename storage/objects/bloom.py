@@ -1,0 +1,107 @@
+"""A set of chunks' names that takes two bytes for each, and may take a few others for members.
+
+It tells what no object needs: what is not in it is certainly not needed. Another set, made for the next look, takes
+others for members, so that nothing is kept for ever.
+
+Source: B. Bloom, "Space/time trade-offs in hash coding with allowable errors", CACM 13 (1970).
+"""
+
+from __future__ import annotations
+
+import random
+import struct
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+
+import trio
+
+from storage.chunks.chunks import CHUNK_BYTES
+from storage.index.content import unpack_refs
+from storage.index.index_buckets import BucketFacts
+from storage.index.index_entries import Content, StoredObject, Version
+from storage.index.indexes import Opened
+
+OBJECTS_AT_ONCE = 200
+"""Are looked at in one turn of the loop."""
+
+_WORDS = struct.Struct("<8I")  # a name is a hash: its parts are as good as hashes of it
+_BITS_EACH = 16
+"""With eight of them set for each name, one in two thousand others is taken for a member."""
+
+_BITS_LOG2_MIN, _BITS_LOG2_MAX = 16, 32
+
+
+class NeededNames:
+    """Add all, then ask.
+
+    Args:
+        count: About how many there will be; more make it less sharp, and no less certain.
+        rng: Makes this set unlike the last one.
+    """
+
+    def __init__(self, count: int, rng: random.Random) -> None:
+        log2 = min(max((_BITS_EACH * count).bit_length(), _BITS_LOG2_MIN), _BITS_LOG2_MAX)
+        self._shift = 32 - log2
+        self._factor = rng.getrandbits(32) | 1
+        self._bits = bytearray(1 << (log2 - 3))
+
+    def add(self, name: bytes) -> None:
+        bits, factor, shift = self._bits, self._factor, self._shift
+        for word in _WORDS.unpack(name):
+            place = (word * factor & 0xFFFFFFFF) >> shift
+            bits[place >> 3] |= 1 << (place & 7)
+
+    def __contains__(self, name: bytes) -> bool:
+        bits, factor, shift = self._bits, self._factor, self._shift
+        for word in _WORDS.unpack(name):
+            place = (word * factor & 0xFFFFFFFF) >> shift
+            if not bits[place >> 3] >> (place & 7) & 1:
+                return False
+        return True
+
+
+async def needed_by(
+    buckets: Sequence[BucketFacts],
+    indexes: Iterable[Opened],
+    listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]],
+) -> NeededNames:
+    """The names of all chunks that any version of an object needs; raises what `listed` raises.
+
+    Args:
+        buckets: All of them, to know about how many there are.
+        indexes: That they are in.
+        listed: The names of the chunks of an object that has too many to name them in the index.
+    """
+    about = sum(each.objects + each.old_versions + each.size_bytes // CHUNK_BYTES for each in buckets)
+    needed = NeededNames(about, random.Random())
+    for opened in indexes:
+        await _add_all(needed, opened, listed)
+    return needed
+
+
+async def pages_of(opened: Opened) -> AsyncIterator[list[tuple[BucketFacts, Version]]]:
+    """All versions of all objects in an index, a few at a time. Raises as `opened`."""
+    after = "", "", 0
+    while True:
+        await trio.lowlevel.checkpoint()  # there may be millions
+        with opened() as index:
+            versions = index.all_versions(after=after, limit=OBJECTS_AT_ONCE)
+        if not versions:
+            return
+        after = versions[-1][0].name, versions[-1][1].past.key, versions[-1][1].number
+        yield versions
+
+
+async def _add_all(
+    needed: NeededNames, opened: Opened, listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]]
+) -> None:
+    async for versions in pages_of(opened):
+        for bucket, version in versions:
+            if not isinstance(version.past, StoredObject):
+                continue
+            content = version.past.content
+            if content.depth > 0:
+                async for name in listed(bucket, content):
+                    needed.add(name)
+            elif content.depth == 0:
+                for ref in unpack_refs(content.refs):
+                    needed.add(ref.name)

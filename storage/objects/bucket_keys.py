@@ -1,0 +1,128 @@
+"""The keys of buckets as files need them: which one seals now, and which one opens what was sealed before (rule T7)."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from dataclasses import field
+from functools import lru_cache
+from typing import Protocol
+
+import trio
+
+from consensus.ledger.ledger import Ledger
+from mesh.dataclass import dataclass
+from mesh.errors import MissingError, UnavailableError
+from storage.chunks.chunks import ChunkCipher
+from storage.index.index_buckets import BucketFacts
+from storage.objects.redact import short_id
+
+
+@dataclass(frozen=True, slots=True)
+class BucketKey:
+    """One generation of a bucket's key."""
+
+    generation: int
+    key: bytes = field(repr=False)  # 32, which no log and no traceback may hold
+
+    def cipher(self) -> ChunkCipher:
+        """For the chunks that it seals."""
+        return _cipher_of(self.key)
+
+
+class BucketKeys(Protocol):
+    """Where they are kept: in the ledger, sealed under the mesh's data key.
+
+    With each new data key a bucket gets a new one as well, so that what is written from then on opens for no node that
+    was removed. Older ones stay as long as objects need them. All raise MissingError if this node has no key (yet).
+    """
+
+    async def make(self, bucket_id: str, *, deadline: float) -> None:
+        """Have the mesh keep a fresh key under this id."""
+
+    def newest(self, bucket_id: str) -> BucketKey | None:
+        """The one that seals; None while another one is due, for a node that was removed knows this one."""
+
+    def open(self, bucket_id: str, generation: int) -> bytes:
+        """The key that was the newest then; for `FIRST_KEY` the oldest."""
+
+    def generations(self, bucket_id: str) -> tuple[int, ...]:
+        """Of all keys that are kept, the newest first."""
+
+    async def forget(self, bucket_id: str, generations: Container[int], *, deadline: float) -> None:
+        """Have the mesh forget these, but never the newest. Raises ConflictError if the keys were changed meanwhile."""
+
+    async def drop(self, bucket_id: str, *, deadline: float) -> None:
+        """Have the mesh forget them all: what was sealed under them is gone."""
+
+
+class Keyring:
+    """What `Files` asks of them, and how it is told that one is not there: what a key opens must never seem removed."""
+
+    def __init__(self, ledger: Ledger, keys: BucketKeys) -> None:
+        self._ledger = ledger
+        self._keys = keys
+
+    async def sealing(self, bucket: BucketFacts, *, wait_s: float, after: int = -1) -> BucketKey:
+        """The key that seals now. It is waited for while the leader replaces one that a removed node knows.
+
+        Args:
+            after: A generation that was refused; this node has not heard of the next one yet.
+
+        Raises:
+            UnavailableError: Not in time, or this node has no key of the bucket.
+        """
+        key = self._newest(bucket)
+        if key is not None and key.generation > after:
+            return key
+        with trio.move_on_after(wait_s):
+            async with self._ledger.watch() as changes:
+                while (key := self._newest(bucket)) is None or key.generation <= after:
+                    await changes.receive()
+            return key
+        raise _renewing(bucket)
+
+    def has_all(self, bucket: BucketFacts) -> bool:
+        """Whether this node has its keys, as far as its objects need them: an index may be ahead of the ledger."""
+        try:
+            newest = self._keys.generations(bucket.bucket_id)[0]
+        except MissingError:
+            return False
+        return all(generation <= newest for generation, _ in bucket.sealed)
+
+    def opening(self, bucket: BucketFacts, generation: int) -> BucketKey:
+        """The key of this generation. Raises UnavailableError if this node does not have it."""
+        try:
+            return BucketKey(generation, self._keys.open(bucket.bucket_id, generation))
+        except MissingError as error:
+            raise _closed(bucket) from error
+
+    def for_links(self, bucket: BucketFacts) -> bytes:
+        """The key that proves links: no older one, for a removed node could make itself links to whatever comes.
+
+        Raises:
+            UnavailableError: It is being replaced, or not here.
+        """
+        key = self._newest(bucket)
+        if key is None:
+            raise _renewing(bucket)
+        return key.key
+
+    def _newest(self, bucket: BucketFacts) -> BucketKey | None:
+        try:
+            return self._keys.newest(bucket.bucket_id)
+        except MissingError as error:
+            raise _closed(bucket) from error
+
+
+_cipher_of = lru_cache(maxsize=64)(ChunkCipher)
+"""It derives three keys from one, for each request the same."""
+
+
+def _closed(bucket: BucketFacts) -> UnavailableError:
+    what = f"this node cannot open the bucket {short_id(bucket.bucket_id)} yet"
+    return UnavailableError(what, why="it has no key for it", hint="ask another node")
+
+
+def _renewing(bucket: BucketFacts) -> UnavailableError:
+    what = f"the bucket {short_id(bucket.bucket_id)} takes nothing now"
+    return UnavailableError(what, why="a node was removed, and its key is being replaced", hint="try again in a moment")

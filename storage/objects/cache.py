@@ -1,0 +1,115 @@
+"""Chunks in the clear. Each is opened once for all who read it at the same time, and a few stay open for a moment more:
+files that are asked for are asked for again, and to open a MiB takes longer than to send it."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from math import inf
+from weakref import WeakValueDictionary
+
+import trio
+
+from storage.chunks.chunks import Plain
+
+KEPT_MAX = 48
+"""Of a MiB each, at most; large files are none of them."""
+
+TRAIL_MAX = 32
+"""Of large files that several read at the same time. Who is no further behind than this finds them open, so he is
+quicker than who goes first, and stays with him."""
+
+KEPT_S = 10.0
+"""After the last of them was read."""
+
+
+class OpenChunk:
+    """It goes with the last who holds it."""
+
+    __slots__ = ("__weakref__", "is_done", "is_kept", "plain")
+
+    def __init__(self) -> None:
+        self.is_done = trio.Event()
+        self.plain: Plain | None = None  # and stays so if nobody could open it
+        self.is_kept = False
+
+
+class OpenChunks:
+    """By their names.
+
+    Args:
+        rng: Says which one gives way: of files that are read in turn, the oldest would always be the next one.
+    """
+
+    def __init__(self, rng: random.Random) -> None:
+        self._rng = rng
+        self._open: WeakValueDictionary[bytes, OpenChunk] = WeakValueDictionary()
+        self._kept: list[OpenChunk] = []
+        self._read_at = -inf
+        self._has_some = trio.Event()
+        self._readers: Counter[bytes] = Counter()  # of each large file
+        self._trail: dict[OpenChunk, bytes] = {}  # the oldest first, each with its file
+
+    def get(self, name: bytes) -> OpenChunk | None:
+        """One that somebody reads, or is about to open."""
+        return self._open.get(name)
+
+    def begin(self, name: bytes) -> OpenChunk:
+        """Whoever asks for it opens it, and says when that `is_done`."""
+        self._open[name] = chunk = OpenChunk()
+        return chunk
+
+    def forget(self, name: bytes) -> None:
+        """It could not be opened."""
+        del self._open[name]
+
+    def keep(self, chunk: OpenChunk) -> None:
+        """Somebody reads this one, and others may soon."""
+        self._read_at = trio.current_time()
+        if chunk.is_kept:
+            return
+        chunk.is_kept = True
+        if len(self._kept) < KEPT_MAX:
+            self._kept.append(chunk)
+            self._has_some.set()
+            return
+        place = self._rng.randrange(KEPT_MAX)
+        self._kept[place].is_kept = False
+        self._kept[place] = chunk
+
+    @contextmanager
+    def reading(self, file: bytes) -> Iterator[Callable[[OpenChunk], None]]:
+        """One more reader of a large file; he tells what he gets of each chunk that he comes to.
+
+        Args:
+            file: Anything that is the same for all its readers.
+        """
+
+        def come_to(chunk: OpenChunk) -> None:
+            if self._readers[file] > 1:
+                self._trail[chunk] = file
+                if len(self._trail) > TRAIL_MAX:
+                    del self._trail[next(iter(self._trail))]
+
+        self._readers[file] += 1
+        try:
+            yield come_to
+        finally:
+            self._readers[file] -= 1
+            if not self._readers[file]:
+                del self._readers[file]
+                self._trail = {chunk: of for chunk, of in self._trail.items() if of != file}
+
+    async def run(self) -> None:
+        """Let go of what nobody reads any more, until cancelled."""
+        while True:
+            await self._has_some.wait()
+            read_at = self._read_at
+            await trio.sleep_until(read_at + KEPT_S)
+            if self._read_at > read_at:
+                continue
+            self._has_some = trio.Event()
+            while self._kept:
+                self._kept.pop().is_kept = False

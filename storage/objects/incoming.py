@@ -1,0 +1,65 @@
+"""What somebody sends to be kept as an object, before it is one."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterable, AsyncIterator
+
+from consensus.ledger.ledger_entries import Refused
+from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError, Kind, rebuild
+from storage.index.index_buckets import BucketFacts
+from storage.index.index_entries import Fields, StoredObject
+from storage.index.index_rules import is_over_quota, over_quota
+
+
+@dataclass(frozen=True, slots=True)
+class Upload:
+    """What is to be put beside an object's bytes."""
+
+    content_type: str
+    fields: Fields = ()
+    if_match: tuple[str, ...] = ()
+    if_none_match: tuple[str, ...] = ()
+    size_bytes: int = 0  # as its sender has announced it; 0: not told
+
+
+async def beginning(pieces: AsyncIterable[bytes], size_bytes: int) -> tuple[bytes, AsyncIterable[bytes]]:
+    """The first bytes of a stream, so many or more, or all that there are; and the whole stream once more."""
+    rest = aiter(pieces)
+    first = bytearray()
+    async for piece in rest:
+        first += piece
+        if len(first) >= size_bytes:
+            break
+    return bytes(first), _resumed(bytes(first), rest)
+
+
+async def _resumed(first: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    if first:
+        yield first
+    async for piece in rest:
+        yield piece
+
+
+async def streamed(whole: bytes) -> AsyncIterator[bytes]:
+    """A stream of one piece."""
+    yield whole
+
+
+async def within_quota(
+    pieces: AsyncIterable[bytes], bucket: BucketFacts, gone: StoredObject | None, announced_bytes: int
+) -> AsyncIterator[bytes]:
+    """The same, until it is certain that the bucket will not take it: its sender need not go on."""
+    size = 0
+    if is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, announced_bytes):
+        raise error_of(over_quota(bucket.name, bucket.quota_bytes))
+    async for piece in pieces:
+        size += len(piece)
+        if is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, size):
+            raise error_of(over_quota(bucket.name, bucket.quota_bytes))
+        yield piece
+
+
+def error_of(refusal: Refused) -> FreecloudError:
+    """What the index would say, told before it is asked."""
+    return rebuild(refusal.code, Kind(refusal.kind), refusal.what, refusal.why, refusal.hint)

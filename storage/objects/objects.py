@@ -1,0 +1,386 @@
+"""Whole objects: a stream of bytes becomes chunks on their holders, and comes back, any part of it.
+
+A few chunks are on their way at once: memory is theirs, whatever the object's size.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import aclosing, contextmanager
+from dataclasses import field
+from functools import partial
+
+import trio
+
+from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError
+from mesh.rpc.failures import sole_error
+from storage.chunks.chunk_work import ChunkWork
+from storage.chunks.chunks import ChunkCipher, ChunkCutter, ChunkRef, Plain, SealedChunk
+from storage.index.content import INLINE_REFS_MAX, LIST_REFS, pack_chunk, pack_refs, unpack_chunk, unpack_refs, within
+from storage.index.index_entries import WITHIN, Content
+from storage.objects.cache import OpenChunk
+from storage.objects.reader import CHUNK_S, Opener
+from storage.replication.replicator import Copies
+
+AHEAD = 8
+"""Chunks of one object on their way at once."""
+
+RUN = 4
+"""Chunks that are read in one way to a thread."""
+
+READ_AHEAD = 3 * RUN
+"""With two runs one processor waits now and then, and a download takes a twentieth longer."""
+
+TOGETHER = 32
+"""The same of all objects, as far as each can do with fewer: a hundred clients must not take all memory."""
+
+RESTED_S = 3600.0
+"""What has to be written within hours has no more time to lose then."""
+
+
+Emit = Callable[[Plain], Awaitable[None]]
+"""Takes a piece of an object."""
+
+
+@dataclass(frozen=True, slots=True)
+class Written:
+    """An object whose bytes are safe, before the index knows it."""
+
+    content: Content
+    etag: str  # the MD5 of its bytes, as clients of S3 expect
+
+
+@dataclass(slots=True)
+class _Coming:
+    """A chunk that was asked for, and the part of it that is wanted."""
+
+    ref: ChunkRef
+    first: int
+    end: int
+    is_there: trio.Event = field(default_factory=trio.Event)
+    opened: OpenChunk | None = None
+
+    def give(self, opened: OpenChunk) -> None:
+        self.opened = opened
+        self.is_there.set()
+
+
+class Objects:
+    """Writes and reads objects by way of `Copies`."""
+
+    def __init__(self, copies: Copies) -> None:
+        self._copies = copies
+        self._work = ChunkWork()
+        self._transfers = 0
+        self._opener = Opener(copies, self._work)
+
+    async def run(self) -> None:
+        """Let go of what was read lately, until cancelled."""
+        await self._opener.run()
+
+    async def write(self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, *, size_bytes: int = 0) -> Written:
+        """Put a stream into chunks; all of it is kept when this returns.
+
+        Args:
+            size_bytes: Of all of it; 0: nobody knows.
+
+        Raises:
+            UnavailableError: Too few nodes took a chunk.
+            FreecloudError: What `pieces` raised.
+        """
+        async with aclosing(_cut(pieces)) as chunks:
+            begun = [await anext(chunks, b"")]
+            if len(begun[0]) == size_bytes:  # as most objects are
+                assert not await anext(chunks, b""), "nobody can send more than he has announced"
+                return await self._write_one(begun[0], cipher)
+            return await self._write_many(_resumed(begun, chunks), cipher)
+
+    async def _write_one(self, chunk: bytes, cipher: ChunkCipher) -> Written:
+        """An object of one chunk, or of none: it needs no more tasks than for what is done at the same time."""
+        digest = md5()
+        if not chunk:
+            return Written(Content(0, 0, b""), digest.hexdigest())
+
+        def sum_up_and_seal() -> SealedChunk:
+            digest.update(chunk)
+            return cipher.seal(chunk)
+
+        with self._transfer():
+            try:
+                if self._transfers > 1:  # there is other work for whoever is free, and each way to a thread costs some
+                    await self._keep(sealed := await self._work.do(len(chunk), sum_up_and_seal))
+                else:
+                    async with trio.open_nursery() as nursery:
+                        # While it is sealed nothing else can be done for it; afterwards its copies need all processors.
+                        nursery.start_soon(self._work.do_beside, len(chunk), partial(digest.update, chunk))
+                        await self._keep(sealed := await self._work.do(len(chunk), partial(cipher.seal, chunk)))
+            except (FreecloudError, BaseExceptionGroup) as error:
+                raise sole_error(error) from error
+        return Written(Content(len(chunk), 0, pack_refs([sealed.ref])), digest.hexdigest())
+
+    async def _write_many(self, cut: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> Written:
+        digest = md5()
+        size = 0
+        unread, read = trio.open_memory_channel[bytes](0)
+
+        async def chunks() -> AsyncGenerator[bytes, None]:
+            nonlocal size
+            async with unread, aclosing(cut):
+                async for chunk in cut:
+                    size += len(chunk)
+                    yield chunk  # first, so that it is sealed and sent meanwhile
+                    await unread.send(chunk)
+                    del chunk
+
+        async def sum_up() -> None:
+            """While the next chunk comes: it takes longer than all else that is done with one here."""
+            async for chunk in read:
+                await self._work.do(len(chunk), partial(digest.update, chunk))
+
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(sum_up)
+                refs = await self._keep_all(chunks(), cipher)
+        except (FreecloudError, BaseExceptionGroup) as error:
+            raise sole_error(error) from error
+        depth = 0
+        while len(refs) > INLINE_REFS_MAX:
+            refs, depth = await self._keep_all(_lists_of(refs), cipher), depth + 1
+        return Written(Content(size, depth, pack_refs(refs)), digest.hexdigest())
+
+    async def rewrite(self, content: Content, old: ChunkCipher, new: ChunkCipher, *, rest: float = 0.0) -> Written:
+        """The same bytes once more, under another key; of a large object, a few chunks are here at a time.
+
+        Args:
+            rest: For so many times as long as each chunk takes, wait before the next one; no longer than `RESTED_S`.
+
+        Raises:
+            FreecloudError: As `read` and `write`.
+        """
+        if content.depth == WITHIN:
+            return written_within(_opened_within(content, old), new)
+        send, receive = trio.open_memory_channel[Plain](0)
+
+        async def read() -> None:
+            async with send:
+                await self.read(content, old, send.send)
+
+        async def paced() -> AsyncGenerator[bytes, None]:
+            began = last = trio.current_time()
+            async for piece in receive:
+                yield bytes(piece)
+                now = trio.current_time()
+                if now - began < RESTED_S:
+                    await trio.sleep(rest * (now - last))
+                last = trio.current_time()
+
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(read)
+                async with aclosing(paced()) as pieces:
+                    written = await self.write(pieces, new, size_bytes=content.size_bytes)
+        except (FreecloudError, BaseExceptionGroup) as error:
+            raise sole_error(error) from error
+        return written
+
+    @contextmanager
+    def _transfer(self) -> Iterator[None]:
+        """One more object on its way."""
+        self._transfers += 1
+        try:
+            yield
+        finally:
+            self._transfers -= 1
+
+    def _ahead(self, most: int = AHEAD) -> int:
+        """How many chunks of each of them may be on their way at once."""
+        return max(1, min(most, TOGETHER // self._transfers))
+
+    async def _keep_all(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
+        with self._transfer():
+            return await self._keep_each(chunks, cipher)
+
+    async def _keep_each(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
+        refs: list[ChunkRef | None] = []
+        room = trio.CapacityLimiter(self._ahead())
+
+        async def keep(place: int, chunk: bytes) -> None:
+            try:
+                sealed = await self._work.do(len(chunk), partial(cipher.seal, chunk))
+                del chunk  # while the copies are awaited
+                await self._keep(sealed)
+                refs[place] = sealed.ref
+            finally:
+                room.total_tokens = self._ahead()  # others have come meanwhile, or gone
+                room.release_on_behalf_of(place)
+
+        try:
+            async with aclosing(chunks), trio.open_nursery() as nursery:
+                async for chunk in chunks:
+                    try:
+                        room.acquire_on_behalf_of_nowait(len(refs))  # to wait has the loop turn in any case
+                    except trio.WouldBlock:
+                        await room.acquire_on_behalf_of(len(refs))
+                    refs.append(None)
+                    nursery.start_soon(keep, len(refs) - 1, chunk)
+                    del chunk  # while the next one is awaited
+        except (FreecloudError, BaseExceptionGroup) as error:
+            raise sole_error(error) from error
+        return [ref for ref in refs if ref is not None]
+
+    async def _keep(self, sealed: SealedChunk) -> None:
+        await self._copies.keep(sealed.ref.name, sealed.ciphertext, deadline=trio.current_time() + CHUNK_S)
+
+    async def read(
+        self,
+        content: Content,
+        cipher: ChunkCipher,
+        emit: Emit,
+        *,
+        first: int = 0,
+        end: int | None = None,
+    ) -> None:
+        """Give the bytes from `first` to before `end`, in order, as fast as they are taken.
+
+        Raises:
+            UnavailableError: No node gave a chunk in time.
+            DamagedError: A chunk is not what it was.
+        """
+        if content.depth == WITHIN:
+            if piece := _opened_within(content, cipher)[first:end]:
+                await emit(piece)
+            return
+        with self._transfer():
+            last = content.size_bytes if end is None else min(end, content.size_bytes)
+            await self._read(content, cipher, emit, first, last)
+
+    async def _read(self, content: Content, cipher: ChunkCipher, emit: Emit, first: int, last: int) -> None:
+        refs = unpack_refs(content.refs)
+        if len(refs) == 1 and not content.depth:  # most objects: without tasks and threads it takes half the time
+            if first < last:
+                await emit(_plain(await self._opener.open_whole(refs[0], cipher))[first:last])
+            return
+        ahead = self._ahead(READ_AHEAD)
+        length = max(1, min(RUN, ahead // 2))  # one run is opened while the one before it is sent
+        send, receive = trio.open_memory_channel[list[_Coming]](ahead // length - 1)
+
+        async def fetch(coming: _Coming) -> None:
+            coming.give(await self._opener.open_elsewhere(coming.ref, cipher))
+
+        async def open_run(run: list[_Coming]) -> None:
+            here = await self._opener.open_here([coming.ref for coming in run], cipher)
+            for coming in run:
+                if coming.ref.name in here:
+                    coming.give(here[coming.ref.name])
+                else:
+                    nursery.start_soon(fetch, coming)
+
+        async def ask_ahead() -> None:
+            leaves = self._leaves(refs, content.depth, cipher, first, last)
+            async with send, aclosing(leaves), aclosing(_runs(leaves, length)) as runs:
+                async for run in runs:
+                    await send.send(run)
+                    nursery.start_soon(open_run, run)
+
+        try:
+            with self._opener.reading(content.refs) as come_to:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(ask_ahead)
+                    async for run in receive:
+                        for coming in run:
+                            while coming.opened is None:
+                                await coming.is_there.wait()
+                            come_to(coming.opened)
+                            await emit(_plain(coming.opened)[coming.first : coming.end])
+        except (FreecloudError, BaseExceptionGroup) as error:
+            raise sole_error(error) from error
+
+    async def refs_of(self, content: Content, cipher: ChunkCipher) -> AsyncIterator[ChunkRef]:
+        """Every chunk that an object needs, those that list others included; what lies in the index needs none."""
+        if content.depth == WITHIN:
+            return
+        async for ref in self._all_refs(unpack_refs(content.refs), content.depth, cipher):
+            yield ref
+
+    async def _all_refs(self, refs: Sequence[ChunkRef], depth: int, cipher: ChunkCipher) -> AsyncIterator[ChunkRef]:
+        for ref in refs:
+            yield ref
+            if depth:
+                async for below in self._all_refs(await self._listed_in(ref, cipher), depth - 1, cipher):
+                    yield below
+
+    async def _listed_in(self, ref: ChunkRef, cipher: ChunkCipher) -> Sequence[ChunkRef]:
+        return unpack_refs(bytes(_plain(await self._opener.open(ref, cipher))))
+
+    async def _leaves(
+        self, refs: Sequence[ChunkRef], depth: int, cipher: ChunkCipher, first: int, end: int
+    ) -> AsyncGenerator[tuple[ChunkRef, int, int], None]:
+        """The chunks of a range, each with the part of it that is wanted."""
+        for ref, start, stop in within(refs, depth, first, end):
+            if not depth:
+                yield ref, start, stop
+                continue
+            below = await self._listed_in(ref, cipher)
+            async with aclosing(self._leaves(below, depth - 1, cipher, start, stop)) as leaves:
+                async for leaf in leaves:
+                    yield leaf
+
+
+def written_within(plaintext: bytes, cipher: ChunkCipher) -> Written:
+    """An object of at most `WITHIN_BYTES_MAX` that needs no chunk anywhere: it is safe once the index has it."""
+    sealed = cipher.seal(plaintext, block_bytes=1)
+    etag = hashlib.md5(plaintext, usedforsecurity=False).hexdigest()
+    return Written(Content(len(plaintext), WITHIN, pack_chunk(sealed)), etag)
+
+
+def _plain(opened: OpenChunk | None) -> Plain:
+    assert opened is not None and opened.plain is not None, "it is there"
+    return opened.plain
+
+
+def _opened_within(content: Content, cipher: ChunkCipher) -> bytes:
+    sealed = unpack_chunk(content.refs)
+    return bytes(cipher.open(sealed.ref, sealed.ciphertext))
+
+
+def md5() -> hashlib._Hash:
+    """Not for security: it is what a client compares with its own copy."""
+    return hashlib.md5(usedforsecurity=False)
+
+
+async def _resumed(begun: list[bytes], rest: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+    """What was taken from a stream already, and is nobody else's from now on, and the rest of it."""
+    while begun:
+        yield begun.pop()
+    async for chunk in rest:
+        yield chunk
+
+
+async def _cut(pieces: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
+    """The same bytes in chunks, full but for the last."""
+    cutter = ChunkCutter()
+    async for piece in pieces:
+        for chunk in cutter.add(piece):
+            yield chunk
+    if rest := cutter.finish():
+        yield rest
+
+
+async def _runs(leaves: AsyncIterator[tuple[ChunkRef, int, int]], length: int) -> AsyncGenerator[list[_Coming], None]:
+    """So many chunks at a time; the first one alone, for somebody waits for it."""
+    run: list[_Coming] = []
+    wanted = 1
+    async for leaf in leaves:
+        run.append(_Coming(*leaf))
+        if len(run) == wanted:
+            yield run
+            run, wanted = [], length
+    if run:
+        yield run
+
+
+async def _lists_of(refs: Sequence[ChunkRef]) -> AsyncGenerator[bytes, None]:
+    for start in range(0, len(refs), LIST_REFS):
+        yield pack_refs(refs[start : start + LIST_REFS])

@@ -1,0 +1,432 @@
+"""Buckets and objects, as people use them through any node.
+
+Reads ask the leader first how new they have to be, so that what was just written elsewhere is found here; without a
+quorum they are answered from this node's copy, and the caller is told its age as with everything else (rule C5).
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
+from contextlib import AbstractContextManager, suppress
+from dataclasses import replace
+from functools import partial
+
+import trio
+
+from consensus.ledger.ledger import Ledger
+from consensus.proposals.outcomes import Committed
+from mesh.errors import (
+    ConflictError,
+    DeadlineError,
+    FreecloudError,
+    MissingError,
+    RefusedError,
+    UnavailableError,
+    UsageError,
+)
+from storage.chunks.chunks import CHUNK_BYTES
+from storage.index.content import WITHIN_BYTES_MAX
+from storage.index.index_buckets import BucketFacts
+from storage.index.index_entries import (
+    Change,
+    Content,
+    DeleteObject,
+    MakeBucket,
+    PutObject,
+    RemoveBucket,
+    ResealObject,
+    ResealVersion,
+    SetQuota,
+    StoredObject,
+    Versioning,
+)
+from storage.index.index_objects import Page
+from storage.index.index_rules import WEIGHT_MAX, unmet_condition, wrong_key
+from storage.index.index_tables import KEYS_MAX, IndexTables
+from storage.index.indexes import FRESH_S, Indexes
+from storage.objects.bloom import NeededNames, needed_by
+from storage.objects.bucket_keys import BucketKey, BucketKeys, Keyring
+from storage.objects.incoming import Upload, beginning, error_of, streamed, within_quota
+from storage.objects.objects import Emit, Objects, Written, written_within
+from storage.objects.shares import is_proof, proof_of
+from storage.objects.uploads import UPLOAD_S_MAX, Uploads
+
+FEATURE_LEVEL = 3
+"""Of a mesh whose nodes all know what this is; an older one would stop at the first entry about files (rule T6), or not
+understand who asks it to keep a copy."""
+
+VERSIONS_LEVEL = 4
+"""The same of old versions of objects."""
+
+WITHIN_LEVEL = 6
+"""The same of small objects that lie in the index itself."""
+
+WITHIN_WEIGHT_MAX = WEIGHT_MAX // 4
+"""Of all that stands in the index; beyond it small objects lie in chunks like others, and leave room for names."""
+
+CATCH_UP_S = 10.0
+
+OLD_KEY = "key.old"
+"""The ledger's word for what was sealed under a key that a removed node may know (`ForPart`)."""
+
+
+class Files:
+    """The files of the mesh, from this node.
+
+    Args:
+        ledger: Has the mesh's level, and its keys.
+        indexes: Where it is agreed which objects there are.
+        keys: Of buckets.
+        objects: How bytes are written and read.
+        uploads: Told of what is on its way.
+        boottime: Seconds that go on counting while the machine sleeps.
+    """
+
+    def __init__(
+        self,
+        ledger: Ledger,
+        indexes: Indexes,
+        keys: BucketKeys,
+        objects: Objects,
+        uploads: Uploads,
+        *,
+        boottime: Callable[[], float],
+    ) -> None:
+        self._boottime = boottime
+        self._ledger = ledger
+        self.indexes = indexes
+        self._keys = keys
+        self._keyring = Keyring(ledger, keys)
+        self._objects = objects
+        self._uploads = uploads
+
+    def index(self, bucket_name: str) -> AbstractContextManager[IndexTables]:
+        """This node's copy of the one that this bucket is in; see `Indexes.of`."""
+        return self.indexes.of(bucket_name)
+
+    async def refresh(self, bucket_name: str, *, or_old: bool = False) -> float:
+        """Bring this node's copy of a bucket and its keys up to date; see `Indexes.refresh`."""
+        age_s = await self.indexes.refresh(bucket_name, or_old=or_old)
+        if (bucket := self._if_known(bucket_name)) is not None and not self._keyring.has_all(bucket):
+            await self.indexes.refresh_ledger()
+        return age_s
+
+    # --- buckets ----------------------------------------------------------------------------------------------
+
+    async def make_bucket(self, name: str, quota_bytes: int = 0, *, deadline: float) -> None:
+        """A new, empty bucket with a key of its own.
+
+        Args:
+            name: Its own.
+            quota_bytes: How much its objects' contents may be; 0: as much as there is room for.
+
+        Raises:
+            UsageError: No bucket can have this name, or this quota.
+            ConflictError: There is one.
+        """
+        self.check_level(FEATURE_LEVEL)
+        bucket_id = secrets.token_hex(16)
+        await self._keys.make(bucket_id, deadline=deadline)
+        try:
+            await self.change(name, MakeBucket(name, bucket_id, quota_bytes), deadline)
+        except (ConflictError, UsageError, RefusedError):
+            # Only now is it certain that there will be no such bucket. After any other failure somebody may use it
+            # already, and a key too many costs nothing.
+            with suppress(FreecloudError):
+                await self._keys.drop(bucket_id, deadline=deadline)
+            raise
+
+    async def set_quota(self, name: str, quota_bytes: int, *, deadline: float) -> None:
+        """Change how much a bucket may hold; what is in it stays. Raises as `make_bucket`, MissingError without it."""
+        await self.change(name, SetQuota(name, quota_bytes), deadline)
+
+    async def remove_bucket(self, name: str, *, deadline: float) -> None:
+        """Raises ConflictError unless it is empty."""
+        removed = await self.change(name, RemoveBucket(name), deadline)
+        with suppress(FreecloudError):  # it is gone all the same
+            await self._keys.drop(removed.detail, deadline=deadline)
+
+    def buckets(self) -> list[BucketFacts]:
+        """All of them, by name. Raises UnavailableError while any index is being fetched."""
+        found: list[BucketFacts] = []
+        for opened in self.indexes.each():
+            with opened() as index:
+                found += index.buckets()
+        return sorted(found, key=lambda bucket: bucket.name)
+
+    def bucket(self, name: str) -> BucketFacts:
+        """Raises MissingError if there is none."""
+        with self.index(name) as index:
+            return index.known_bucket(name)
+
+    def _if_known(self, name: str) -> BucketFacts | None:
+        try:
+            return self.bucket(name)
+        except (MissingError, UnavailableError):
+            return None
+
+    # --- objects ----------------------------------------------------------------------------------------------
+
+    async def put(
+        self, bucket_name: str, key: str, pieces: AsyncIterable[bytes], upload: Upload, *, change_s: float
+    ) -> StoredObject:
+        """Store a stream as this object; it is safe, and every node finds it, when this returns what was stored.
+
+        Args:
+            change_s: For the index to take it, once all bytes are kept.
+
+        Raises:
+            UsageError: No object can have this key.
+            ConflictError: A condition of `upload` is not met.
+            ExhaustedError: The bucket may not hold so much.
+            UnavailableError: Too few nodes keep files now; nothing changed.
+        """
+        if why := wrong_key(key):
+            raise UsageError("this cannot be an object's key", why=why)
+        if upload.size_bytes <= WITHIN_BYTES_MAX and await self._has_room_within(bucket_name):
+            first, pieces = await beginning(pieces, WITHIN_BYTES_MAX + 1)
+            if 0 < len(first) <= WITHIN_BYTES_MAX:
+                with suppress(MissingError):  # else this copy may not know the bucket yet, or know the one before it
+                    return await self._put_within(bucket_name, key, first, upload, change_s)
+                await self.refresh(bucket_name)
+                return await self._put_within(bucket_name, key, first, upload, change_s)
+        elif self._certain_to_take(bucket_name, upload) is not None:
+            whole = b"".join([piece async for piece in pieces])
+            if (bucket := self._certain_to_take(bucket_name, upload)) is not None:  # it may have taken long
+                with suppress(MissingError):  # else this copy knew the bucket before the one that has its name now
+                    return await self._put_chunks(bucket, key, streamed(whole), upload, change_s)
+            pieces = streamed(whole)
+        await self.refresh(bucket_name)
+        return await self._put_chunks(self.bucket(bucket_name), key, pieces, upload, change_s)
+
+    def _certain_to_take(self, bucket_name: str, upload: Upload) -> BucketFacts | None:
+        """The bucket, if the leader need not be asked first: this copy has nothing to refuse it for,
+        and it is one chunk, which can be held for a second try."""
+        if not 0 < upload.size_bytes <= CHUNK_BYTES or upload.if_match or upload.if_none_match:
+            return None
+        if self._ledger.age() > FRESH_S:  # it may not know who holds chunks now
+            return None
+        bucket = self._if_known(bucket_name)
+        return None if bucket is None or bucket.quota_bytes or not self._keyring.has_all(bucket) else bucket
+
+    async def _put_chunks(
+        self, bucket: BucketFacts, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
+    ) -> StoredObject:
+        """The bytes go to their holders, and then the index is told."""
+        known = self.known(bucket, key)
+        if unmet := unmet_condition(known, upload.if_match, upload.if_none_match):
+            # It may be met once all has come; whoever asks for this wants to know before he sends it.
+            raise error_of(unmet)
+        with self._uploads.running():
+            begun = self._boottime()
+            seal = await self._keyring.sealing(bucket, wait_s=change_s)
+            gone = None if bucket.settings.versioning is Versioning.ON else known
+            checked = within_quota(pieces, bucket, gone, upload.size_bytes)
+            write = partial(self._objects.write, checked, seal.cipher(), size_bytes=upload.size_bytes)
+            written = await self._in_time(begun, write)
+            return await self._put_written(bucket, key, written, seal, upload, begun=begun, change_s=change_s)
+
+    async def _has_room_within(self, bucket_name: str) -> bool:
+        """Whether small objects may lie in this bucket's index itself."""
+        mesh = self._ledger.state.mesh
+        if mesh is None or mesh.feature_level < WITHIN_LEVEL:
+            return False
+        if (bucket := self._if_known(bucket_name)) is None or not self._keyring.has_all(bucket):
+            await self.refresh(bucket_name)
+        with self.index(bucket_name) as index:
+            return index.weight < WITHIN_WEIGHT_MAX
+
+    async def _put_within(
+        self, bucket_name: str, key: str, plaintext: bytes, upload: Upload, change_s: float
+    ) -> StoredObject:
+        """One entry brings the bytes, too; conditions and quotas are looked at where it is applied."""
+        bucket = self.bucket(bucket_name)
+        seal = await self._keyring.sealing(bucket, wait_s=change_s)
+        written = written_within(plaintext, seal.cipher())
+        return await self._put_written(bucket, key, written, seal, upload, begun=self._boottime(), change_s=change_s)
+
+    async def _put_written(
+        self,
+        bucket: BucketFacts,
+        key: str,
+        written: Written,
+        seal: BucketKey,
+        upload: Upload,
+        *,
+        begun: float,
+        change_s: float,
+    ) -> StoredObject:
+        """Have the index take an object whose bytes are safe, or come with it."""
+
+        def wanted(content: Content) -> PutObject:
+            told = upload.content_type, upload.fields, content, upload.if_match, upload.if_none_match
+            return PutObject(bucket.name, bucket.bucket_id, key, written.etag, *told)
+
+        content = await self._agree(bucket, written.content, seal, wanted, begun=begun, change_s=change_s)
+        # This copy may be a moment behind, and somebody may have changed the object again: neither is a failure.
+        now = self.known(bucket, key)
+        if now is not None and now.content == content:
+            return now
+        return StoredObject(key, written.etag, upload.content_type, upload.fields, content, 0)
+
+    async def reseal(
+        self, bucket_name: str, stored: StoredObject, number: int = 0, *, change_s: float, rest: float = 0.0
+    ) -> bool:
+        """Have an object's bytes lie under the newest key; False if they did, or if it is another one by now.
+
+        Args:
+            number: Of its version.
+            rest: For so many times as long as each piece takes, wait before the next one.
+
+        Raises:
+            UnavailableError: Not now; the object is as it was.
+        """
+        bucket = self.bucket(bucket_name)
+        begun = self._boottime()
+        seal = await self._keyring.sealing(bucket, wait_s=change_s)
+        if stored.content.generation == seal.generation:
+            return False
+        old = self._keyring.opening(bucket, stored.content.generation)
+
+        def wanted(content: Content) -> Change:
+            if bucket.settings.versioning is Versioning.NEVER:
+                return ResealObject(bucket_name, bucket.bucket_id, stored.key, stored.content, content)
+            return ResealVersion(bucket_name, bucket.bucket_id, stored.key, number, stored.content, content)
+
+        try:
+            with self._uploads.running():
+                content = await self._rewritten(stored.content, old, seal, begun, rest)
+                await self._agree(bucket, content, seal, wanted, begun=begun, change_s=change_s)
+        except (ConflictError, MissingError):
+            return False
+        return True
+
+    async def _agree(
+        self,
+        bucket: BucketFacts,
+        content: Content,
+        seal: BucketKey,
+        wanted: Callable[[Content], Change],
+        *,
+        begun: float,
+        change_s: float,
+    ) -> Content:
+        """Have the index take what was written under this key; returns what it took.
+
+        If a node was removed since, it knows the key: then the bytes are sealed anew before anything refers to them.
+        """
+        content = Content(content.size_bytes, content.depth, content.refs, seal.generation)
+        while True:
+            change, deadline = wanted(content), trio.current_time() + change_s
+            try:
+                await self.indexes.change(bucket.name, change, sealed_under=seal.generation, deadline=deadline)
+            except ConflictError as error:
+                if error.stable_code != OLD_KEY:
+                    raise
+            else:
+                return content
+            old, seal = seal, await self._keyring.sealing(bucket, wait_s=change_s, after=seal.generation)
+            content = await self._rewritten(content, old, seal, begun)
+
+    async def _rewritten(
+        self, content: Content, old: BucketKey, new: BucketKey, begun: float, rest: float = 0.0
+    ) -> Content:
+        written = await self._in_time(
+            begun, lambda: self._objects.rewrite(content, old.cipher(), new.cipher(), rest=rest)
+        )
+        return replace(written.content, generation=new.generation)
+
+    async def _in_time(self, begun: float, write: Callable[[], Awaitable[Written]]) -> Written:
+        """What it writes, if it is there before others may take its first pieces for those of a failed upload."""
+        with trio.move_on_after(max(0.0, UPLOAD_S_MAX - (self._boottime() - begun))):
+            written = await write()
+            # A laptop may have slept over it, while the others threw away what nothing referred to.
+            if self._boottime() - begun <= UPLOAD_S_MAX:
+                return written
+        raise DeadlineError("the object did not come in time", why=f"the limit is {UPLOAD_S_MAX / 3600:g} h")
+
+    def find(self, bucket_name: str, key: str) -> StoredObject:
+        """The object as this node's copy has it; raises MissingError if there is none."""
+        with self.index(bucket_name) as index:
+            stored = index.find(index.known_bucket(bucket_name), key)
+        if stored is None:
+            raise MissingError(f"no object {key!r} in {bucket_name}", code="object.missing")
+        return stored
+
+    def known(self, bucket: BucketFacts, key: str) -> StoredObject | None:
+        """The same, or None."""
+        with self.index(bucket.name) as index:
+            return index.find(bucket, key)
+
+    async def read(
+        self,
+        bucket_name: str,
+        stored: StoredObject,
+        emit: Emit,
+        *,
+        first: int = 0,
+        end: int | None = None,
+    ) -> None:
+        """Give the bytes of an object that `find` found. Raises as `Objects.read`."""
+        cipher = self._keyring.opening(self.bucket(bucket_name), stored.content.generation).cipher()
+        await self._objects.read(stored.content, cipher, emit, first=first, end=end)
+
+    def share(self, bucket_name: str, key: str, until_ms: int) -> str:
+        """The proof of a link to this object that is good until then, or until a node is removed that could read it.
+
+        Raises:
+            MissingError: There is no such object.
+        """
+        self.find(bucket_name, key)
+        return proof_of(self._keyring.for_links(self.bucket(bucket_name)), key, until_ms)
+
+    def check_share(self, bucket_name: str, key: str, until_ms: int, proof: str) -> None:
+        """Raises RefusedError unless this node's mesh has made that link; what does not exist is refused alike."""
+        bucket = None
+        with suppress(MissingError):
+            bucket = self.bucket(bucket_name)
+        if bucket is None or not is_proof(proof, self._keyring.for_links(bucket), key, until_ms):
+            why = "it was changed, what it led to is gone, or a node was removed since"
+            raise RefusedError("this link leads nowhere", why=why, hint="ask for another one", code="share.altered")
+
+    async def delete(self, bucket_name: str, key: str, if_match: tuple[str, ...] = (), *, deadline: float) -> None:
+        """Raises MissingError if there is none, ConflictError if it is another one."""
+        await self.change(bucket_name, DeleteObject(bucket_name, key, if_match), deadline)
+
+    def page(self, bucket_name: str, *, prefix: str, delimiter: str, after: str, limit: int) -> Page:
+        """Some of a bucket's objects; see `IndexTables.list_page`."""
+        if "\U0010ffff" in delimiter:
+            raise UsageError("this cannot be a delimiter", why="nothing sorts behind it")
+        bucket, limit = self.bucket(bucket_name), min(limit, KEYS_MAX)
+        with self.index(bucket_name) as index:
+            return index.list_page(bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit)
+
+    async def needed_chunks(self) -> NeededNames:
+        """The names of all chunks that any version of an object needs; behind a barrier of the ledger.
+
+        Raises:
+            FreecloudError: The copy of a group may be behind, or a list of chunks could not be read.
+        """
+        await self.indexes.catch_up_groups(deadline=trio.current_time() + CATCH_UP_S)
+        return await needed_by(self.buckets(), self.indexes.each(), self.chunks_of)
+
+    async def chunks_of(self, bucket: BucketFacts, content: Content) -> AsyncIterator[bytes]:
+        """The names of all chunks of one object, those included that list others."""
+        cipher = self._keyring.opening(bucket, content.generation).cipher()
+        async for ref in self._objects.refs_of(content, cipher):
+            yield ref.name
+
+    # --- agreement --------------------------------------------------------------------------------------------
+
+    async def change(self, bucket_name: str, change: Change, deadline: float) -> Committed:
+        """Have the index of this bucket take this. Raises as `Ledger.propose`."""
+        return await self.indexes.change(bucket_name, change, deadline=deadline)
+
+    def check_level(self, level: int) -> None:
+        """Raises RefusedError unless every node knows the entries of this feature level."""
+        mesh = self._ledger.state.mesh
+        if mesh is not None and mesh.feature_level < level:
+            what = "store files" if level == FEATURE_LEVEL else "do this"
+            hint = "upgrade them; `freecloud nodes list` shows their versions"
+            raise RefusedError(f"some nodes are too old to {what}", hint=hint, code="feature.behind")

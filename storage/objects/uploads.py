@@ -1,0 +1,104 @@
+"""Objects on their way: pieces that nothing refers to may be theirs, and are not thrown away meanwhile (rule F2).
+
+Whoever wants to throw something away asks every node since when it has had unfinished uploads. That costs one short
+call a node, where a reservation of each piece would cost one a piece. A node that does not answer may have one as old
+as any can be.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+
+import trio
+
+from mesh.errors import FreecloudError
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
+from storage.replication.chunk_calls import UPLOADS, AskUploads, OldestUpload
+
+UPLOAD_S_MAX = 6 * 3600.0
+"""For one object."""
+
+LATE_S = 1800.0
+"""What a node had proposed when it failed, or when it was killed, may reach a leader so much later: the kernel tries to
+bring what was written to a connection for a quarter of an hour."""
+
+ASK_S = 10.0
+TRIES, AGAIN_S = 3, 5.0
+"""A link that broke a moment ago is a poor reason to keep everything for hours."""
+
+
+class Uploads:
+    """Those of this node, and what the others say of theirs.
+
+    Args:
+        peers: How they are asked.
+        server: Where they ask.
+        members: Who could have any, this node included.
+        boottime: Seconds that go on counting while the machine sleeps.
+    """
+
+    def __init__(
+        self, peers: Peers, server: RpcServer, *, members: Callable[[], Sequence[NodeId]], boottime: Callable[[], float]
+    ) -> None:
+        self._peers = peers
+        self._members = members
+        self._boottime = boottime
+        self._running: dict[int, float] = {}  # when each began
+        self._count = 0
+        self._late: dict[int, tuple[float, float]] = {}
+        """Failed ones, by the second, for there may be thousands: when the first began, and when the last failed."""
+        self._note_late(boottime() - UPLOAD_S_MAX)  # of the node's last start it is not known how they ended
+        server.register(UPLOADS, self._serve)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """From the first piece that is kept until the index refers to all."""
+        self._count += 1
+        number, began = self._count, self._boottime()
+        self._running[number] = began
+        try:
+            yield
+        except BaseException:
+            self._note_late(began)
+            raise
+        finally:
+            del self._running[number]
+
+    def _note_late(self, began: float) -> None:
+        now = self._boottime()
+        first, _ = self._late.get(int(now), (began, now))
+        self._late[int(now)] = min(first, began), now
+
+    def oldest_s(self) -> float:
+        """How long ago the first of those began that may still become an object; 0 if there are none."""
+        now = self._boottime()
+        self._late = {second: late for second, late in self._late.items() if now < late[1] + LATE_S}
+        return now - min([now, *self._running.values(), *(began for began, _ in self._late.values())])
+
+    async def all_began_after(self) -> float:
+        """A moment, by trio's clock, before which no upload began, on any node, that may still become an object."""
+        asked_at = trio.current_time()
+        began = [asked_at]
+
+        async def ask(node_id: NodeId) -> None:
+            oldest_s = UPLOAD_S_MAX + LATE_S
+            for tries_left in reversed(range(TRIES)):
+                try:
+                    told = await self._peers.call(node_id, UPLOADS, AskUploads(), deadline=trio.current_time() + ASK_S)
+                except FreecloudError:
+                    await trio.sleep(AGAIN_S if tries_left else 0)
+                else:
+                    oldest_s = told.began_s_ago
+                    break
+            began.append(asked_at - oldest_s)
+
+        async with trio.open_nursery() as nursery:
+            for node_id in self._members():
+                nursery.start_soon(ask, node_id)
+        return min(began)
+
+    async def _serve(self, caller: Caller, asked: AskUploads) -> OldestUpload:
+        return OldestUpload(self.oldest_s())

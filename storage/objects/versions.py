@@ -1,0 +1,91 @@
+"""Old versions of objects, as people use them through any node: kept on request, listed, restored, removed for good."""
+
+from __future__ import annotations
+
+from mesh.errors import UsageError
+from storage.index.index_entries import (
+    Change,
+    DeleteVersion,
+    Past,
+    RestoreVersion,
+    SetVersioning,
+    StoredObject,
+    Version,
+    Versioning,
+)
+from storage.index.index_rules import no_version, number_of, was_removed
+from storage.index.index_tables import KEYS_MAX
+from storage.objects.incoming import error_of
+from storage.objects.service import VERSIONS_LEVEL, Files
+
+NUMBER_DIGITS = 19
+"""Too many: a column holds fewer."""
+SEE = "see `freecloud storage versions`"
+
+
+class Versions:
+    """Of the objects in `files`. All raise MissingError for what is not there."""
+
+    def __init__(self, files: Files) -> None:
+        self._files = files
+
+    async def keep(self, bucket_name: str, *, on: bool, deadline: float) -> None:
+        """Have a bucket keep what its objects were from now on, or no longer; old versions stay."""
+        await self._change(bucket_name, SetVersioning(bucket_name, Versioning.ON if on else Versioning.OFF), deadline)
+
+    def page(self, bucket_name: str, *, prefix: str, after: str, limit: int) -> tuple[list[Version], str]:
+        """Some of a bucket's versions, as `IndexTables.versions` tells them, and `after` what to ask for more.
+
+        Raises:
+            UsageError: `after` was never told.
+        """
+        number, slash, key = after.partition("/")
+        if after and not (slash and number.isascii() and number.isdigit() and len(number) < NUMBER_DIGITS):
+            raise UsageError("this is not what another page ended with", why=f"{after[:100]!r} was never told")
+        bucket, limit = self._files.bucket(bucket_name), min(limit, KEYS_MAX)
+        with self._files.index(bucket_name) as index:
+            found = index.versions(bucket, prefix=prefix, after=(key, int(number or 0)), limit=limit)
+        last = found[-1] if len(found) == limit else None
+        return found, "" if last is None else f"{last.number}/{last.past.key}"
+
+    def find(self, bucket_name: str, key: str, name: str) -> StoredObject:
+        """What an object was in the version of this name.
+
+        Raises:
+            UsageError: It was removed then.
+        """
+        past, _ = self._find(bucket_name, key, name)
+        if not isinstance(past, StoredObject):
+            raise error_of(was_removed(key))
+        return past
+
+    async def restore(self, bucket_name: str, key: str, name: str, *, deadline: float) -> None:
+        """Have an object be what it was then. No byte moves; what it is now stays, if its bucket keeps versions.
+
+        Raises:
+            UsageError: It was removed then.
+            ExhaustedError: The bucket may not hold so much.
+        """
+        _, number = self._find(bucket_name, key, name)
+        await self._change(bucket_name, RestoreVersion(bucket_name, key, number), deadline)
+
+    async def remove(self, bucket_name: str, key: str, name: str, *, deadline: float) -> None:
+        """For good. If it was the newest, the object is again what it was before that."""
+        _, number = self._find(bucket_name, key, name)
+        await self._change(bucket_name, DeleteVersion(bucket_name, key, number), deadline)
+
+    def _find(self, bucket_name: str, key: str, name: str) -> tuple[Past, int]:
+        bucket = self._files.bucket(bucket_name)
+        try:
+            number = number_of(name)
+        except ValueError as error:
+            raise UsageError(f"{name[:100]!r} is the name of no version", hint=SEE) from error
+        with self._files.index(bucket_name) as index:
+            found = index.find_version(bucket, key, number)
+        if found is None:
+            raise error_of(no_version(key, bucket_name))
+        return found
+
+    async def _change(self, bucket_name: str, change: Change, deadline: float) -> None:
+        self._files.check_level(VERSIONS_LEVEL)
+        await self._files.change(bucket_name, change, deadline)

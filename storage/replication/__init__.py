@@ -1,0 +1,1 @@
+"""Placing, replicating and fetching chunks across nodes."""

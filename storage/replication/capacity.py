@@ -1,0 +1,108 @@
+"""What this node has for files, as the ledger is told of it: the weight by which it is given partitions (rule C6).
+
+Free space wavers all day, and each word of it could move partitions. So a node says something new only when that is a
+good deal off what the ledger knows, and has been for a while; that its disk is full it says at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from consensus.layout.state import FEATURE_LEVEL, Offer, for_layout
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import NoSpace
+from mesh.errors import FreecloudError
+from mesh.loop.sleep import next_beat
+from mesh.names import NodeId
+from storage.chunks.lazy_store import Shelf
+
+MIB = 1 << 20
+
+NEWS = 8
+"""An eighth more or less is worth telling."""
+
+STEADY_S = 600.0
+"""For so long, as a node that is down keeps its partitions."""
+
+LOOK_EVERY_S = 60.0
+AGAIN_S = 5.0
+PROPOSE_S = 10.0
+
+
+class Offering:
+    """One task for the life of the daemon.
+
+    Args:
+        me: This node.
+        ledger: Is told.
+        store: Its chunks.
+        free_bytes: What there is room for beside them; none when the disk is full.
+        wait: Returns when something changed in the mesh, or at the given time.
+    """
+
+    def __init__(
+        self,
+        me: NodeId,
+        ledger: Ledger,
+        store: Shelf,
+        *,
+        free_bytes: Callable[[], int],
+        wait: Callable[[float], Awaitable[None]],
+    ) -> None:
+        self._me = me
+        self._ledger = ledger
+        self._store = store
+        self._free_bytes = free_bytes
+        self._wait = wait
+        self._off_since: float | None = None
+
+    async def run(self) -> None:
+        """Keep what the ledger knows true, until cancelled."""
+        look_at = 0.0
+        while True:
+            state = self._ledger.state
+            me = state.active_members().get(self._me)
+            is_missing = me is not None and me.trusted and self._me not in state.layout.offers
+            if state.mesh is None or state.mesh.feature_level < FEATURE_LEVEL:
+                await self._wait(float("inf"))
+            elif is_missing or trio.current_time() >= look_at:
+                is_true = await self.look()
+                look_at = next_beat(LOOK_EVERY_S)
+                if not is_true:
+                    await trio.sleep(AGAIN_S)
+                    look_at = 0.0
+            else:
+                await self._wait(look_at)
+
+    async def look(self) -> bool:
+        """Tell the ledger what is new, if anything is; returns whether it knows."""
+        known = self._ledger.state.layout.offers.get(self._me)
+        try:
+            await trio.to_thread.run_sync(self._store.has, ())  # it may not have been opened yet, and know nothing
+        except NoSpace:
+            return False
+        free_bytes = self._free_bytes()
+        weight = max(1, (self._store.statistics().stored_bytes + free_bytes) // MIB)
+        if known is not None and known.takes and not free_bytes:
+            weight = known.weight  # what fills the disk may be gone in a minute
+        offer = Offer(weight, free_bytes > 0)
+        if not self._is_due(known, offer):
+            return True
+        try:
+            await self._ledger.propose(for_layout(offer), deadline=trio.current_time() + PROPOSE_S)
+        except FreecloudError:
+            return False
+        self._off_since = None
+        return True
+
+    def _is_due(self, known: Offer | None, offer: Offer) -> bool:
+        if known is None or (known.takes and not offer.takes):
+            return True
+        if known.takes == offer.takes and abs(offer.weight - known.weight) * NEWS <= known.weight:
+            self._off_since = None
+            return False
+        if self._off_since is None:
+            self._off_since = trio.current_time()
+        return trio.current_time() >= self._off_since + STEADY_S

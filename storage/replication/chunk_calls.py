@@ -1,0 +1,132 @@
+"""What nodes ask of each other about chunks.
+
+Whoever gives a chunk or asks who holds what says by which version of the layout it does so (rule C6). Bytes are given
+to anybody who asks for them, whatever table he goes by: they are what their name says.
+"""
+
+from __future__ import annotations
+
+from mesh.dataclass import dataclass
+from mesh.link.priorities import Lane
+from mesh.names import NodeId, Role
+from mesh.rpc.server import Method, Shape
+from mesh.versioned import Codec, Limits
+from storage.chunks.chunks import CHUNK_BYTES
+
+CHUNKS = Codec(Limits(text_bytes_max=128, bytes_max=CHUNK_BYTES + 512, items_max=4096, lists_max=20_000))
+
+NAMES_MAX = 4096
+"""In one answer."""
+
+OUTDATED = "layout.outdated"
+"""The code of the refusal of a caller whose table is too old: it reads the ledger, and asks again once."""
+
+
+@CHUNKS.message("chunk.keep", version=2, upgrades={1: lambda fields: [*fields, 0]})
+@dataclass(frozen=True, slots=True)
+class KeepChunk:
+    """Keep this."""
+
+    name: bytes
+    sealed: bytes
+    version: int  # of the layout
+
+
+@CHUNKS.message("chunk.kept")
+@dataclass(frozen=True, slots=True)
+class ChunkKept:
+    """It survives a power cut there."""
+
+
+@CHUNKS.message("chunk.taken")
+@dataclass(frozen=True, slots=True)
+class ChunkTaken:
+    """It can be read there, and will be durable within a minute."""
+
+
+@CHUNKS.message("chunk.fetch")
+@dataclass(frozen=True, slots=True)
+class FetchChunk:
+    name: bytes
+
+
+@CHUNKS.message("chunk.content")
+@dataclass(frozen=True, slots=True)
+class ChunkContent:
+    sealed: bytes
+
+
+@CHUNKS.message("chunk.ask", version=2, upgrades={1: lambda fields: [fields[0], 0]})
+@dataclass(frozen=True, slots=True)
+class AskChunks:
+    """Which of these do you hold, and does your table say of their places what mine does?"""
+
+    names: tuple[bytes, ...]
+    version: int
+
+
+@CHUNKS.message("chunk.held")
+@dataclass(frozen=True, slots=True)
+class ChunksHeld:
+    held: tuple[bool, ...]
+    agrees: bool
+
+
+@CHUNKS.message("chunk.list")
+@dataclass(frozen=True, slots=True)
+class ListChunks:
+    """What do you hold of these partitions? Nothing comes to you any more by a layout before this version."""
+
+    partitions: tuple[int, ...]  # ascending
+    after: bytes  # the last name of the answer before; b"" at first
+    version: int
+
+
+@CHUNKS.message("chunk.names")
+@dataclass(frozen=True, slots=True)
+class ChunkNames:
+    names: tuple[bytes, ...]  # ascending; `NAMES_MAX` of them if there may be more
+
+
+@CHUNKS.message("chunk.ask-uploads")
+@dataclass(frozen=True, slots=True)
+class AskUploads:
+    """Which of your uploads is the oldest that may still become an object?"""
+
+
+@CHUNKS.message("chunk.oldest-upload")
+@dataclass(frozen=True, slots=True)
+class OldestUpload:
+    began_s_ago: float  # 0: there is none
+
+
+@CHUNKS.message("chunk.ask-debts")
+@dataclass(frozen=True, slots=True)
+class AskDebts:
+    """Which copies do you still have to give, and when will you be done with these and with those that you fetch?"""
+
+
+@CHUNKS.message("chunk.debt")
+@dataclass(frozen=True, slots=True)
+class Debt:
+    node_id: NodeId  # who lacks them
+    copies: int
+
+
+@CHUNKS.message("chunk.debts")
+@dataclass(frozen=True, slots=True)
+class NodeDebts:
+    owed: tuple[Debt, ...]
+    left_s: float | None  # at its pace so far; None: it has none yet, or does not get on
+
+
+KEEP = Method("chunks.keep", KeepChunk, ChunkKept, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY)
+LEAVE = Method("chunks.leave", KeepChunk, ChunkTaken, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY)
+VOUCH = Method("chunks.vouch", FetchChunk, ChunkKept, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY)
+FETCH = Method(
+    "chunks.fetch", FetchChunk, ChunkContent, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY, answers_at_length=True
+)
+ASK = Method("chunks.ask", AskChunks, ChunksHeld, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+LIST = Method("chunks.list", ListChunks, ChunkNames, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+UPLOADS = Method("chunks.uploads", AskUploads, OldestUpload, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+DEBTS = Method("chunks.debts", AskDebts, NodeDebts, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)

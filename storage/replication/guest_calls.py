@@ -1,0 +1,88 @@
+"""What trusted nodes ask of guests: members that are not trusted, and hold chunks for the others (rule T4).
+
+A guest asks nothing itself. What it is given says nothing to it, and what it gives is compared with what it should be:
+a chunk with its name, a proof with a copy that somebody else holds.
+"""
+
+from __future__ import annotations
+
+from blake3 import blake3
+
+from mesh.dataclass import dataclass
+from mesh.link.priorities import Lane
+from mesh.names import Role
+from mesh.rpc.server import Method, Shape
+from storage.replication.chunk_calls import CHUNKS, ChunkContent, ChunkKept, ChunkNames, FetchChunk
+
+NONCE_BYTES = 32
+
+
+@CHUNKS.message("guest.keep")
+@dataclass(frozen=True, slots=True)
+class KeepForOthers:
+    """Keep this, and answer when it is durable."""
+
+    name: bytes
+    sealed: bytes
+
+
+@CHUNKS.message("guest.names")
+@dataclass(frozen=True, slots=True)
+class Named:
+    """Some chunks."""
+
+    names: tuple[bytes, ...]
+
+
+@CHUNKS.message("guest.held")
+@dataclass(frozen=True, slots=True)
+class SaidToBeHeld:
+    held: tuple[bool, ...]
+
+
+@CHUNKS.message("guest.prove")
+@dataclass(frozen=True, slots=True)
+class ProveChunk:
+    """Do you hold this, and whole? Whoever has only a hash of it, or a part, cannot answer."""
+
+    name: bytes
+    nonce: bytes  # drawn for this question
+    start: int
+    end: int
+
+
+@CHUNKS.message("guest.proof")
+@dataclass(frozen=True, slots=True)
+class ChunkProof:
+    digest: bytes
+
+
+def proof_of(sealed: bytes, asked: ProveChunk) -> bytes:
+    """The right answer, for whoever has the chunk."""
+    return blake3(sealed[asked.start : asked.end], key=asked.nonce).digest()
+
+
+GUEST_KEEP = Method(
+    "guest.keep", KeepForOthers, ChunkKept, CHUNKS, Role.TRUSTED, Lane.BULK, Shape.UNARY, for_guests=True
+)
+GUEST_FETCH = Method(
+    "guest.fetch",
+    FetchChunk,
+    ChunkContent,
+    CHUNKS,
+    Role.TRUSTED,
+    Lane.BULK,
+    Shape.UNARY,
+    for_guests=True,
+    answers_at_length=True,
+)
+GUEST_ASK = Method("guest.ask", Named, SaidToBeHeld, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, for_guests=True)
+GUEST_LIST = Method(
+    "guest.list", FetchChunk, ChunkNames, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, for_guests=True
+)
+"""The names after this one, which need not be there; b"" for the first ones."""
+
+GUEST_DROP = Method("guest.drop", Named, ChunkKept, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, for_guests=True)
+GUEST_PROVE = Method(
+    "guest.prove", ProveChunk, ChunkProof, CHUNKS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, for_guests=True
+)

@@ -1,0 +1,124 @@
+"""Where a chunk's copies belong, by the table in the ledger: pure, and the same on every node that has the same one.
+
+Nodes that are to hold a chunk may be away, or full. Another one *stands in* for such a one then: its copy counts, for
+whoever looks for a chunk finds it anywhere, and it goes to where it belongs later. So two nodes that die at once leave
+the others able to write, and who has written is as safe as ever (rule F3).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from consensus.layout.table import COPIES, PARTITION_BITS, Layout
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import MemberStatus
+from mesh.dataclass import dataclass
+from mesh.names import NodeId
+from storage.replication.rendezvous import Holder, ranked
+
+ENOUGH = 2
+"""Copies that are durable before anybody is told that the bytes are safe; fewer where there are fewer nodes."""
+
+NAME_BITS = 256
+
+
+def partition_of_chunk(name: bytes) -> int:
+    """A chunk's name is a hash already: its first bits are the partition, so that each lies together on the disk."""
+    return int.from_bytes(name[:2], "big") >> (16 - PARTITION_BITS)
+
+
+def before(partition: int) -> bytes:
+    """The last name before those of this partition; b"" for the first one."""
+    first = partition << (NAME_BITS - PARTITION_BITS)
+    return (first - 1).to_bytes(NAME_BITS // 8, "big") if first else b""
+
+
+def others_in(state: LedgerState) -> tuple[Holder, ...]:
+    """Who may stand in for holders, as the ledger has it: trusted members that are there, and are to stay."""
+    trusted = [member for member in state.active_members().values() if member.trusted and member.seen_alive]
+    staying = [member for member in trusted if member.status is MemberStatus.ACTIVE] or trusted
+    return tuple([Holder(member.node_id, member.zone) for member in staying if member.node_id not in state.outs])
+
+
+def guests_in(state: LedgerState) -> tuple[Holder, ...]:
+    """Who may hold copies that count for nothing: members that are not trusted, as long as nobody has drained them."""
+    guests = [member for member in state.active_members().values() if not member.trusted]
+    return tuple([Holder(one.node_id, one.zone) for one in guests if one.status is MemberStatus.ACTIVE])
+
+
+@dataclass(frozen=True, slots=True)
+class Places:
+    """Who holds what, as a node's copy of the ledger has it at one moment.
+
+    Args:
+        table: None in a mesh that has not agreed on one (yet): then the best lots hold a chunk.
+        others: Who may stand in for holders, and who joined a moment ago (`others_in`).
+        guests: Who may hold further copies, and is never counted on (`guests_in`).
+    """
+
+    table: Layout | None
+    others: tuple[Holder, ...]
+    guests: tuple[Holder, ...] = ()
+
+    @property
+    def version(self) -> int:
+        """By which one node tells another which table it goes by; 0: by none."""
+        return 0 if self.table is None else self.table.version
+
+    @property
+    def has_moves(self) -> bool:
+        return self.table is not None and any(place.heirs for place in self.table.places)
+
+    def holders(self, name: bytes) -> tuple[NodeId, ...]:
+        """Who is to hold this chunk now."""
+        if self.table is None:
+            return ranked(name, self.others)[:COPIES]
+        return self.table.holders(partition_of_chunk(name))
+
+    def is_moving(self, name: bytes) -> bool:
+        return self.table is not None and bool(self.table.places[partition_of_chunk(name)].heirs)
+
+    def seats(self, name: bytes) -> tuple[NodeId | None, ...]:
+        """For whom a new chunk's copies are, the heirs of its partition included.
+
+        None: for nobody yet. The table may know fewer nodes than there are.
+        """
+        asked = self.holders(name) if self.table is None else self.table.asked(partition_of_chunk(name))
+        free = len(self._everybody(asked)) - len(asked)
+        return (*asked, *[None] * min(free, COPIES - len(asked)))
+
+    def stand_ins(self, name: bytes) -> tuple[NodeId, ...]:
+        """Who else could take a copy, the best first."""
+        asked = self.seats(name)
+        return tuple([node_id for node_id in ranked(name, self.others) if node_id not in asked])
+
+    def is_safe(self, name: bytes, seated: Collection[NodeId | None], copies: int) -> bool:
+        """Whether a chunk may be called kept.
+
+        Args:
+            name: The chunk's.
+            seated: For whom of its `seats` there is a copy, their own or a stand-in's, or nobody left to take one.
+            copies: How many distinct nodes have one.
+        """
+        if copies < self.enough(name):
+            return False
+        partition = partition_of_chunk(name)
+        if self.table is None or not self.table.places[partition].holders:
+            return True
+        return self.table.is_written(partition, [node_id for node_id in seated if node_id is not None])
+
+    def enough(self, name: bytes) -> int:
+        """The least number of copies with which any chunk is safe."""
+        return max(1, min(ENOUGH, len(self._everybody(self.seats(name)))))
+
+    def order(self, name: bytes) -> tuple[NodeId, ...]:
+        """Everybody who could have this chunk, those first who should."""
+        asked = [node_id for node_id in self.seats(name) if node_id is not None]
+        return tuple(dict.fromkeys([*asked, *ranked(name, self.others)]))
+
+    def accepts(self, name: bytes, version: int) -> bool:
+        """Whether somebody who goes by the table of this version knows where this chunk belongs now (rule C6)."""
+        return self.table is None or self.table.accepts(partition_of_chunk(name), version)
+
+    def _everybody(self, asked: Collection[NodeId | None]) -> set[NodeId]:
+        return {node_id for node_id in asked if node_id is not None} | {other.node_id for other in self.others}

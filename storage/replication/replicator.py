@@ -1,0 +1,443 @@
+"""Chunks on their way to the nodes that hold them, and back.
+
+A chunk is kept where the layout in the ledger says (`storage.replication.placement`); it is acknowledged when a quorum
+of its holders has it on their disks, and one of its heirs while its partition moves; the last copy is still on its way
+then (`last_copies`). If that one does not arrive it is a debt, which `upkeep` pays. What comes back is checked by its
+name, whoever gave it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import chain
+from math import inf
+from typing import TypeVar
+
+import trio
+
+from mesh.dataclass import dataclass
+from mesh.errors import ConflictError, DeadlineError, DiskError, FreecloudError, UnavailableError
+from mesh.loop.threads import Threads
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
+from storage.chunks.chunk_store import Opened
+from storage.chunks.chunk_writer import ChunkWriter
+from storage.chunks.chunks import Plain
+from storage.chunks.last_copies import LastCopies
+from storage.chunks.lazy_store import Shelf
+from storage.replication.chunk_calls import (
+    ASK,
+    FETCH,
+    KEEP,
+    LEAVE,
+    LIST,
+    NAMES_MAX,
+    OUTDATED,
+    VOUCH,
+    AskChunks,
+    ChunkContent,
+    ChunkKept,
+    ChunkNames,
+    ChunksHeld,
+    ChunkTaken,
+    FetchChunk,
+    KeepChunk,
+    ListChunks,
+)
+from storage.replication.hedged_fetch import first_given
+from storage.replication.latency import Pace
+from storage.replication.placement import Places
+from storage.replication.rendezvous import ranked
+from storage.replication.write_quorum import Tally
+
+ResultT = TypeVar("ResultT")
+
+KEEP_S = 10.0
+"""For one node to take a chunk before the next one is asked in its place."""
+
+QUICK_S = 0.025
+"""Who takes a copy within so long is near, and the way to it is wide enough for one more."""
+
+LATE_BYTES_MAX = 16 * 1024 * 1024
+"""Of chunks that are safe and whose last copy is still on its way. One slow node must not fill this one's memory."""
+
+DISK_THREADS = 12
+"""Each waits for the disk nearly all of the time, and all that wait at once are served by one sync of the journal."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Carried:
+    """One chunk on its way to all its seats."""
+
+    chunk: KeepChunk
+    stand_ins: Iterator[NodeId]
+    tally: Tally
+    deadline: float
+
+
+class Copies:
+    """This node's part in holding chunks, and its way to those of others.
+
+    Args:
+        me: This node.
+        store: Its own chunks.
+        peers: How others are asked.
+        server: Where the methods are registered.
+        places: Who holds what now, as far as this node knows.
+        refresh: Brings what `places` says up to all that was agreed on before, by a deadline. It may raise an error of
+            the tree.
+        is_here: Whether a node answers, as far as is known; who does not is asked last.
+        check_copy: Raises an error while nothing is kept for others, for want of room.
+    """
+
+    def __init__(
+        self,
+        me: NodeId,
+        store: Shelf,
+        peers: Peers,
+        server: RpcServer,
+        *,
+        places: Callable[[], Places],
+        refresh: Callable[[float], Awaitable[object]],
+        is_here: Callable[[NodeId], bool],
+        check_copy: Callable[[], None],
+    ) -> None:
+        self._me = me
+        self._store = store
+        self._peers = peers
+        self._places = places
+        self._refresh = refresh
+        self._is_here = is_here
+        self._check_copy = check_copy
+        self._pace = Pace()
+        self._nursery: trio.Nursery | None = None
+        self.late_bytes = 0
+        """Of chunks that are safe, and whose last copy is on its way."""
+        self._disk = Threads(DISK_THREADS)
+        self._writer = ChunkWriter(store)
+        self._last_copies = LastCopies(store, self._on_disk)
+        self._failure: DiskError | None = None
+        self._failed = trio.Event()
+        server.register(KEEP, self._serve_keep)
+        server.register(LEAVE, self._serve_leave)
+        server.register(VOUCH, self._serve_vouch)
+        server.register(FETCH, self._serve_fetch)
+        server.register(ASK, self._serve_ask)
+        server.register(LIST, self._serve_list)
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Carry copies that nobody waits for any more, until cancelled. After that nobody is in the store.
+
+        Raises:
+            DiskError: Of this node's store: the process must end.
+        """
+        try:
+            async with trio.open_nursery() as self._nursery:
+                self._nursery.start_soon(self._writer.run)
+                self._nursery.start_soon(self._last_copies.run)
+                task_status.started()
+                await self._failed.wait()
+                assert self._failure is not None, "it is set first"
+                raise self._failure
+        finally:
+            with trio.CancelScope(shield=True):
+                await self._disk.end()
+
+    # --- to the holders ---------------------------------------------------------------------------------------
+
+    async def keep(self, name: bytes, sealed: bytes, *, deadline: float) -> None:
+        """Have a chunk kept; enough copies are durable when this returns.
+
+        Raises:
+            UnavailableError: Too few nodes took it in time; those that did may throw it away later.
+        """
+        tally = await self._try_to_keep(name, sealed, deadline)
+        if tally.is_outdated and not tally.is_safe:
+            await self._refresh(deadline)
+            tally = await self._try_to_keep(name, sealed, deadline)
+        if not tally.is_safe:
+            what = f"only {tally.kept} of {tally.enough} nodes took a copy"
+            if tally.kept >= tally.enough:
+                what = "too few of the nodes that are to hold it took a copy"
+            why = "; ".join(dict.fromkeys(tally.reasons)) or "none answered in time"
+            raise UnavailableError(
+                what, why=why, hint="bring nodes back or add one; remove those that are gone for good"
+            )
+
+    async def _try_to_keep(self, name: bytes, sealed: bytes, deadline: float) -> Tally:
+        """By the layout as it is known now."""
+        assert self._nursery is not None, "`run` carries the copies"
+        places = self._places()
+        seats = places.seats(name)
+        tally = Tally(name, places, len(seats), places.enough(name))
+        if seats:
+            await trio.lowlevel.checkpoint_if_cancelled()  # at the node's end nobody carries any more
+            self._nursery.start_soon(self._carry, KeepChunk(name, sealed, places.version), seats, tally, deadline)
+            try:
+                with trio.move_on_at(deadline):
+                    await tally.decided.wait()
+            finally:
+                if not tally.is_safe:
+                    tally.scope.cancel()
+        return tally
+
+    async def _carry(self, chunk: KeepChunk, seats: Sequence[NodeId | None], tally: Tally, deadline: float) -> None:
+        """All copies of one chunk."""
+        carried = _Carried(chunk, self._stand_ins(tally), tally, deadline)
+        order, sooner = sorted(seats, key=self._expected_s), self._how_many_sooner(tally)
+        first, expected_s = order[:sooner], self._expected_s(order[:sooner][-1])
+        try:
+            with tally.scope:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._note_decided, carried, trio.current_time())
+                    for seat in [seat for seat in first if seat != self._me]:
+                        if seat is not None:
+                            self._pace.begin(seat)  # now: the next chunk may choose before that task has begun
+                        nursery.start_soon(self._fill, seat, carried)
+                    for seat in order[sooner:]:
+                        nursery.start_soon(self._fill_last, seat, carried, expected_s)
+                    if self._me in first:  # at once: this disk works while the copies for the others are encrypted
+                        await self._fill(self._me, carried)
+        finally:
+            self.late_bytes -= tally.late_bytes
+
+    async def _note_decided(self, carried: _Carried, begun: float) -> None:
+        tally = carried.tally
+        await tally.decided.wait()
+        if tally.is_safe:
+            self._pace.note_safe(trio.current_time() - begun)
+        tally.late_bytes = len(carried.chunk.sealed)
+        self.late_bytes += tally.late_bytes
+        if self.late_bytes > LATE_BYTES_MAX:
+            tally.scope.cancel()  # what is missing is a debt now
+
+    def _how_many_sooner(self, tally: Tally) -> int:
+        """Of all copies of a chunk. Where the last ones cannot keep up, all go at once, so that whoever sends waits."""
+        is_late = self.late_bytes > LATE_BYTES_MAX // 4
+        return tally.coming if is_late or tally.places.is_moving(tally.name) else tally.enough
+
+    def _expected_s(self, seat: NodeId | None) -> float:
+        """How long a copy for it may take."""
+        if seat is None or not self._is_here(seat):
+            return inf
+        return 0.0 if seat == self._me else self._pace.expected_s(seat)
+
+    def _stand_ins(self, tally: Tally) -> Iterator[NodeId]:
+        """Each is asked for one seat alone. They are looked for when the first one is needed, which is rare."""
+        yield from sorted(tally.places.stand_ins(tally.name), key=lambda node_id: not self._is_here(node_id))
+
+    async def _fill(self, seat: NodeId | None, carried: _Carried, *, is_doubted: bool = False) -> None:
+        """One copy: by whom it is for, or by the first who takes it in his stead. Who is away is asked last."""
+        tally, own = carried.tally, [] if seat is None else [seat]
+        is_here = seat is not None and self._is_here(seat) and not is_doubted
+        for node_id in chain(own if is_here else (), carried.stand_ins, () if is_here else own):
+            begun = trio.current_time()
+            self._pace.begin(node_id)
+            try:
+                await self._peers.call(node_id, KEEP, carried.chunk, deadline=min(carried.deadline, begun + KEEP_S))
+            except FreecloudError as error:
+                if error.stable_code == OUTDATED:
+                    tally.give_up()
+                    return
+                tally.reasons.append(str(error))
+            else:
+                self._pace.end(node_id, begun, trio.current_time())
+                tally.end(seat, is_kept=True)
+                return
+        tally.end(seat, is_kept=False)
+
+    async def _fill_last(self, seat: NodeId | None, carried: _Carried, expected_s: float) -> None:
+        """A copy that counts only if the others take longer than they should; they are expected to take so long."""
+        tally, now, is_doubted = carried.tally, trio.current_time(), False
+        due = now + self._pace.patience_s()
+        is_large = not self._writer.takes(carried.chunk.sealed)
+        if seat is not None and is_large and self._is_here(seat) and self._pace.may_leave(seat, now):
+            # Where they are quick they have left after a third of their time, and the rest is their disks'.
+            is_early = expected_s < QUICK_S
+            await tally.wait_until(now + expected_s / 3 if is_early else due)
+            if is_early or tally.is_safe:
+                refusal = await self._leave(seat, carried)
+                await tally.wait_until(due)
+                if refusal is None and tally.is_safe:
+                    return
+                is_doubted = isinstance(refusal, DeadlineError)
+        await tally.wait_until(due)
+        await self._fill(seat, carried, is_doubted=is_doubted)
+
+    async def _leave(self, seat: NodeId, carried: _Carried) -> FreecloudError | None:
+        """Why it did not take the chunk, if it did not."""
+        deadline = min(carried.deadline, trio.current_time() + KEEP_S)
+        try:
+            await self._peers.call(seat, LEAVE, carried.chunk, deadline=deadline)
+        except FreecloudError as error:
+            self._pace.refused(seat, trio.current_time())
+            return error
+        return None
+
+    async def give(self, node_id: NodeId, name: bytes, sealed: bytes, *, deadline: float) -> None:
+        """Have this very node keep a copy. Raises as `Peers.call`."""
+        await self._peers.call(node_id, KEEP, KeepChunk(name, sealed, self._places().version), deadline=deadline)
+
+    # --- who holds what ---------------------------------------------------------------------------------------
+
+    async def ask(self, node_id: NodeId, names: Sequence[bytes], *, deadline: float) -> ChunksHeld:
+        """Which of these a node holds. Raises as `Peers.call`."""
+        return await self._peers.call(node_id, ASK, AskChunks(tuple(names), self._places().version), deadline=deadline)
+
+    async def names_on(self, node_id: NodeId, partitions: Sequence[int], *, deadline: float) -> list[bytes]:
+        """All that a node holds of these partitions. Raises as `Peers.call`."""
+        found: list[bytes] = []
+        while True:
+            after = found[-1] if found else b""
+            asked = ListChunks(tuple(sorted(partitions)), after, self._places().version)
+            page = (await self._peers.call(node_id, LIST, asked, deadline=deadline)).names
+            found += page
+            if len(page) < NAMES_MAX:
+                return found
+
+    async def vouched(self, name: bytes, nodes: Iterable[NodeId], *, deadline: float) -> bool:
+        """Whether each of these has read its copy just now, and keeps it as long as one that is new.
+
+        What they say they hold may be rotten, or a leftover that they are about to throw away.
+        """
+        try:
+            for node_id in nodes:
+                await self._peers.call(node_id, VOUCH, FetchChunk(name), deadline=deadline)
+        except FreecloudError:
+            return False
+        return True
+
+    # --- and back ---------------------------------------------------------------------------------------------
+
+    def opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
+        """`opened_here` without a wait for anybody; None: that one has to be asked."""
+        try:
+            return self._store.get_opened_at_once(name, opened)
+        except FreecloudError:
+            return None
+
+    async def opened_here(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:
+        """What is made of those of these chunks that are here, by one way to a thread; `fetch` the others, and be told.
+
+        Args:
+            wanted: For each name, as for `ChunkStore.get_opened`.
+        """
+        try:
+            return await self._on_disk(lambda: self._store.get_each_opened(wanted))
+        except FreecloudError:
+            return {}  # whatever is wrong here, others have it
+
+    async def fetch(self, name: bytes, *, deadline: float) -> bytes:
+        """The sealed bytes of this name, from here or from the first who gives them whole.
+
+        In that case this node keeps them, too, if it is one of those who are to.
+
+        Raises:
+            UnavailableError: Nobody did in time.
+        """
+        try:
+            return await self._get(name)
+        except FreecloudError:
+            pass  # whatever is wrong here, others have it
+        found = await self._ask_all(name, deadline)
+        if found is None:
+            # It may have moved to nodes that this one has not heard of.
+            version = self._places().version
+            with suppress(FreecloudError):
+                await self._refresh(deadline)
+            if self._places().version != version:
+                found = await self._ask_all(name, deadline)
+        if found is None:
+            why, hint = "all that could have it were asked", "see `freecloud storage check`"
+            raise UnavailableError("no node gave a piece of this file", why=why, hint=hint)
+        if self._nursery is not None and self._me in self._places().seats(name) and self.late_bytes < LATE_BYTES_MAX:
+            self._nursery.start_soon(self._mend, name, found)
+        return found
+
+    async def _ask_all(self, name: bytes, deadline: float) -> bytes | None:
+        """Its holders first, and guests last."""
+        places = self._places()
+        known = () if places.table is None else places.table.nodes  # one that drains may have stood in before
+        others = [node_id for node_id in dict.fromkeys((*places.order(name), *known)) if node_id != self._me]
+        others.sort(key=lambda node_id: not self._is_here(node_id))
+        return await first_given(self._peers, name, others, ranked(name, places.guests), deadline=deadline)
+
+    async def _mend(self, name: bytes, sealed: bytes) -> None:
+        """Keep what was missing or damaged here, while others may still have it whole."""
+        self.late_bytes += len(sealed)
+        try:
+            self._check_copy()
+            await self._put(name, sealed, is_compared=True)
+        except FreecloudError:
+            pass  # `upkeep` comes to it; a failed disk ends `run`
+        finally:
+            self.late_bytes -= len(sealed)
+
+    # --- what others ask --------------------------------------------------------------------------------------
+
+    async def _serve_keep(self, caller: Caller, chunk: KeepChunk) -> ChunkKept:
+        await self._get_in_step(chunk.version, caller)
+        self._check_caller(chunk)
+        self._check_copy()
+        await self._put(chunk.name, chunk.sealed, is_compared=caller.node_id == self._me)
+        self._check_caller(chunk)  # an heir may have asked for all that is here in between
+        return ChunkKept()
+
+    async def _serve_leave(self, caller: Caller, chunk: KeepChunk) -> ChunkTaken:
+        await self._get_in_step(chunk.version, caller)
+        self._check_caller(chunk)
+        self._check_copy()
+        await self._last_copies.put(chunk.name, chunk.sealed)
+        return ChunkTaken()
+
+    async def _serve_vouch(self, caller: Caller, asked: FetchChunk) -> ChunkKept:
+        await self._on_disk(lambda: self._store.renew(asked.name))
+        return ChunkKept()
+
+    async def _serve_fetch(self, caller: Caller, asked: FetchChunk) -> ChunkContent:
+        return ChunkContent(await self._get(asked.name))
+
+    async def _serve_ask(self, caller: Caller, asked: AskChunks) -> ChunksHeld:
+        await self._get_in_step(asked.version, caller)
+        held = await self._on_disk(lambda: self._store.has(asked.names))
+        places = self._places()
+        agrees = places.version > 0 and all(places.accepts(name, asked.version) for name in asked.names)
+        return ChunksHeld(tuple([name in held for name in asked.names]), agrees)
+
+    async def _serve_list(self, caller: Caller, asked: ListChunks) -> ChunkNames:
+        await self._get_in_step(asked.version, caller)
+        return ChunkNames(await self._on_disk(lambda: self._store.names_in(asked.partitions, asked.after, NAMES_MAX)))
+
+    async def _get_in_step(self, version: int, caller: Caller) -> None:
+        """Whoever knows a newer layout than this node knows something that was agreed on."""
+        if version > self._places().version:
+            await self._refresh(caller.deadline)
+
+    def _check_caller(self, chunk: KeepChunk) -> None:
+        """Raises ConflictError if the chunk's partition has moved on since the caller's layout."""
+        places = self._places()
+        if not places.accepts(chunk.name, chunk.version):
+            why = f"version {chunk.version} was asked by, and {places.version} says something else"
+            raise ConflictError("this piece belongs elsewhere by now", why=why, code=OUTDATED)
+
+    async def _put(self, name: bytes, sealed: bytes, *, is_compared: bool) -> None:
+        """Keep it here. What this node gives itself it has just sealed, or compared with its name."""
+        if self._writer.takes(sealed):
+            await self._writer.put(name, sealed)
+        else:
+            await self._on_disk(lambda: self._store.put(name, sealed, is_compared=is_compared))
+
+    async def _get(self, name: bytes) -> bytes:
+        found = self._store.get_at_once(name)
+        return found if found is not None else await self._on_disk(lambda: self._store.get(name))
+
+    async def _on_disk(self, act: Callable[[], ResultT]) -> ResultT:
+        """In a thread; a failed disk is told to whoever asked, and ends `run`."""
+        try:
+            return await self._disk.run(act)
+        except DiskError as error:
+            self._failure = self._failure or error
+            self._failed.set()
+            raise

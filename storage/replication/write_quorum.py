@@ -1,0 +1,47 @@
+"""How the copies of one chunk come along, on their way to its holders."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+import trio
+
+from mesh.names import NodeId
+from storage.replication.placement import Places
+
+
+@dataclass(slots=True)
+class Tally:
+    """Kept by who carries them."""
+
+    name: bytes
+    places: Places
+    coming: int  # seats for which a copy may still be made
+    enough: int  # copies, at the least
+    kept: int = 0
+    is_safe: bool = False
+    late_bytes: int = 0  # what it counts for, from when it is decided until the last copy has arrived
+    seated: set[NodeId | None] = field(default_factory=set)
+    reasons: list[str] = field(default_factory=list)
+    is_outdated: bool = False  # somebody knows a newer layout
+    decided: trio.Event = field(default_factory=trio.Event)
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)  # of all that carry it
+
+    def end(self, seat: NodeId | None, *, is_kept: bool) -> None:
+        self.coming -= 1
+        self.kept += is_kept
+        self.seated.add(seat)  # without a copy, if nobody was left who could take one: the copies of others have to do
+        if not self.is_safe and self.kept >= self.enough:
+            self.is_safe = self.places.is_safe(self.name, self.seated, self.kept)
+        if self.is_safe or not self.coming:
+            self.decided.set()
+
+    async def wait_until(self, deadline: float) -> None:
+        """For it to be decided."""
+        if not self.decided.is_set():
+            with trio.move_on_at(deadline):
+                await self.decided.wait()
+
+    def give_up(self) -> None:
+        self.is_outdated = True
+        self.decided.set()

@@ -13,7 +13,7 @@ from bench.attacks import TIMES_MAX, Stage, pid_of, stage_each
 from bench.harness import Claim, Figure, Peer, Run, main
 from bench.processes import pss_mib
 from bench.samples import NotMeasuredError, percentile
-from daemon.limits import NodeLimits
+from daemon.config.limits import NodeLimits
 from tests.e2e.attacked_node import MEMORY_MIB_MAX, AttackedNode
 from tests.e2e.attackers import ATTACKS
 

@@ -32,7 +32,7 @@ from bench.machine import ROOT
 from bench.meshes import deploy, manifest_with, mesh, scratch
 from bench.samples import NotMeasuredError, median, percentile
 from bench.writers import in_place_of, peer_at
-from daemon.leaders_clock import READ_CLOCK, ReadClock
+from daemon.cluster.leaders_clock import READ_CLOCK, ReadClock
 from mesh.transports.tcp import split_address
 from tests.e2e.cluster import Daemon
 

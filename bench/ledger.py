@@ -27,7 +27,7 @@ from bench.meshes import leader_of, mesh, moment, scratch
 from bench.samples import NotMeasuredError, median, percentile
 from bench.writers import VALUE_BYTES
 from consensus.proposals.messages import REQUESTS_MAX
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.security.identity import create_identity
 from tests.e2e.cluster import Cluster, Daemon
 

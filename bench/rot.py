@@ -15,8 +15,8 @@ from collections import Counter
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import mesh, moment, scratch, unmeasured
 from cli.storage import path_of
-from daemon.damage import kept_damaged
-from daemon.home import Home
+from daemon.cluster.quarantine import kept_damaged
+from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from storage.index.indexes import slot_of
 from tests.e2e.cluster import Daemon

@@ -17,7 +17,7 @@ from bench.meshes import mesh, moment, scratch
 from bench.object_load import Connection, Load
 from bench.samples import NotMeasuredError
 from bench.seaweed import BUCKET, SeaweedCluster
-from daemon.home import Home
+from daemon.config.home import Home
 from tests.e2e.cluster import Daemon
 
 KIB, MIB = 1024, 1024 * 1024

@@ -34,7 +34,7 @@ from bench.processes import processes, tree
 from bench.samples import NotMeasuredError, percentile
 from bench.sql_hostile import ANSWERS, CROWD, NOTES, ROWS, SECONDS, TABLE, harmed
 from consensus.fsm.part_copies import SETTLE_EVERY_S
-from daemon.home import Home
+from daemon.config.home import Home
 from tests.e2e.cluster import Daemon
 
 TIMES_MAX = 2.0

@@ -24,7 +24,7 @@ from consensus.ledger.ledger_entries import LEDGER, Done, OpenSession, PutSecret
 from consensus.ledger.records import SecretRecord
 from consensus.proposals.messages import NO_SESSION, Answer, Applied, ProposeAnswers, ProposeRequest, ProposeRequests
 from consensus.proposals.proposals import PROPOSE
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.link import unary
 from mesh.link.framing import PAYLOAD_BYTES_MAX, FrameDecoder, FrameKind, encode_frame
 from mesh.link.hello import LINK

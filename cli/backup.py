@@ -17,12 +17,12 @@ from cli import output
 from cli.dumping import AS_CSV, BEGIN, END, Contents, Dump, between_statements
 from cli.options import home_of
 from cli.restoring import restore_from
-from daemon.csv_lines import csv_line
+from daemon.sql.csv_lines import csv_line
 from mesh.errors import ConflictError, MissingError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import Backup
-    from daemon.sql_session import SqlSession
+    from daemon.sql.sql_session import SqlSession
 
 OWNER = "freecloud"
 SCHEMA = "schema.sql"
@@ -38,8 +38,8 @@ def session_of(options: argparse.Namespace) -> SqlSession:
     if options.node:
         hint = "PostgreSQL's own programs reach others at the address that `freecloud db url --tcp` prints there"
         raise UsageError("this is for the node of this machine", hint=hint)
-    from daemon.home import Home
-    from daemon.sql_session import SqlSession
+    from daemon.config.home import Home
+    from daemon.sql.sql_session import SqlSession
 
     return SqlSession(Home(home_of(options)).sql_socket, options.role or OWNER, options.database or OWNER)
 

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import demo_database, demo_files, output
 from daemon.client import Client
-from daemon.home import Home, daemon_pid
+from daemon.config.home import Home, daemon_pid
 from mesh.errors import FailedError, FreecloudError, UsageError
 
 if TYPE_CHECKING:

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from cli import output
-from daemon.home import Home
-from daemon.sql_session import SqlSession
+from daemon.config.home import Home
+from daemon.sql.sql_session import SqlSession
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError, UnreachableError, UsageError
 from mesh.text_files import decode_text

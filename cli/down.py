@@ -78,7 +78,7 @@ def _wait_until_gone(options: argparse.Namespace) -> None:
     """Return when the daemon and its apps have ended, so that the home may be moved or removed."""
     if node_of(options) or not is_linux():
         return
-    from daemon.home import Home, daemon_pid
+    from daemon.config.home import Home, daemon_pid
 
     home = Home(home_of(options))
     limit = time.monotonic() + STOP_TIMEOUT_S

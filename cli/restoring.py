@@ -16,7 +16,7 @@ from cli.text_input import as_utf8
 from mesh.errors import DamagedError, FreecloudError, UsageError
 
 if TYPE_CHECKING:
-    from daemon.sql_session import SqlSession
+    from daemon.sql.sql_session import SqlSession
 
 ENDS = {END, "-- PostgreSQL database dump complete"}
 """Behind the last statement, also of what `pg_dump` writes: a file without it was cut short."""

@@ -24,9 +24,9 @@ from cli.result_table import ResultTable
 from cli.scripts import statements_in
 from cli.statements import check_text, mistake_in
 from cli.text_input import stdin_lines
-from daemon.home import Home
-from daemon.query_parts import READERS, Parts
-from daemon.sql_session import SqlSession
+from daemon.config.home import Home
+from daemon.sql.query_parts import READERS, Parts
+from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError, RefusedError, UsageError
 
 HISTORY_LINES = 2_000

@@ -13,8 +13,8 @@ from contextlib import suppress
 
 from consensus.log.disk import NoSpace, disk_failure, is_disk_failure
 from daemon.api.problems import problem
-from daemon.config import SETTINGS, Config, load_config
-from daemon.ready import say
+from daemon.config.config import SETTINGS, Config, load_config
+from daemon.telemetry.ready import say
 from mesh.dataclass import write_when_asked
 from mesh.errors import EXIT_STATUS, FreecloudError, UsageError
 from mesh.loop.descriptors import raise_limit
@@ -58,7 +58,7 @@ def _end(error: FreecloudError, ready: int | None) -> int:
 
 
 def _run(config: Config) -> None:
-    from daemon.lives import run_node
+    from daemon.supervisor import run_node
     from mesh.loop.clock import run
 
     raise_limit()

@@ -1,38 +1,6 @@
-"""The process that writes one result as a stream of Arrow, for `daemon.arrow_answers`.
+"""Entry point that a running daemon of the previous release starts after its package was upgraded."""
 
-It replies to each line of JSON with a sign, a length of four bytes, and so many: behind + the next of the stream,
-behind - why there are none. The first line asks whether it can; the others are [columns, rows, whether that was all].
-"""
-
-from __future__ import annotations
-
-import json
-import sys
-
-
-def main() -> None:
-    sys.stdin.readline()
-    try:
-        from daemon.arrow_batches import Batches
-    except ImportError as error:
-        _reply(b"-", str(error).encode())
-        return
-    _reply(b"+", b"")
-    batches = None
-    for line in sys.stdin:
-        columns, rows, is_last = json.loads(line)
-        if batches is None:  # the lines of COPY … TO STDOUT come without columns
-            batches = Batches([("line", "text", -1)] if columns is None and rows else columns or [])
-        try:
-            _reply(b"+", batches.written(rows, is_last=is_last))
-        except ValueError as error:
-            _reply(b"-", str(error).encode())
-
-
-def _reply(sign: bytes, rest: bytes) -> None:
-    sys.stdout.buffer.write(sign + len(rest).to_bytes(4) + rest)
-    sys.stdout.buffer.flush()
-
+from daemon.sql.arrow_writer import main
 
 if __name__ == "__main__":
     main()

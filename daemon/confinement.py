@@ -1,11 +1,11 @@
-"""How apps can be confined on this machine: looked for while the rest of `daemon.serving` is loaded."""
+"""How apps can be confined on this machine: looked for while the rest of `daemon.app_wiring` is loaded."""
 
 from __future__ import annotations
 
 import trio
 
-from daemon.config import Config
-from daemon.home import Home
+from daemon.config.config import Config
+from daemon.config.home import Home
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.runtimes.cgroups import ControlGroups, find_control_groups

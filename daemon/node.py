@@ -26,30 +26,30 @@ from consensus.log.disk import RealDisk
 from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
 from daemon.api.clock import wall_ms
-from daemon.bucket_keys import reseal
-from daemon.config import Config
-from daemon.desk import Desk
-from daemon.events import EventLog
-from daemon.founding import founding_entry, new_mesh_id
-from daemon.hearsay import Hearsay
-from daemon.home import Home
-from daemon.in_step import InStep
-from daemon.joining import belong, identity_of, renamed_notice
-from daemon.journal import Journal
-from daemon.keys import GOSSIP, KeyHolder, new_generation
-from daemon.ledger_events import LedgerStory
-from daemon.listeners import Listeners, keep_addresses, trio_listener
-from daemon.membership import MeshFile, others_in, trusted_peers
-from daemon.mesh_limits import for_handshakes, for_ledger, for_links
-from daemon.parting import Leaving, ending_signals, signalled
-from daemon.pulse import Pulse
-from daemon.ready import Ready, say
-from daemon.refusals import Refusals
-from daemon.registration import MEMORY_GONE, Registration
-from daemon.returning import portrait_of
-from daemon.sealed_secrets import SealedSecrets
-from daemon.sights import group_facts, sights_of, with_names
-from daemon.standing import NotTrusted
+from daemon.cluster.eviction import Hearsay
+from daemon.cluster.fencing import NotTrusted
+from daemon.cluster.founding import founding_entry, new_mesh_id
+from daemon.cluster.join_handler import Desk
+from daemon.cluster.joining import belong, identity_of, renamed_notice
+from daemon.cluster.ledger_sync import InStep
+from daemon.cluster.membership import MeshFile, others_in, trusted_peers
+from daemon.cluster.registration import MEMORY_GONE, Registration
+from daemon.cluster.rejoin import portrait_of
+from daemon.cluster.shutdown import Leaving, ending_signals, signalled
+from daemon.cluster.views import group_facts, sights_of, with_names
+from daemon.config.config import Config
+from daemon.config.home import Home
+from daemon.config.listeners import Listeners, keep_addresses, trio_listener
+from daemon.config.mesh_limits import for_handshakes, for_ledger, for_links
+from daemon.secrets.bucket_keys import reseal
+from daemon.secrets.keys import GOSSIP, KeyHolder, new_generation
+from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.telemetry.changes import Pulse
+from daemon.telemetry.events import EventLog
+from daemon.telemetry.ledger_events import LedgerStory
+from daemon.telemetry.log import Journal
+from daemon.telemetry.ready import Ready, say
+from daemon.telemetry.refusals import Refusals
 from daemon.version import FEATURE_LEVEL, VERSION
 from gossip.seal import GossipKey, KeyRing
 from gossip.service import Gossip, GossipConfig
@@ -64,7 +64,7 @@ from storage.index.index_rules import PART, part_of
 from storage.index.index_tables import open_index
 
 if TYPE_CHECKING:
-    from daemon.serving import Serving
+    from daemon.app_wiring import Serving
 
 FOUND_S = 10.0
 """To make a mesh of one."""
@@ -345,12 +345,14 @@ class Node:
     # --- apps and the API -----------------------------------------------------------------------------------
 
     async def _prepare_serving(self) -> Serving:
-        """All that `daemon.serving` wires, loaded beside the tasks that run already: the others get their answers."""
+        """All that `daemon.app_wiring` wires, loaded beside the tasks that run already: the others get their
+        answers.
+        """
         await trio.to_thread.run_sync(importlib.import_module, "daemon.confinement")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._find_confinement)
-            await trio.to_thread.run_sync(importlib.import_module, "daemon.serving")
-        from daemon.serving import MeshSide, Serving
+            await trio.to_thread.run_sync(importlib.import_module, "daemon.app_wiring")
+        from daemon.app_wiring import MeshSide, Serving
 
         mesh = MeshSide(
             config=self._config,

@@ -23,7 +23,7 @@ import zlib
 from pathlib import Path
 
 from consensus.log.disk import disk_failure
-from daemon.home import Home, place_of
+from daemon.config.home import Home, place_of
 
 RESERVED_BYTES = 256 * 1024
 """Well above the space that a one-line file takes by itself."""

@@ -1,4 +1,4 @@
-"""What the API's handlers may use; made by `daemon.serving`, owned by nobody else."""
+"""What the API's handlers may use; made by `daemon.app_wiring`, owned by nobody else."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from collections.abc import Callable
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
 from consensus.ledger.ledger import Ledger
-from daemon.app_databases import AppDatabases
-from daemon.config import Config
-from daemon.database import Database
+from daemon.cluster.handover import Succession
+from daemon.cluster.leaders_clock import LeadersClock
+from daemon.config.config import Config
+from daemon.config.home import Home
 from daemon.documents.status import Addresses
-from daemon.events import EventLog
-from daemon.headroom import Headroom
-from daemon.home import Home
-from daemon.keys import KeyHolder
-from daemon.leaders_clock import LeadersClock
-from daemon.pulse import Pulse
-from daemon.refusals import Refusals
-from daemon.sponsoring import Sponsoring
-from daemon.succession import Succession
+from daemon.secrets.keys import KeyHolder
+from daemon.sql.app_databases import AppDatabases
+from daemon.sql.database import Database
+from daemon.telemetry.changes import Pulse
+from daemon.telemetry.events import EventLog
+from daemon.telemetry.headroom import Headroom
+from daemon.telemetry.refusals import Refusals
+from daemon.untrusted.sponsoring import Sponsoring
 from gossip.service import Gossip
 from mesh.dataclass import dataclass
 from mesh.job import Jobs

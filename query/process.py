@@ -1,6 +1,6 @@
 """The process beside the daemon that has the SQL sessions: `python -m query.process CHANNEL LIFELINE LEASE LISTENER …`.
 
-The numbers are descriptors that the daemon (`daemon.database`) hands over: its end of the channel, a pipe that ends
+The numbers are descriptors that the daemon (`daemon.sql.database`) hands over: its end of the channel, a pipe that ends
 with the daemon, the page of `query.channel.lease`, and the listening sockets. What is secret comes by the channel. It
 ends by itself when nobody has been connected for a while, or when the daemon says so; clients are told.
 """

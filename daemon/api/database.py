@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable
 from daemon.api.answers import LINES, Content, Lines
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation, schema
-from daemon.csv_lines import csv_line
 from daemon.documents.database import DatabaseUrl, QueryResult
-from daemon.sql_access import OWNER, socket_url, tcp_url
+from daemon.sql.csv_lines import csv_line
+from daemon.sql.sql_access import OWNER, socket_url, tcp_url
 from mesh.errors import UsageError
 
 QUERY = schema(("sql",), sql="string", role="string", database="string")
@@ -24,7 +24,7 @@ _WEIGHT = re.compile(r";\s*q=([01](?:\.[0-9]*)?|\.[0-9]+)")
 
 
 async def query(call: Call) -> Lines[QueryResult] | Content:
-    from daemon.queries import Query, carry_out  # of use to nobody before
+    from daemon.sql.queries import Query, carry_out  # of use to nobody before
 
     wanted = await json_of(call, QUERY, exact=True)
     accept = _preferred(call.request.headers.get("accept", ""))
@@ -37,7 +37,7 @@ async def query(call: Call) -> Lines[QueryResult] | Content:
     asked = Query(wanted["sql"], parameters, wanted.get("role") or OWNER, wanted.get("database") or OWNER)
     socket = call.services.home.sql_socket
     if accept == ARROW:
-        from daemon.arrow_answers import answer_in_arrow
+        from daemon.sql.arrow_answers import answer_in_arrow
 
         return Content(200, {}, ARROW, lambda give: answer_in_arrow(socket, asked, give))
     if accept == CSV:

@@ -11,8 +11,8 @@ from daemon.api.asgi import Receive, Send
 from daemon.api.clock import wall_ms
 from daemon.api.operations import Call, Operation, schema
 from daemon.documents.system import Event as EventDocument
-from daemon.events import Event
 from daemon.services import Services
+from daemon.telemetry.events import Event
 from mesh.errors import ExhaustedError, RefusedError
 
 EVENTS = schema((), follow="boolean")

@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from daemon.api.auth import OWNER, Principal
-from daemon.limits import NodeLimits
+from daemon.config.limits import NodeLimits
 from mesh.errors import ExhaustedError
 
 SMALL_BYTES_MAX = 64 * 1024

@@ -10,6 +10,8 @@ from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.api.views import by_name, find_member, node_document, observed, state_of
+from daemon.cluster.invites import check_invite, make_invite
+from daemon.config.reachability import invite_notices
 from daemon.documents.nodes import (
     Invite,
     Node,
@@ -19,9 +21,7 @@ from daemon.documents.nodes import (
     NodeStory,
     Observation,
 )
-from daemon.invites import check_invite, make_invite
 from daemon.services import Services
-from daemon.within_reach import invite_notices
 from gossip.messages import StreamProbe
 from gossip.service import STREAM_PROBE
 from mesh.errors import FreecloudError, UsageError

@@ -12,7 +12,7 @@ import socket
 from collections.abc import Iterable
 
 from daemon.api.asgi import Request
-from daemon.config import is_loopback, split_address
+from daemon.config.config import is_loopback, split_address
 from mesh.errors import RefusedError
 
 

@@ -12,7 +12,7 @@ from daemon.api.clock import wall_ms
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.documents.credentials import SecretChanged, Secrets
-from daemon.keys import DATA, seal_secret
+from daemon.secrets.keys import DATA, seal_secret
 from mesh.errors import MissingError, UsageError
 from scheduler.manifest.manifest import decode_manifest
 

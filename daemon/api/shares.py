@@ -11,7 +11,7 @@ from daemon.api.body import json_of
 from daemon.api.buckets import contents
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.tokens import LIFE_MS_MAX
-from daemon.config import is_loopback, split_address
+from daemon.config.config import is_loopback, split_address
 from daemon.documents.files import Share, StoredObject
 from mesh.errors import RefusedError, UnavailableError, UsageError
 

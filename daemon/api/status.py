@@ -15,8 +15,8 @@ from daemon.api.operations import Call, Operation
 from daemon.api.views import app_summary, living_in, observed, state_of
 from daemon.documents.apps import AppSummary
 from daemon.documents.status import DatabaseUse, Quorum, SeenNode, Status
-from daemon.filing import LIED
 from daemon.services import Services
+from daemon.storage_wiring import LIED
 from daemon.version import VERSION
 from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART

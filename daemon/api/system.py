@@ -14,8 +14,8 @@ from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import CHANGE_S, change_deadline
 from daemon.api.views import living_in, observed
+from daemon.cluster.rejoin import forget_drained, note_drained
 from daemon.documents.system import Job, Jobs, StopLine
-from daemon.returning import forget_drained, note_drained
 from daemon.services import Services
 from mesh.errors import DeadlineError, FreecloudError
 

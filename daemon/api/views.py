@@ -12,10 +12,10 @@ import trio
 
 from consensus.ledger.records import Assignment, Member, MemberStatus
 from daemon.api.answers import when
+from daemon.cluster.views import with_names
 from daemon.documents.apps import App, AppSummary, Health, Release, Replica
 from daemon.documents.nodes import Node, NodeState
 from daemon.services import Services
-from daemon.sights import with_names
 from gossip.record import NodeRecord, ReplicaReport
 from gossip.view import MemberView
 from mesh.dataclass import dataclass

@@ -4,7 +4,7 @@ Whoever was removed while it was away, or whose links were closed before it read
 link is opened to it any more. So a node that shows the key of a removed member, which only its holder can, is told so,
 and nothing else: no hello, no fact of the mesh. A stranger, whose key was never a member's, is told nothing at all.
 
-What a peer says here is its word, not the ledger's; what to make of it is `daemon.hearsay`'s business.
+What a peer says here is its word, not the ledger's; what to make of it is `daemon.cluster.eviction`'s business.
 """
 
 from __future__ import annotations

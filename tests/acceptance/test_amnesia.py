@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 
-from daemon.home import Home
+from daemon.config.home import Home
 from tests.e2e.cluster import MEMORY, Cluster, Daemon, Done, cluster, forget, wait_until
 from tests.e2e.crash_points import Kept
 

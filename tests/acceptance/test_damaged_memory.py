@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from daemon.damage import kept_damaged
-from daemon.home import Home
+from daemon.cluster.quarantine import kept_damaged
+from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from tests.acceptance.test_disk import RECORD, accepted, serves, votes_with_two_others
 from tests.e2e.cluster import Daemon, cluster, wait_until

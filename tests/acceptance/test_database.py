@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 
 from daemon.api.database import ARROW
-from daemon.home import Home
-from daemon.sql_session import SqlSession
+from daemon.config.home import Home
+from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError
 from tests.conformance.test_backup import SHOP
 from tests.e2e.cluster import COMMAND, WAIT_S, Cluster, cluster

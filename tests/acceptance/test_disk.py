@@ -21,8 +21,8 @@ from pathlib import Path
 import pytest
 
 from consensus.log.segments import MARK_BYTES
-from daemon.damage import kept_damaged
-from daemon.home import Home
+from daemon.cluster.quarantine import kept_damaged
+from daemon.config.home import Home
 from mesh.errors import FreecloudError, Kind
 from tests.e2e import mounts, strace
 from tests.e2e.cluster import MEMORY, Cluster, Daemon, Done, cluster, wait_until

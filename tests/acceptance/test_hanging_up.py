@@ -18,7 +18,7 @@ import pytest
 from cli.pack import pack
 from daemon.api.answers import LINES
 from daemon.api.app import OPERATIONS
-from daemon.home import Home
+from daemon.config.home import Home
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.leftovers import processes_of
 

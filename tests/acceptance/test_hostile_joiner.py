@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import trio
 
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.errors import EXIT_STATUS, FreecloudError, ProtocolError
 from mesh.peers.join import JoinProfile, join
 from mesh.security.identity import Identity, certificate_public_key, create_identity

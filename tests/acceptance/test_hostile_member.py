@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import trio
 
-from daemon.home import Home
+from daemon.config.home import Home
 from gossip.messages import (
     GOSSIP,
     Claim,

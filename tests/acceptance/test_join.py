@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.home import Home
+from daemon.config.home import Home
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
 
 AT_ONCE = 10

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from daemon.home import Home
+from daemon.config.home import Home
 from query.store.entries import PART
 from tests.acceptance.test_damaged_memory import folder as folder
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 

@@ -31,10 +31,10 @@ from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import EntryKind
 from consensus.replica.epochs import LEDGER_GROUP
-from daemon.home import Home, load_ports, place_of
-from daemon.keys import KeyHolder
-from daemon.membership import load_mesh_file
-from daemon.sealed_secrets import SealedSecrets
+from daemon.cluster.membership import load_mesh_file
+from daemon.config.home import Home, load_ports, place_of
+from daemon.secrets.keys import KeyHolder
+from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.version import FEATURE_LEVEL
 from mesh.security import key_file
 from mesh.security.identity import load_identity

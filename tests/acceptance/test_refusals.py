@@ -20,8 +20,8 @@ import pytest
 import trio
 
 from daemon.api.shares import LINKS
-from daemon.home import Home
-from daemon.limits import NodeLimits
+from daemon.config.home import Home
+from daemon.config.limits import NodeLimits
 from mesh.errors import RefusedError
 from mesh.peers.join import join
 from mesh.security.identity import create_identity

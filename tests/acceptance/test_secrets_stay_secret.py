@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from daemon.client import Client
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.security.invite import decode_token
 from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
 

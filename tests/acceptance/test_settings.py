@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.transports.tcp import split_address
 from tests.acceptance.test_refusals import APP, token_for
 from tests.acceptance.test_who_may import ask

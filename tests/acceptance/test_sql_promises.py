@@ -29,8 +29,8 @@ from bench.idle import MB_A_MIB, TABLES, TARGET_SQL_MB, make_tables, parts_of
 from bench.meshes import scratch
 from bench.processes import pss_mib
 from bench.sql_hostile import STATEMENTS
-from daemon.config import split_address
-from daemon.sql_access import here
+from daemon.config.config import split_address
+from daemon.sql.sql_access import here
 from mesh.errors import FreecloudError
 from query.pgwire import replies, requests
 from query.session.definitions import AHEAD_ROWS_MIN

@@ -18,8 +18,8 @@ import pytest
 import trio
 
 from bench.meshes import scratch
-from daemon.home import SQL_PORT, Home
-from daemon.sql_access import OWNER
+from daemon.config.home import SQL_PORT, Home
+from daemon.sql.sql_access import OWNER
 from query.backend import Row
 from query.errors import SqlError
 from query.types import Value

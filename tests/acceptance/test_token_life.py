@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from daemon.client import Client
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.errors import RefusedError
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.namespaces import clock_from, faketime

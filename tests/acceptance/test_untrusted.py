@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from daemon.client import Client
-from daemon.home import Home
-from daemon.membership import load_mesh_file
+from daemon.cluster.membership import load_mesh_file
+from daemon.config.home import Home
 from tests.e2e import strace
 from tests.e2e.canaries import found_in, found_in_memory, found_on_disk
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until

@@ -27,8 +27,8 @@ import pytest
 from daemon.api.app import OPERATIONS
 from daemon.api.auth import LINK
 from daemon.api.operations import Operation
-from daemon.home import Home
-from daemon.limits import NodeLimits
+from daemon.config.home import Home
+from daemon.config.limits import NodeLimits
 from mesh.link.close_reason import Reason, last_word_frame, read_last_word
 from mesh.link.framing import FrameDecoder
 from mesh.security.identity import create_identity

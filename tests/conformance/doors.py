@@ -18,9 +18,9 @@ from typing import Any
 import trio
 import trio.testing
 
-from daemon.limits import NodeLimits
-from daemon.serving_limits import for_api, for_ingress
-from daemon.tls import api_tls
+from daemon.config.limits import NodeLimits
+from daemon.config.serving_limits import for_api, for_ingress
+from daemon.config.tls import api_tls
 from mesh.http.asgi import asgi_handler, serve_asgi
 from mesh.http.client import ClientConnection
 from mesh.security.identity import create_identity

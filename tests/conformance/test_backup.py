@@ -14,7 +14,7 @@ import pytest
 from cli.backup import SCHEMA, save
 from cli.dumping import BEGIN, END, Dump
 from cli.restoring import restore_from
-from daemon.sql_session import SqlSession
+from daemon.sql.sql_session import SqlSession
 from mesh.errors import DamagedError, FreecloudError
 from tests.postgres import Postgres
 

@@ -21,7 +21,7 @@ from typing import Any
 import pytest
 import trio
 
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.http.http1 import ResponseReader
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import PeerGone, ResponseHead, Signal

@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 from cli.demo import Node as DemoNode
 from cli.demo import kill_tree
 from daemon.client import Client
-from daemon.home import Home, daemon_pid
+from daemon.config.home import Home, daemon_pid
 from mesh.errors import FreecloudError
 from tests.e2e.leftovers import node_id, remove_groups
 

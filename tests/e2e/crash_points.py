@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cli.storage import path_of
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from tests.e2e import strace
 from tests.e2e.cluster import Cluster, Daemon, Done, wait_until

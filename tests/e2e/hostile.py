@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from daemon.home import Home
+from daemon.config.home import Home
 from scheduler.agent.replica_files import read_records
 from scheduler.agent.runner import folders_under
 from scheduler.runtimes.process import read_record

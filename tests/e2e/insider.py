@@ -17,8 +17,8 @@ from pathlib import Path
 
 import trio
 
-from daemon.keys import GOSSIP, KeyHolder
-from daemon.membership import WELCOME, Welcome, trusted_peers
+from daemon.cluster.membership import WELCOME, Welcome, trusted_peers
+from daemon.secrets.keys import GOSSIP, KeyHolder
 from daemon.version import FEATURE_LEVEL
 from gossip.messages import FetchFacts, MemberFacts, PageFacts, PushPull
 from gossip.seal import GossipKey, KeyRing, Seal

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from cli import demo
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from mesh.security.identity import load_identity
 from scheduler.agent.replica_files import MEMORY_FOLDERS

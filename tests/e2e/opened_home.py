@@ -17,10 +17,10 @@ from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import EntryKind
 from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group_effects import StateMachine
-from daemon.bucket_keys import SealedBucketKeys
-from daemon.home import Home
-from daemon.keys import KeyHolder
-from daemon.sealed_secrets import SealedSecrets
+from daemon.config.home import Home
+from daemon.secrets.bucket_keys import SealedBucketKeys
+from daemon.secrets.keys import KeyHolder
+from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.security.identity import load_identity
 from query.store.entries import PART as SQL
 from query.store.tables import open_store

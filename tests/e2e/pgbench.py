@@ -11,8 +11,8 @@ from collections import Counter
 from pathlib import Path
 from typing import LiteralString
 
-from daemon.home import Home
-from daemon.sql_access import socket_url
+from daemon.config.home import Home
+from daemon.sql.sql_access import socket_url
 from tests.e2e.at_work import AtWork
 from tests.e2e.cluster import Daemon
 from tests.e2e.teller import Connection, connect

@@ -20,7 +20,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from daemon.api.app import AGE_HEADER
-from daemon.home import Home
+from daemon.config.home import Home
 from tests.e2e.at_work import AtWork
 from tests.e2e.cluster import Daemon, wait_until
 from tests.sim.checkers.violation import Violation

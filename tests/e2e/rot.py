@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
-from daemon.home import Home
+from daemon.config.home import Home
 from tests.e2e.cluster import Daemon, forget
 
 FOLDERS = ("log", "snapshots", "parts", "chunks")

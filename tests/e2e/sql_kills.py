@@ -14,8 +14,8 @@ from pathlib import Path
 
 import psycopg
 
-from daemon.damage import kept_damaged
-from daemon.home import Home
+from daemon.cluster.quarantine import kept_damaged
+from daemon.config.home import Home
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.opened_home import OpenedHome
 from tests.e2e.pgbench import Pgbench, open_branches, unbalanced

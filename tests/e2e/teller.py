@@ -21,8 +21,8 @@ from typing import LiteralString
 import psycopg
 from psycopg import sql
 
-from daemon.home import Home
-from daemon.sql_access import socket_url
+from daemon.config.home import Home
+from daemon.sql.sql_access import socket_url
 from tests.e2e.at_work import AtWork
 from tests.e2e.cluster import Daemon
 

@@ -19,9 +19,9 @@ from hypothesis import strategies as st
 
 from consensus.log.segments import HEADER_BYTES, SegmentHeader, decode_header, encode_header
 from daemon.client import _parsed, problem_to_error
-from daemon.config import load_config
-from daemon.home import Home, load_ports
-from daemon.membership import MeshFile, load_mesh_file, save_mesh_file
+from daemon.cluster.membership import MeshFile, load_mesh_file, save_mesh_file
+from daemon.config.config import load_config
+from daemon.config.home import Home, load_ports
 from gossip.seal import GossipKey, KeyRing, Seal
 from mesh.errors import FreecloudError, ProtocolError, UpgradeNeeded, UsageError
 from mesh.http.http1 import RequestReader, ResponseReader

@@ -1,7 +1,7 @@
 """What a simulated node's gossip knows by its ledger: who the members are, which of their starts, and the mesh's keys.
 
-As `daemon/in_step.py` does it. What a share seals means nothing here: every node to which a generation is shared knows
-its key by the ledger's words about it, and nobody else does.
+As `daemon/cluster/ledger_sync.py` does it. What a share seals means nothing here: every node to which a generation is
+shared knows its key by the ledger's words about it, and nobody else does.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, MemberStatus
 from consensus.raft.messages import Envelope
 from consensus.replica.epochs import LEDGER_GROUP
-from daemon.pulse import Pulse
+from daemon.telemetry.changes import Pulse
 from gossip.record import ReplicaReport
 from mesh.errors import FencedError
 from mesh.names import NodeId
@@ -225,7 +225,7 @@ class Node:
             self._world.end(self._host, FencedError("another copy has taken this node's place", code="fenced.clone"))
 
     def _register(self) -> None:
-        """Tell the ledger of this start until it names it; as `daemon.registration` does."""
+        """Tell the ledger of this start until it names it; as `daemon.cluster.registration` does."""
         me, now = self.state.active_members().get(self._me), self._host.clock.monotonic()
         if me is None or self._registering or self._is_named or now < self._register_at:
             return

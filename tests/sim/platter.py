@@ -90,7 +90,7 @@ class Platter:
     """One node's home: its files by path; survives the node's processes, not always their wishes.
 
     Args:
-        place: What no copy made by a program has in common with it (`daemon.home.place_of`).
+        place: What no copy made by a program has in common with it (`daemon.config.home.place_of`).
     """
 
     def __init__(self, place: int = 1) -> None:

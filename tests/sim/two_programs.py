@@ -24,7 +24,7 @@ from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, Member
 from consensus.proposals.read_indexes import PROMISING
-from daemon.returning import SelfPortrait, news
+from daemon.cluster.rejoin import SelfPortrait, news
 from mesh import errors
 from mesh.names import NodeId
 from tests.earlier import BEFORE_FILES, Beside, unpack
@@ -188,7 +188,7 @@ class NewNode(Node):
         return self.state.mesh is not None and self.state.mesh.feature_level >= PROMISING and is_newest()
 
     def _register(self) -> None:
-        """And then tell the ledger what this program can do, as `daemon.registration` does."""
+        """And then tell the ledger what this program can do, as `daemon.cluster.registration` does."""
         super()._register()
         me = self.state.active_members().get(self._me)
         if me is not None and self._is_named and not self._is_telling and (change := news(me, SelfPortrait())):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from daemon.pulse import Pulse
+from daemon.telemetry.changes import Pulse
 
 
 class Waking:

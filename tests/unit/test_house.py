@@ -201,14 +201,14 @@ def test_the_locks_name_no_address_and_have_hashes() -> None:
 
 
 def test_every_settings_flag_of_the_daemon_is_documented() -> None:
-    from daemon.config import SETTINGS
+    from daemon.config.config import SETTINGS
 
     text = (ROOT / "docs" / "configuration.md").read_text()
     assert not [setting for setting in SETTINGS if f"`{setting}`" not in text]
 
 
 def test_every_limit_is_documented_with_its_true_default() -> None:
-    from daemon.limits import LIMITS, NodeLimits, limits_of
+    from daemon.config.limits import LIMITS, NodeLimits, limits_of
 
     told = re.search(r"```toml\n(.*?)```", (ROOT / "docs" / "configuration.md").read_text(), re.DOTALL)
     assert told is not None

@@ -7,8 +7,8 @@ from functools import cache
 from pathlib import Path
 from typing import get_args, get_type_hints
 
+from daemon.config.limits import LIMITS, NodeLimits
 from daemon.documents.status import RefusalKind, Status
-from daemon.limits import LIMITS, NodeLimits
 
 ROOT = Path(__file__).resolve().parents[2]
 LINES = (ROOT / "docs" / "limits.md").read_text().splitlines()

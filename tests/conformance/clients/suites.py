@@ -22,8 +22,8 @@ from pathlib import Path
 import psycopg
 
 from bench.meshes import mesh, scratch
-from daemon.home import SQL_PORT, Home
-from daemon.sql_access import OWNER
+from daemon.config.home import SQL_PORT, Home
+from daemon.sql.sql_access import OWNER
 from tests.conformance import counts as counting
 from tests.e2e.uplink import in_the_machines_network
 from tests.postgres import asked_database

@@ -15,7 +15,7 @@ def told_by(script: str) -> str:
 
 @pytest.mark.skipif(sys.version_info >= (3, 13), reason="Starlette does so by itself from Python 3.13 on")
 def test_a_daemon_does_without_asyncio() -> None:
-    assert told_by("import sys, daemon.node, daemon.serving; print('asyncio' in sys.modules)") == "False"
+    assert told_by("import sys, daemon.node, daemon.app_wiring; print('asyncio' in sys.modules)") == "False"
 
 
 def test_whoever_asks_for_asyncio_gets_the_real_one() -> None:

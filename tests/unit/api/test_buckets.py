@@ -17,10 +17,10 @@ from consensus.layout.state import Offer
 from daemon.api.app import Api
 from daemon.api.auth import make_token
 from daemon.api.buckets import _check_room
-from daemon.config import Config
-from daemon.refusals import Refusals
+from daemon.config.config import Config
+from daemon.config.serving_limits import OBJECT_BYTES_MAX
 from daemon.services import Services
-from daemon.serving_limits import OBJECT_BYTES_MAX
+from daemon.telemetry.refusals import Refusals
 from mesh.errors import ExhaustedError
 from mesh.http.asgi import asgi_handler
 from mesh.http.limits import HttpLimits

@@ -19,10 +19,10 @@ from daemon.api.answers import Content, Give
 from daemon.api.app import Api
 from daemon.api.auth import make_token
 from daemon.api.database import ARROW
-from daemon.config import Config
-from daemon.home import Home
-from daemon.refusals import Refusals
+from daemon.config.config import Config
+from daemon.config.home import Home
 from daemon.services import Services
+from daemon.telemetry.refusals import Refusals
 from mesh.http.asgi import asgi_handler
 from query.errors import SqlError
 from tests.unit.api.test_app import some_time

@@ -14,7 +14,7 @@ from daemon.api.auth import OWNER, Principal
 from daemon.api.body import json_of
 from daemon.api.large_bodies import SMALL_BYTES_MAX, WAITING_A_PLACE, LargeBodies
 from daemon.api.operations import Call, schema
-from daemon.limits import NodeLimits
+from daemon.config.limits import NodeLimits
 from mesh.errors import ExhaustedError
 
 pytestmark = pytest.mark.autojump

@@ -13,9 +13,9 @@ import trio.testing
 from consensus.ledger.ledger_entries import Admit, ChangeMember
 from consensus.ledger.records import MemberStatus
 from daemon.api.system import _stop
-from daemon.home import Home
-from daemon.pulse import Pulse
+from daemon.config.home import Home
 from daemon.services import Services
+from daemon.telemetry.changes import Pulse
 from gossip.members import MemberState
 from tests.unit.consensus.test_ledger_state import member
 from tests.unit.scheduler.test_service import LocalLedger

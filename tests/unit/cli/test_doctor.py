@@ -11,7 +11,7 @@ from typing import Any, cast
 from cli.doctor import LACKS, _closed, _daemon, _home, _port
 from cli.up import _make_private_if_new
 from daemon.client import Client
-from daemon.home import Home
+from daemon.config.home import Home
 from scheduler.runtimes.sandbox import Rung
 
 

@@ -15,7 +15,7 @@ import pytest
 
 from cli import output, parallel
 from cli.main import main
-from daemon.home import Home
+from daemon.config.home import Home
 from mesh.errors import ExhaustedError
 from mesh.security.identity import KEY_FILE
 from tests.unit.cli.memory_bucket import Bucket, put_in_place

@@ -12,8 +12,8 @@ from consensus.ledger.duty_loop import DutyLoop
 from consensus.ledger.leader_duties import KeyMaker, Plan
 from consensus.ledger.ledger_entries import Entry, RemoveMember
 from consensus.replica.epochs import epoch_number
-from daemon.keys import new_generation
-from daemon.sights import group_facts
+from daemon.cluster.views import group_facts
+from daemon.secrets.keys import new_generation
 from mesh.errors import RefusedError
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger import mesh_of, soon, wall_ms

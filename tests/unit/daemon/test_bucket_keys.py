@@ -13,9 +13,9 @@ import pytest
 from consensus.ledger.leader_duties import Duties, KeyMaker
 from consensus.ledger.ledger_entries import Entry, Refused, RemoveMember, RotateKey
 from consensus.ledger.records import Member
-from daemon.bucket_keys import SealedBucketKeys, reseal
-from daemon.keys import DATA, KeyHolder, new_generation
-from daemon.sealed_secrets import SealedSecrets
+from daemon.secrets.bucket_keys import SealedBucketKeys, reseal
+from daemon.secrets.keys import DATA, KeyHolder, new_generation
+from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError, MissingError
 from mesh.security.identity import Identity, create_identity
 from tests.unit.consensus.test_leader_duties import plan

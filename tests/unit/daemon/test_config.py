@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.config import default_home, is_loopback, load_config, split_address
+from daemon.config.config import default_home, is_loopback, load_config, split_address
 from mesh.errors import UsageError
 
 

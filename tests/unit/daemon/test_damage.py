@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from consensus.ledger.records import BootMark
-from daemon.config import Config
-from daemon.damage import KEPT_MAX, give_up, kept_damaged
-from daemon.founding import founding_entry
-from daemon.home import Home
-from daemon.membership import MeshFile, load_mesh_file, save_mesh_file
+from daemon.cluster.founding import founding_entry
+from daemon.cluster.membership import MeshFile, load_mesh_file, save_mesh_file
+from daemon.cluster.quarantine import KEPT_MAX, give_up, kept_damaged
+from daemon.config.config import Config
+from daemon.config.home import Home
 from mesh.errors import DamagedError
 from mesh.names import MeshId
 from mesh.security.identity import KEY_FILE, create_identity

@@ -19,11 +19,11 @@ import trio
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel
 from consensus.ledger.ledger_state import LedgerState
-from daemon import database
-from daemon.database import Database, DatabaseSecrets, wire_limits
-from daemon.limits import NodeLimits
-from daemon.lock_tunnels import LockTunnels
-from daemon.session_calls import SessionCalls
+from daemon.config.limits import NodeLimits
+from daemon.sql import database
+from daemon.sql.database import Database, DatabaseSecrets, wire_limits
+from daemon.sql.lock_tunnels import LockTunnels
+from daemon.sql.session_calls import SessionCalls
 from mesh.loop.linux_calls import process_descriptor
 from mesh.security.identity import create_identity
 from query.accounts import NodeAccounts

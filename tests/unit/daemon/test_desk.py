@@ -8,9 +8,9 @@ import pytest
 
 from consensus.ledger.ledger_entries import AddInvite, RemoveMember
 from consensus.ledger.records import Invite
-from daemon.desk import Desk
-from daemon.keys import KeyHolder
-from daemon.membership import from_welcome
+from daemon.cluster.join_handler import Desk
+from daemon.cluster.membership import from_welcome
+from daemon.secrets.keys import KeyHolder
 from mesh.errors import RefusedError
 from mesh.peers.join import VerifiedJoin
 from mesh.security.identity import create_identity

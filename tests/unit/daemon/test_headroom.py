@@ -11,9 +11,9 @@ import pytest
 import trio
 
 from consensus.ledger.ledger import Ledger
-from daemon.headroom import HAND_OVER_S, LOOK_S, MIB, WATCH_S, DiskUse, Headroom, disk_in_use
-from daemon.home import Home
-from daemon.limits import NodeLimits, limits_of
+from daemon.config.home import Home
+from daemon.config.limits import NodeLimits, limits_of
+from daemon.telemetry.headroom import HAND_OVER_S, LOOK_S, MIB, WATCH_S, DiskUse, Headroom, disk_in_use
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError, UsageError
 from mesh.loop.allocator import memory_in_use
 from tests.unit.consensus.memory_disk import MemoryDisk

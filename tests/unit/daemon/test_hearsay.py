@@ -10,8 +10,8 @@ import pytest
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import BootMark, MeshRecord
 from consensus.proposals.outcomes import Quorum
-from daemon.hearsay import Hearsay
-from daemon.standing import Standing
+from daemon.cluster.eviction import Hearsay
+from daemon.cluster.fencing import Standing
 from mesh.errors import FreecloudError
 from mesh.link.close_reason import LastWord, Reason
 from mesh.names import MeshId, NodeId

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from daemon.home import Home, HomeLock, daemon_pid, load_ports, save_ports, write_atomically
+from daemon.config.home import Home, HomeLock, daemon_pid, load_ports, save_ports, write_atomically
 from mesh.errors import DiskError, RefusedError, UsageError
 
 HOLDER = """
 import sys
 from pathlib import Path
-from daemon.home import Home, HomeLock
+from daemon.config.home import Home, HomeLock
 lock = HomeLock.take(Home(Path(sys.argv[1])))
 print("held", flush=True)
 sys.stdin.read()
@@ -24,7 +24,7 @@ sys.stdin.read()
 LOOKER = """
 import sys
 from pathlib import Path
-from daemon.home import Home, daemon_pid
+from daemon.config.home import Home, daemon_pid
 print("looks", flush=True)
 while True:
     daemon_pid(Home(Path(sys.argv[1])))

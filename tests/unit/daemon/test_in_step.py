@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 import trio
 
-from daemon import in_step
-from daemon.events import EventLog
-from daemon.home import Home
-from daemon.in_step import InStep
-from daemon.membership import MeshFile, load_mesh_file, save_mesh_file, trusted_peers
+from daemon.cluster import ledger_sync as in_step
+from daemon.cluster.ledger_sync import InStep
+from daemon.cluster.membership import MeshFile, load_mesh_file, save_mesh_file, trusted_peers
+from daemon.config.home import Home
+from daemon.telemetry.events import EventLog
 from gossip.events import MemberAlive
 from mesh.security.trust import TrustStore
 from tests.unit.consensus.test_ledger import mesh_of, soon, token

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from consensus.ledger.ledger import Ledger
-from daemon.leaders_clock import LeadersClock
+from daemon.cluster.leaders_clock import LeadersClock
 from mesh.names import NodeId
 from tests.unit.mesh.nodes import Node, make_nodes, running
 

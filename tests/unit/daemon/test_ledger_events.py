@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.ledger.ledger_entries import Admit, MarkBack, MarkOut
-from daemon.ledger_events import LedgerStory
+from daemon.telemetry.ledger_events import LedgerStory
 from tests.unit.consensus.test_ledger_state import Script, member
 
 

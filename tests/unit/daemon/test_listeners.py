@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from daemon import port_holders
-from daemon.config import Config, split_address
-from daemon.home import Home
-from daemon.listeners import Listeners, as_advertised, keep_addresses, open_listeners
+from daemon.config import port_holders
+from daemon.config.config import Config, split_address
+from daemon.config.home import Home
+from daemon.config.listeners import Listeners, as_advertised, keep_addresses, open_listeners
 from mesh.errors import FailedError
 
 ADDRESS = "node.example:6700"

@@ -13,12 +13,12 @@ import pytest
 
 from consensus.fsm.sealed_sqlite import damaged
 from consensus.groups.directory import SLOTS
-from daemon import lives
-from daemon.config import Config
-from daemon.home import Home
-from daemon.lives import LIVES_MAX, run_node
-from daemon.ready import Ready
-from daemon.standing import StartOver
+from daemon import supervisor
+from daemon.cluster.fencing import StartOver
+from daemon.config.config import Config
+from daemon.config.home import Home
+from daemon.supervisor import LIVES_MAX, run_node
+from daemon.telemetry.ready import Ready
 from mesh.errors import DamagedError, FailedError, FencedError
 
 
@@ -43,7 +43,7 @@ def lived(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[str]]:
             if outcome is not None:
                 raise outcome
 
-        monkeypatch.setattr(lives, "_live", live)
+        monkeypatch.setattr(supervisor, "_live", live)
         return stories
 
     return ends
@@ -91,7 +91,7 @@ class Robbed:
 
 
 async def test_a_home_that_is_taken_away_is_told_in_words(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(lives, "Node", Robbed)
+    monkeypatch.setattr(supervisor, "Node", Robbed)
     with pytest.raises(FailedError, match="h is gone"):
         await run_node(Config(home=tmp_path / "h", name="n1"))
 
@@ -100,13 +100,13 @@ async def test_a_home_that_is_taken_away_is_told_in_words(monkeypatch: pytest.Mo
 async def test_damage_ends_the_last_life_for_good_unless_that_was_long(
     lived: Callable[..., list[str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path, is_long: bool
 ) -> None:
-    stories = lived(*[DamagedError("a page is bad", code=lives.PART_DAMAGED)] * (LIVES_MAX + 1), None)
+    stories = lived(*[DamagedError("a page is bad", code=supervisor.PART_DAMAGED)] * (LIVES_MAX + 1), None)
 
     def monotonic() -> float:
-        return lives.LONG_LIFE_S + 1 if is_long and len(stories) > LIVES_MAX else 0.0
+        return supervisor.LONG_LIFE_S + 1 if is_long and len(stories) > LIVES_MAX else 0.0
 
-    monkeypatch.setattr(lives, "time", SimpleNamespace(monotonic=monotonic))
-    monkeypatch.setattr(lives, "others_in", lambda home: True)
+    monkeypatch.setattr(supervisor, "time", SimpleNamespace(monotonic=monotonic))
+    monkeypatch.setattr(supervisor, "others_in", lambda home: True)
     with nullcontext() if is_long else pytest.raises(DamagedError):
         await run_node(Config(home=tmp_path / "h", name="n1"))
     assert len(stories) == LIVES_MAX + 1 + is_long
@@ -116,6 +116,6 @@ async def test_the_files_of_all_groups_may_be_damaged_at_once(
     lived: Callable[..., list[str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     stories = lived(*[damaged(f"parts/files.{slot}", "a page is bad") for slot in SLOTS], None)
-    monkeypatch.setattr(lives, "others_in", lambda home: True)
+    monkeypatch.setattr(supervisor, "others_in", lambda home: True)
     await run_node(Config(home=tmp_path / "h", name="n1"))
     assert len(stories) == len(SLOTS) + 1

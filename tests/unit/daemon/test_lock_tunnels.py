@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel
-from daemon.lock_tunnels import LockTunnels
+from daemon.sql.lock_tunnels import LockTunnels
 from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed, TenuresKnown
 from query.store.entries import TENURES_LEVEL
 from tests.unit.consensus.test_ledger import LedgerNode, mesh_of, propose, soon
@@ -63,7 +63,7 @@ async def test_a_node_keeps_its_own_locks_for_as_long_as_the_leader_knows_no_suc
 async def test_a_node_keeps_its_own_locks_while_the_leader_cannot_start_its_process(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("daemon.lock_tunnels.HAND_OVER_S", 0.1)
+    monkeypatch.setattr("daemon.sql.lock_tunnels.HAND_OVER_S", 0.1)
     async with mesh_of(tmp_path, 2, voters=1) as mesh, trio.open_nursery() as nursery:
         leader, observer = mesh.members
         await observer.ledger.read_barrier(deadline=soon())

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from daemon.home import Home
-from daemon.membership import MeshFile, load_mesh_file, others_in, save_mesh_file
+from daemon.cluster.membership import MeshFile, load_mesh_file, others_in, save_mesh_file
+from daemon.config.home import Home
 from mesh.errors import DamagedError
 from mesh.names import MeshId
 

@@ -11,7 +11,7 @@ import pytest
 from consensus.ledger.boot import boot_counter, next_start, note_registered
 from consensus.log.disk import RealDisk
 from daemon import origin
-from daemon.home import Home, place_of
+from daemon.config.home import Home, place_of
 from daemon.origin import original_place, record_origin
 
 STORE = b"s" * 16

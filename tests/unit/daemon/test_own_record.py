@@ -10,8 +10,8 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import App, Release, ReleaseState
-from daemon.config import Config
-from daemon.own_record import BUNDLES_MAX, OwnRecord, load_to_tell
+from daemon.cluster.own_record import BUNDLES_MAX, OwnRecord, load_to_tell
+from daemon.config.config import Config
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore

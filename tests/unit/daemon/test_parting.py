@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from daemon.parting import signalled
+from daemon.cluster.shutdown import signalled
 
 
 def test_who_ends_a_daemon_by_a_signal_is_told_that_its_apps_go_on() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from consensus.ledger.records import MemberStatus
-from daemon.returning import SelfPortrait, as_admitted, news
+from daemon.cluster.rejoin import SelfPortrait, as_admitted, news
 from daemon.version import FEATURE_LEVEL
 from tests.unit.consensus.test_ledger_state import member
 

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from consensus.ledger.records import SecretRecord
-from daemon.keys import DATA, KeyHolder, new_generation, open_secret, seal_secret
-from daemon.sealed_secrets import SealedSecrets
+from daemon.secrets.keys import DATA, KeyHolder, new_generation, open_secret, seal_secret
+from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.security.identity import create_identity
 from tests.unit.consensus.test_ledger_state import member
 

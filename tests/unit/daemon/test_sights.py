@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.raft.outputs import NotAllowed
-from daemon.sights import group_facts, with_names
+from daemon.cluster.views import group_facts, with_names
 from tests.unit.consensus.raft.dialogue import Dialogue, name
 from tests.unit.consensus.raft.test_membership import caught_up
 from tests.unit.consensus.test_ledger_state import member

@@ -8,8 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from daemon.config import DEFAULT_ADDRESS, Config
-from daemon.within_reach import FROM_HERE_ONLY, check_within_reach, explained, invite_notices, own_address_towards
+from daemon.config.config import DEFAULT_ADDRESS, Config
+from daemon.config.reachability import (
+    FROM_HERE_ONLY,
+    check_within_reach,
+    explained,
+    invite_notices,
+    own_address_towards,
+)
 from mesh.errors import UnreachableError, UsageError
 from mesh.names import MeshId
 from mesh.security.invite import InvitePin, InviteToken

@@ -15,7 +15,7 @@ import psycopg
 import pytest
 import trio
 
-from daemon.limits import NodeLimits
+from daemon.config.limits import NodeLimits
 from query.errors import SqlError
 from query.execution.turns import Turns
 from query.execution.whole_writes import WholeWrites

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 
-from daemon.voters_clock import reached_by_most
+from daemon.cluster.voters_clock import reached_by_most
 from mesh.errors import UsageError
 from mesh.job import Jobs
 from storage.index.index_entries import DeleteMarker, Expiry, SetExpiry, StoredObject

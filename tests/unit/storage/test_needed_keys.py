@@ -17,9 +17,9 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from consensus.ledger.leader_duties import Duties, KeyMaker
 from consensus.ledger.ledger_entries import Entry, ForPart, RemoveMember, RotateKey
 from consensus.ledger.ledger_state import LedgerState
-from daemon.bucket_keys import SealedBucketKeys, reseal
-from daemon.keys import DATA, KeyHolder, new_generation
-from daemon.sealed_secrets import SealedSecrets
+from daemon.secrets.bucket_keys import SealedBucketKeys, reseal
+from daemon.secrets.keys import DATA, KeyHolder, new_generation
+from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.job import Jobs
 from mesh.security.identity import create_identity
 from storage.index.index_entries import (

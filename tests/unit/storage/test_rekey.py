@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trio
 
-from daemon.home import KeptNames
+from daemon.config.home import KeptNames
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from storage.index.index_entries import FIRST_KEY

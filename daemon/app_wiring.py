@@ -1,0 +1,334 @@
+"""What a node does for people once it is in its mesh: runs their apps, brings requests to them, answers the API.
+
+The wiring of it, top to bottom, as `daemon.node` is the wiring of all that the mesh needs. It is a third of the
+program, so it is loaded while the others hear of this node already.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from functools import partial
+
+import trio
+
+from consensus.fsm.sqlite_part import SqlitePart
+from consensus.groups.recovery import GroupRecovery
+from consensus.groups.service import Groups
+from consensus.ledger.ledger import Ledger
+from daemon.api.app import Api
+from daemon.api.clock import wall_ms
+from daemon.cluster.handover import Succession
+from daemon.cluster.leaders_clock import LeadersClock
+from daemon.cluster.own_record import OwnRecord
+from daemon.cluster.shutdown import Parting
+from daemon.config.config import Config, is_loopback, split_address
+from daemon.config.home import Home
+from daemon.config.listeners import Listeners, trio_listener
+from daemon.config.serving_limits import FOR_OWNER, for_api, for_archives, for_ingress, for_replicas, hit_in_ingress
+from daemon.config.tls import api_tls
+from daemon.confinement import Confinement
+from daemon.secrets.keys import KeyHolder
+from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.services import Services
+from daemon.sql.app_databases import AppDatabases
+from daemon.sql.database import Database, DatabaseSecrets
+from daemon.sql.lock_tunnels import LockTunnels
+from daemon.sql.sql_access import SQL_TLS, here, owners_password
+from daemon.sql.sql_salt import SqlSalt
+from daemon.storage_wiring import Filing
+from daemon.telemetry.changes import Pulse
+from daemon.telemetry.events import EventLog
+from daemon.telemetry.headroom import Headroom, disk_in_use
+from daemon.telemetry.refusals import Refusals
+from daemon.untrusted.sponsoring import Sponsoring
+from gossip.service import Gossip
+from mesh.dataclass import dataclass
+from mesh.http.asgi import serve_asgi
+from mesh.job import Jobs
+from mesh.loop.allocator import memory_in_use
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
+from mesh.rpc.server import RpcServer
+from mesh.security.identity import Identity
+from query.store.tables import StoreTables
+from query.store.upkeep import Upkeep
+from scheduler.agent.runner import Runner, RunnerConfig, folders_under
+from scheduler.app_exec import AppExec
+from scheduler.app_logs import AppLogs
+from scheduler.bundles.bundles import BundleStore
+from scheduler.bundles.transfer import BundleExchange
+from scheduler.ingress.detour import register_detour, way_round
+from scheduler.ingress.following import RouteFollower
+from scheduler.ingress.ingress import Ingress
+from scheduler.ingress.landing import register_landing
+from scheduler.ingress.local import LocalReplicas
+from scheduler.ingress.upstreams import MeshUpstreams
+from scheduler.leader import SchedulerLeader
+from scheduler.runtimes.process import ProcessRuntime
+from scheduler.runtimes.refusing import RefusingRuntime, no_rung
+from scheduler.service import Scheduler, holders_first
+from storage.objects.versions import Versions
+
+
+@dataclass(frozen=True, slots=True)
+class MeshSide:
+    """One start of a node in its mesh: what is there before it serves anybody."""
+
+    config: Config
+    home: Home
+    identity: Identity
+    boot_counter: int
+    name: str  # as the mesh file has it; the ledger's word goes before
+    listeners: Listeners
+    peers: Peers
+    server: RpcServer
+    gossip: Gossip
+    ledger: Ledger
+    groups: Groups
+    group_recovery: GroupRecovery
+    keys: KeyHolder
+    secrets: SealedSecrets
+    store: SqlitePart[StoreTables]
+    store_key: bytes
+    events: EventLog
+    refusals: Refusals
+    pulse: Pulse
+    rng: random.Random
+    not_named: Callable[[], str]
+    stop: Callable[[], None]
+    is_ending: Callable[[], bool]
+
+
+class Serving:
+    """The parts that apps and people need, on one start of a node. Made once; nothing runs before it is started."""
+
+    def __init__(self, mesh: MeshSide, confinement: Confinement) -> None:
+        self._mesh = mesh
+        self._me = mesh.identity.node_id
+        self._confinement = confinement
+        self._headroom = Headroom(
+            mesh.config.limits, memory=memory_in_use, disk=lambda: disk_in_use(mesh.home), note=mesh.events.add
+        )
+        self._jobs = Jobs()
+        self._make_apps()
+        self._make_ingress()
+        self._filing = Filing(
+            self._me,
+            mesh.home,
+            ledger=mesh.ledger,
+            groups=mesh.groups,
+            gossip=mesh.gossip,
+            peers=mesh.peers,
+            server=mesh.server,
+            secrets=mesh.secrets,
+            check_copy=self._headroom.check_copy,
+            free_bytes=lambda: self._headroom.disk_use().free_bytes,
+            limits=mesh.config.limits,
+            pulse=mesh.pulse,
+            jobs=self._jobs,
+            note=mesh.events.add,
+        )
+        self._sponsoring = Sponsoring(
+            self._me, mesh.ledger, mesh.peers, beat=mesh.pulse.beat, wait=mesh.pulse.reader(), note=mesh.events.add
+        )
+        self._database = self._make_database()
+        self._make_voices()
+        self._api = self._make_api()
+        self.parting = Parting(
+            ledger=mesh.ledger,
+            gossip=mesh.gossip,
+            runner=self._runner,
+            groups=confinement.groups,
+            ingress=self._ingress,
+            note=mesh.events.add,
+        )
+
+    @property
+    def has_sandbox(self) -> bool:
+        return self._confinement.probed.sandbox is not None
+
+    async def start_apps(self, nursery: trio.Nursery) -> None:
+        """Run what belongs here, and bring requests to it."""
+        await self._bundles.open_store()
+        await nursery.start(self._runner.run)
+        await nursery.start(self._ingress.run, [trio_listener(self._mesh.listeners.ingress)])
+        await nursery.start(self._routes.run)
+        nursery.start_soon(self._own.run)
+        nursery.start_soon(self._leader.run)
+        nursery.start_soon(self._scheduler.settle_debts, self._mesh.pulse.reader())
+
+    async def start_api(self, nursery: trio.Nursery) -> None:
+        """Answer people and their programs, and hold files for others."""
+        await nursery.start(self._filing.run)
+        nursery.start_soon(self._sponsoring.run)
+        listeners = self._mesh.listeners
+        tls = api_tls(self._mesh.identity, listeners.addresses["http"])
+        http = [trio_listener(listeners.http)]
+        limits, room = for_api(self._mesh.config.limits), self._headroom
+        by_tcp = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_tight=room.is_tight)
+        server = await nursery.start(by_tcp, self._api, http)
+        self._mesh.refusals.ask_http(server.statistics)
+        self._mesh.refusals.ask_http(self._ingress.http_statistics)
+        self._mesh.refusals.ask_limits(lambda: hit_in_ingress(self._ingress.accounts.statistics()))
+        self._mesh.refusals.ask_reached(self._ingress.reached)
+        self._mesh.refusals.ask_reached(lambda: dict(self._runner.statistics().reached))
+        await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
+        nursery.start_soon(self._database.run)
+        self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
+        self._mesh.refusals.ask_limits(self._database.limits_hit)
+        self._mesh.refusals.ask_reached(self._database.limits_reached)
+        nursery.start_soon(Upkeep(self._mesh.store).run)
+        nursery.start_soon(self._headroom.watch, self._mesh.ledger)
+        nursery.start_soon(self._mesh.refusals.watch)
+
+    # --- apps -----------------------------------------------------------------------------------------------
+
+    def _make_apps(self) -> None:
+        mesh = self._mesh
+        self._bundles = BundleStore(
+            mesh.home.bundles,
+            key=mesh.identity.derive_key("bundles"),
+            on_new=lambda: self._own.changed(),
+            bytes_max=mesh.config.limits.bundle_mib << 20,
+            unpacked=for_archives(mesh.config.limits),
+        )
+        self._exchange = BundleExchange(
+            self._bundles, mesh.peers, mesh.server, self._holders, self._headroom.check_copy
+        )
+        self._local = LocalReplicas(lambda replica, index: self._runner.local_port(replica, index))
+        self._app_databases = AppDatabases(
+            mesh.ledger, mesh.secrets, mesh.home.sql_socket, here(mesh.listeners.addresses["sql"])
+        )
+        self._runner = self._make_runner()
+        self._logs = AppLogs(mesh.home.logs, mesh.peers, self._living)
+        self._logs.register(mesh.server)
+        self._exec = AppExec(self._runner.replica, mesh.peers)
+        self._exec.register(mesh.server)
+        self._scheduler = Scheduler(
+            self._me,
+            ledger=mesh.ledger,
+            sights=mesh.gossip.view,
+            store=self._bundles,
+            exchange=self._exchange,
+            now_ms=wall_ms,
+        )
+        self._leader = SchedulerLeader(
+            mesh.ledger, sights=mesh.gossip.view, wait=mesh.pulse.reader(), note=mesh.events.add
+        )
+
+    def _make_runner(self) -> Runner:
+        mesh, groups = self._mesh, self._confinement.groups
+        member = mesh.ledger.state.members.get(self._me)
+        zone = mesh.config.zone or (member.zone if member else "")
+        probed = self._confinement.probed.sandbox
+        sandbox = probed or no_rung(self._me)
+        database = split_address(mesh.listeners.addresses["sql"])[1]
+        return Runner(
+            RunnerConfig(
+                self._me, member.name if member else mesh.name, zone, database, for_replicas(mesh.config.limits)
+            ),
+            ledger=mesh.ledger,
+            bundles=self._exchange,
+            runtime=ProcessRuntime(sandbox, groups=groups) if probed else RefusingRuntime(),
+            sandbox=sandbox,
+            folders=folders_under(mesh.home.root),
+            open_secrets=self._app_databases.open_secrets,
+            on_change=self._apps_changed,
+            rng=mesh.rng,
+            wait_idle=self._local.wait_idle,
+        )
+
+    def _make_ingress(self) -> None:
+        mesh = self._mesh
+        detour = way_round(mesh.gossip.view, mesh.peers, mesh.rng)
+        upstreams = MeshUpstreams(self._me, mesh.peers, self._local, detour)
+        room = self._headroom
+        self._ingress = Ingress(for_ingress(mesh.config.limits), upstreams, mesh.rng, room.refusal, room.is_tight)
+        register_landing(mesh.server, self._local)
+        register_detour(mesh.server, mesh.peers)
+        self._routes = RouteFollower(self._me, mesh.ledger, mesh.gossip, self._runner.reports, self._ingress.set_routes)
+
+    def _holders(self, bundle: str) -> list[NodeId]:
+        return holders_first(self._me, bundle, self._mesh.ledger.state.releases, self._mesh.gossip.view())
+
+    def _living(self) -> frozenset[str]:
+        return frozenset(report.replica_id for report in self._runner.reports())
+
+    def _apps_changed(self) -> None:
+        self._own.changed()
+        self._routes.wake()
+        self._mesh.pulse.beat()
+
+    def _make_database(self) -> Database:
+        mesh = self._mesh
+        listeners = (mesh.listeners.sql_unix, mesh.listeners.sql)
+        pem = "" if is_loopback(mesh.listeners.addresses["sql"]) else mesh.identity.derive_pem(SQL_TLS)
+        salt = SqlSalt(mesh.ledger, mesh.keys, mesh.secrets, mesh.identity.derive_key("sql-salt"))
+        secrets = DatabaseSecrets(mesh.store_key, owners_password(mesh.identity), salt.value, salt.keep, pem)
+        locks = LockTunnels(self._me, mesh.ledger, mesh.peers, mesh.server)
+        return Database(listeners, mesh.ledger, mesh.store, locks, secrets, mesh.config.limits, mesh.events.add)
+
+    # --- what others are told -------------------------------------------------------------------------------
+
+    def _make_voices(self) -> None:
+        mesh = self._mesh
+        self._own = OwnRecord(
+            mesh.config,
+            self._me,
+            mesh.boot_counter,
+            mesh.listeners.addresses,
+            self._confinement.probed.rung,
+            gossip=mesh.gossip,
+            ledger=mesh.ledger,
+            bundles=self._bundles,
+            reports=self._runner.reports,
+            note=mesh.events.add,
+        )
+        mesh.refusals.ask_limits(lambda: {"limit.record": self._own.too_large})
+
+    def _make_api(self) -> Api:
+        mesh = self._mesh
+        return Api(
+            Services(
+                config=mesh.config,
+                home=mesh.home,
+                headroom=self._headroom,
+                identity=mesh.identity,
+                addresses=mesh.listeners.addresses,
+                peers=mesh.peers,
+                gossip=mesh.gossip,
+                ledger=mesh.ledger,
+                groups=mesh.groups,
+                group_recovery=mesh.group_recovery,
+                succession=Succession(mesh.ledger, mesh.peers, mesh.server, mesh.pulse),
+                leaders_clock=LeadersClock(mesh.ledger, mesh.peers, mesh.server, wall_ms),
+                keys=mesh.keys,
+                bundles=self._bundles,
+                scheduler=self._scheduler,
+                runner=self._runner,
+                logs=self._logs,
+                app_databases=self._app_databases,
+                exec=self._exec,
+                ingress=self._ingress,
+                files=self._filing.files,
+                chunks=self._filing.chunks,
+                debts=self._filing.debts,
+                census=self._filing.census,
+                versions=Versions(self._filing.files),
+                database=self._database,
+                expirer=self._filing.expirer,
+                rekey=self._filing.rekey,
+                sponsoring=self._sponsoring,
+                guest_copies=self._filing.guest_copies,
+                jobs=self._jobs,
+                events=mesh.events,
+                refusals=mesh.refusals,
+                pulse=mesh.pulse,
+                started_at=trio.current_time(),
+                sandbox=self._confinement.probed.rung,
+                not_named=mesh.not_named,
+                stop=mesh.stop,
+                is_ending=mesh.is_ending,
+            )
+        )

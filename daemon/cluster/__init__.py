@@ -1,0 +1,1 @@
+"""This node's membership: founding, joining, fencing, recovery and shutdown."""

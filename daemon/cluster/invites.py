@@ -1,0 +1,84 @@
+"""Invites: making tokens for joiners (rule T2). `daemon.cluster.join_handler` admits who comes with one."""
+
+from __future__ import annotations
+
+import secrets
+
+from consensus.ledger.apply_members import INVITE_LIFE_MS_MAX, INVITE_USES_MAX
+from consensus.ledger.records import Invite, Labels
+from daemon.services import Services
+from gossip.members import MemberState
+from mesh.errors import UnavailableError, UsageError
+from mesh.names import MeshId
+from mesh.security.invite import InvitePin, InviteToken, encode_token, invite_signing_key
+
+PINS_MAX = 3
+SECRET_BYTES = 16
+
+GUESTS_LEVEL = 5
+"""From this feature level on all members know that one may be no trusted one (rule T6)."""
+
+
+def check_invite(*, uses: int, life_ms: int) -> None:
+    """Raises UsageError for more than the ledger would agree to, which names no limit and costs an entry."""
+    if uses > INVITE_USES_MAX:
+        raise UsageError(f"an invite has 1 to {INVITE_USES_MAX} uses", code="limit.invite")
+    if life_ms > INVITE_LIFE_MS_MAX:
+        raise UsageError("an invite expires in the future and within 30 days", code="limit.invite")
+
+
+def make_invite(services: Services, *, uses: int, labels: Labels, trusted: bool = True) -> tuple[str, Invite]:
+    """(the token as one line, the entry's invite). The secret is in the token alone; when it expires, apply decides.
+
+    Raises:
+        UnavailableError: This node's copy of the ledger does not know it: nobody could be pointed to it. Or a member's
+            program does not know yet what is not trusted.
+    """
+    secret = secrets.token_bytes(SECRET_BYTES)
+    token_id = secrets.token_hex(8)
+    state = services.ledger.state
+    mesh_id = state.mesh.mesh_id if state.mesh else MeshId("")
+    if not trusted and state.mesh is not None and state.mesh.feature_level < GUESTS_LEVEL:
+        raise UnavailableError(
+            "this mesh takes no untrusted nodes yet",
+            why="some of its nodes run a program that would trust them",
+            hint="upgrade all of them",
+            code="upgrade-needed",
+        )
+    token = InviteToken(mesh_id, token_id, secret, tuple(_pins(services)))
+    invite = Invite(
+        token_id=token_id,
+        public_key=bytes(invite_signing_key(secret).verify_key),
+        uses_max=uses,
+        expires_ms=0,
+        issuer=services.identity.node_id,
+        trusted=trusted,
+        labels=labels,
+        used_by=(),
+        voided=False,
+    )
+    return encode_token(token), invite
+
+
+def _pins(services: Services) -> list[InvitePin]:
+    """This node first, then up to two other trusted members that are alive."""
+    views = services.gossip.view()
+    members = services.ledger.state.active_members()
+    me = members.get(services.identity.node_id)
+    if me is None:
+        raise UnavailableError(
+            "this node has not learnt the ledger yet, so it can invite nobody",
+            hint="try again in a moment, or on another node",
+            code="ledger.empty",
+        )
+    others = [
+        member
+        for node_id, member in sorted(members.items())
+        if member.trusted and node_id in views and views[node_id].state is MemberState.ALIVE and member is not me
+    ]
+    pins = []
+    for member in [me, *others][:PINS_MAX]:
+        record = views[member.node_id].record if member.node_id in views else None
+        addresses = record.mesh_addresses if record else member.addresses
+        pins.append(InvitePin.of(member.public_key, member.certificate, addresses))
+    return pins

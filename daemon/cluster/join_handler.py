@@ -1,0 +1,114 @@
+"""The desk where joiners are admitted (rule T2)."""
+
+from __future__ import annotations
+
+import trio
+
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import Admit
+from consensus.ledger.records import BootMark, Member, MemberStatus
+from daemon.cluster.membership import WELCOME, Welcome, own_shares, told_to_guests
+from daemon.secrets.keys import KeyHolder
+from mesh.errors import RefusedError
+from mesh.names import MeshId, NodeId
+from mesh.peers.join import JoinProfile, VerifiedJoin
+from mesh.security.identity import Identity
+
+SPENT = frozenset({"invite.voided", "invite.expired", "invite.used-up"})
+"""What the ledger says of a token for good."""
+
+
+class Desk:
+    """Admits who proved to hold a token; the ledger decides, this only asks it (attack 1)."""
+
+    def __init__(self, ledger: Ledger, identity: Identity, keys: KeyHolder) -> None:
+        self._ledger = ledger
+        self._identity = identity
+        self._keys = keys
+        self._refused: dict[str, RefusedError] = {}  # tokens and members, and what the ledger has said of them
+
+    @property
+    def mesh_id(self) -> MeshId:
+        mesh = self._ledger.state.mesh
+        return mesh.mesh_id if mesh else MeshId("")
+
+    async def invite_key(self, token_id: str, deadline: float) -> bytes | None:
+        """The public key of the invite; the local copy may be behind, so "unknown" is asked of the leader first."""
+        if token_id not in self._ledger.state.invites:
+            await self._ledger.read_barrier(deadline=deadline)
+        invite = self._ledger.state.invites.get(token_id)
+        return invite.public_key if invite else None
+
+    async def check(self, request: VerifiedJoin, deadline: float) -> None:
+        """Refuse what the ledger has refused for good; a member gets the same answer as ever, whatever its token.
+
+        Each use is an entry, and a token that is worth nothing any more may be known to anybody.
+        """
+        if not self._refused.keys() & {request.token_id, request.node_id}:
+            return
+        await self._ledger.read_barrier(deadline=deadline)  # another node may have admitted it just now
+        is_known = request.node_id in self._ledger.state.members
+        known = self._refused.get(request.node_id if is_known else request.token_id)
+        if known is not None:
+            raise RefusedError(known.what, why=known.why, hint=known.hint, code=known.stable_code)
+
+    async def admit(self, request: VerifiedJoin, deadline: float) -> bytes:
+        """Propose the admission and answer with the welcome."""
+        try:
+            return await self._admit(request, deadline)
+        except RefusedError as error:
+            if error.stable_code == "invite.removed":
+                self._refused[request.node_id] = error
+            elif error.stable_code in SPENT:
+                self._refused[request.token_id] = error
+            state = self._ledger.state
+            self._refused = {key: said for key, said in self._refused.items() if key in state.invites | state.members}
+            raise
+
+    async def _admit(self, request: VerifiedJoin, deadline: float) -> bytes:
+        state = self._ledger.state
+        member = member_of(request.profile, request.node_id)
+        invite = state.invites.get(request.token_id)
+        is_trusted = invite is not None and invite.trusted
+        shares = self._keys.shares_for(state.keys, member.public_key, member.node_id) if is_trusted else ()
+        committed = await self._ledger.propose(Admit(request.token_id, member, shares), deadline=deadline)
+        with trio.fail_after(max(0.0, deadline - trio.current_time())):
+            await self._ledger.wait_index(committed.index, deadline=deadline)
+        return WELCOME.encode(
+            Welcome(
+                self.mesh_id,
+                state.mesh.epoch if state.mesh else 0,
+                committed.index,
+                committed.detail,
+                self._members_for(member.node_id),
+                own_shares(state.keys.values(), member.node_id),
+            )
+        )
+
+    def _members_for(self, joiner: NodeId) -> tuple[Member, ...]:
+        joined, members = self._ledger.state.members[joiner], self._ledger.state.active_members().values()
+        return tuple(members) if joined.trusted else (joined, *told_to_guests(members))
+
+
+def member_of(profile: JoinProfile, node_id: NodeId) -> Member:
+    """The member that a joiner describes itself as; what the invite grants is put in by apply."""
+    return Member(
+        node_id=node_id,
+        name=profile.name,
+        public_key=profile.public_key,
+        certificate=profile.certificate,
+        trusted=False,
+        may_invite=False,
+        may_vote=profile.may_vote,
+        zone=profile.zone,
+        provider=profile.provider,
+        labels=profile.labels,
+        addresses=profile.addresses,
+        status=MemberStatus.ACTIVE,
+        boot=BootMark(profile.store_id, profile.boot_counter, profile.boot_nonce),
+        joined_ms=0,
+        seen_alive=False,
+        feature_level=profile.feature_level,
+        away_until_ms=0,
+        relearn=False,
+    )

@@ -1,0 +1,140 @@
+"""The joiner's side of admission: prove the token, learn the mesh, keep what a restart needs."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import trio
+
+from consensus.ledger.records import BootMark
+from daemon.cluster.fencing import removed
+from daemon.cluster.membership import MeshFile, check_token, from_welcome, load_mesh_file, save_mesh_file
+from daemon.config.config import Config
+from daemon.config.home import Home
+from daemon.config.reachability import check_within_reach, explained
+from daemon.telemetry.ready import Ready, say
+from daemon.version import FEATURE_LEVEL
+from mesh.errors import DamagedError, FreecloudError, MissingError, UnreachableError
+from mesh.peers.join import JoinProfile, join
+from mesh.security.identity import RESTORE, Identity, create_identity, load_identity
+from mesh.security.invite import InviteToken, decode_token
+
+JOIN_TIMEOUT_S = 30.0
+"""All members of the token together; one admission takes well under a second."""
+
+LOOK_S = 5.0
+"""For a member that comes back: its mesh may be down, and then it starts without it."""
+
+
+def check_home(config: Config, home: Home) -> None:
+    """Whoever started a mesh of their own here first hears of that at once, whether its daemon runs or not.
+
+    Raises:
+        InviteRefused: The token is none.
+        RefusedError: The home belongs to another mesh.
+    """
+    if not config.join_token:
+        return
+    mesh_id = decode_token(config.join_token).mesh_id
+    with suppress(DamagedError):  # then it says nothing, and may be made anew
+        if (known := load_mesh_file(home)) is not None:
+            check_token(known, mesh_id, home)
+
+
+async def belong(
+    config: Config, home: Home, identity: Identity, boot: BootMark, mesh_address: str, ready: Ready, *, remembers: bool
+) -> MeshFile | None:
+    """The mesh that this home belongs to, joining one if a token was given.
+
+    Args:
+        config: May hold a token.
+        home: Holds the mesh file.
+        identity: Of this node.
+        boot: This start.
+        mesh_address: Where it listens.
+        ready: Told whom a joiner asks.
+        remembers: The log holds something: a damaged mesh file is written anew from what it says.
+
+    Returns:
+        None if it is to found its own, or to look into its log.
+
+    Raises:
+        DamagedError: The mesh file is damaged, and there is no log to make it anew from.
+        InviteRefused: The token admits nobody (any more).
+        RefusedError: The home belongs to another mesh.
+        UnreachableError, NoQuorumError: Not now; the same token may be tried again.
+        UsageError: The others could not call this node where it listens.
+    """
+    try:
+        known = load_mesh_file(home)
+    except DamagedError as error:
+        if not remembers:
+            raise
+        say(f"{error.what}: it is made anew from the log")
+        known = None
+    if not config.join_token:
+        return known
+    token = decode_token(config.join_token)
+    profile = profile_of(config, identity, boot, mesh_address)
+    if known is not None:
+        check_token(known, token.mesh_id, home)
+        await _ask_whether_removed(token, identity, profile)
+        return known
+    await trio.to_thread.run_sync(check_within_reach, config, mesh_address, token)
+    ready.waits(f"asking {' and '.join(pin.addresses[0] for pin in token.pins)} to let this node in")
+    try:
+        welcome = await join(token, identity, profile, deadline=trio.current_time() + JOIN_TIMEOUT_S)
+    except UnreachableError as error:
+        raise explained(error, token) from error
+    joined = from_welcome(welcome)
+    save_mesh_file(home.mesh, joined)
+    return joined
+
+
+def renamed_notice(wished: str, name: str) -> str:
+    """What a joiner should know whose name another member has, or had; "" for one that is called as it wished."""
+    return "" if name == wished else f"the name {wished} is taken in this mesh: this node is called {name}"
+
+
+async def _ask_whether_removed(token: InviteToken, identity: Identity, profile: JoinProfile) -> None:
+    """Whoever was removed while it was down hears of it here alone, for links are closed to it.
+
+    A member hears "a member already", and spends no use; whatever else the answer is, it goes on as the member it was.
+
+    Raises:
+        FencedError: This node was removed.
+    """
+    try:
+        await join(token, identity, profile, deadline=trio.current_time() + LOOK_S)
+    except FreecloudError as error:
+        if error.stable_code == "invite.removed":
+            raise removed() from error
+
+
+def profile_of(config: Config, identity: Identity, boot: BootMark, mesh_address: str) -> JoinProfile:
+    """What a joiner says of itself."""
+    return JoinProfile(
+        name=config.name,
+        certificate=identity.certificate,
+        public_key=identity.public_key,
+        zone=config.zone,
+        provider=config.provider,
+        labels=config.labels,
+        addresses=(config.advertise or mesh_address,),
+        may_vote=True,
+        store_id=boot.store_id,
+        boot_counter=boot.counter,
+        boot_nonce=boot.nonce,
+        feature_level=FEATURE_LEVEL,
+    )
+
+
+def identity_of(home: Home, passphrase: bytes) -> Identity:
+    """The identity that lies in this home; the first start makes it."""
+    try:
+        return load_identity(home.identity, passphrase)
+    except MissingError:
+        if home.mesh.exists() or any(home.log.iterdir()):
+            # What lies here is sealed under that key; a new one would make it a stranger in its own home.
+            raise DamagedError(f"the key of this node is gone from {home.identity}", hint=RESTORE) from None
+        return create_identity(home.identity, passphrase)

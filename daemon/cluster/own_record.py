@@ -1,0 +1,141 @@
+"""What this node says of itself: built from what the parts report, published when it says something new (rule G3)."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+from consensus.ledger.ledger import Ledger
+from daemon.config.config import Config
+from daemon.documents.status import Addresses
+from daemon.version import FEATURE_LEVEL, VERSION
+from gossip.record import NodeRecord, ReplicaReport
+from gossip.service import Gossip
+from mesh.errors import ExhaustedError
+from mesh.loop.sleep import Sleep, next_beat
+from mesh.names import NodeId
+from scheduler.bundles.bundles import BundleStore
+from scheduler.service import needed_bundles
+
+REFRESH_S = 10.0
+"""Load and free disk are looked at this often, and are coarse, so that bytes per node stay flat (rule G3)."""
+
+LOAD_STEP_PERCENT = 10
+LOAD_NEWS_PERCENT = 20
+"""A load that moved by less is told as it was. A busy machine that comes to rest would else have everybody tell
+everybody each step of the way down, for minutes: a dozen datagrams a node for each record."""
+
+DISK_STEP_BYTES = 256 << 20
+INDEX_STEP = 64
+BUNDLES_MAX = 64
+BUNDLE_PREFIX = 16
+
+
+class OwnRecord:
+    """Builds and publishes this node's record."""
+
+    def __init__(
+        self,
+        config: Config,
+        node_id: NodeId,
+        boot_counter: int,
+        addresses: Addresses,
+        sandbox: str,
+        *,
+        gossip: Gossip,
+        ledger: Ledger,
+        bundles: BundleStore,
+        reports: Callable[[], tuple[ReplicaReport, ...]],
+        note: Callable[[str, str], None],
+    ) -> None:
+        self._config = config
+        self._node_id = node_id
+        self._boot_counter = boot_counter
+        self._addresses = addresses
+        self._sandbox = sandbox
+        self._gossip = gossip
+        self._ledger = ledger
+        self._bundles = bundles
+        self._reports = reports
+        self._note = note
+        self.too_large = 0
+        """How often the record could not be published."""
+        self._last: NodeRecord | None = None
+        self._sleep = Sleep(patient=True)
+
+    def changed(self) -> None:
+        """Something that the record tells may have changed; cheap, called from anywhere."""
+        self._sleep.wake()
+
+    async def run(self) -> None:
+        """Publish whatever is new, at once when told, and every ten seconds."""
+        while True:
+            record = self._build()
+            if record != self._last:
+                self._last = record
+                self._publish(record)
+            await self._sleep.until(next_beat(REFRESH_S))
+
+    def _publish(self, record: NodeRecord) -> None:
+        """A node that runs more than a record can tell of goes on, and says why the others see it as it was."""
+        try:
+            self._gossip.publish(record)
+        except ExhaustedError as error:
+            self.too_large += 1
+            self._note("record.too-large", str(error))
+
+    def _build(self) -> NodeRecord:
+        state = self._ledger.state
+        member = state.members.get(self._node_id)
+        leader = self._ledger.leader
+        record = NodeRecord(
+            node_id=self._node_id,
+            boot_counter=self._boot_counter,
+            version=0,
+            name=member.name if member else self._config.name,
+            mesh_addresses=(self._config.advertise or self._addresses["mesh"],),
+            ingress_address=self._addresses["ingress"],
+            api_address=self._addresses["http"],
+            program_version=VERSION,
+            feature_level=FEATURE_LEVEL,
+            cpus=float(os.cpu_count() or 1),
+            memory_bytes=_memory_bytes(),
+            disk_free_bytes=shutil.disk_usage(self._config.home).free // DISK_STEP_BYTES * DISK_STEP_BYTES,
+            load_percent=0,
+            takes_apps=self._sandbox != "none" or self._config.unsandboxed,
+            sandbox=self._sandbox,
+            ledger_index=state.applied // INDEX_STEP * INDEX_STEP,
+            leader=leader or "",
+            bundles=self._bundles_to_tell(),
+            replicas=self._reports(),
+        )
+        # Of the last five minutes: what is placed by it runs for hours.
+        load_percent = 100 * os.getloadavg()[1] / record.cpus
+        return replace(record, load_percent=load_to_tell(load_percent, self._last.load_percent if self._last else None))
+
+    def _bundles_to_tell(self) -> tuple[str, ...]:
+        """What lies here, as far as a record has room: first what apps need now, for others count these copies."""
+        needed = needed_bundles(self._ledger.state.apps, self._ledger.state.releases)
+        first = sorted(self._bundles.list(), key=lambda bundle: (bundle not in needed, bundle))
+        return tuple(bundle[:BUNDLE_PREFIX] for bundle in first[:BUNDLES_MAX])
+
+
+def load_to_tell(percent: float, told: int | None) -> int:
+    """What is told of a load: in steps, and as before while it has hardly moved."""
+    percent = min(100.0, percent)
+    if told is not None and abs(percent - told) < LOAD_NEWS_PERCENT:
+        return told
+    return int(percent / LOAD_STEP_PERCENT + 0.5) * LOAD_STEP_PERCENT
+
+
+def _memory_bytes() -> int:
+    """What this machine, or the container around the daemon, has."""
+    total = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    for limit in ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"):
+        path = Path(limit)
+        if path.is_file() and (text := path.read_text().strip()).isdigit():
+            total = min(total, int(text))
+    return total

@@ -1,0 +1,81 @@
+"""A memory that is damaged: when it is moved aside and learnt anew, and when its owner has to decide (fault D4).
+
+Nothing is cut and nothing deleted. So what bounds lost+found is that a start refuses to put more there.
+"""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+from consensus.log.disk import disk_failure
+from daemon.cluster.fencing import Aside, move_aside
+from daemon.cluster.membership import load_mesh_file, others_in
+from daemon.config.home import Home
+from mesh.errors import DamagedError
+from mesh.security.identity import RESTORE, load_identity
+
+MEMORY_DAMAGED = frozenset({"damaged.log", "damaged.snapshot", "damaged.boot"})
+
+SUFFIX = ".damaged"
+"""Of the folders in lost+found that damage has made."""
+
+KEPT_MAX = 32
+"""A disk that has spoilt so many memories is to be looked at, however small they were."""
+
+
+def give_up(home: Home, passphrase: bytes, error: DamagedError, stamp: str) -> str:
+    """Move a damaged memory to lost+found; returns the story of it. The next life is that of an emptied disk (rule T3).
+
+    Raises:
+        DamagedError: It stays where it is; the hint says why, and what to do.
+        DiskError, NoSpace: It could not be moved.
+    """
+    if not others_in(home):
+        hint = f"no other node of this mesh is known here: restore {home.root} from a backup, or choose another --home"
+        raise _with_hint(error, hint) from error
+    _check_own_key(home, passphrase)
+    try:
+        if hindrance := _hindrance(home):
+            raise _with_hint(error, f"nothing was cut or moved: {hindrance}, then start it again") from error
+        moved = move_aside(home, stamp + SUFFIX)
+    except OSError as failure:
+        raise disk_failure(failure, "move the damaged memory to", str(home.lost_and_found)) from error
+    found = f"{error.what} ({error.why})" if error.why else error.what
+    return (
+        f"{found}: what this home remembered was moved to {moved}; everything is learnt anew from the others, "
+        "and until then it has no vote"
+    )
+
+
+def kept_damaged(home: Home) -> list[Path]:
+    """The damaged memories that lie in lost+found, the oldest first."""
+    return sorted(home.lost_and_found.glob(f"*{SUFFIX}"))
+
+
+def _with_hint(error: DamagedError, hint: str) -> DamagedError:
+    return DamagedError(error.what, why=error.why, hint=hint, code=error.stable_code)
+
+
+def _check_own_key(home: Home, passphrase: bytes) -> None:
+    """Under another node's key a whole memory does not open either, and the mesh would teach that node in its place."""
+    known = load_mesh_file(home)
+    node_id = load_identity(home.identity, passphrase).node_id
+    if known is None or not any(one.node_id == node_id and one.name == known.name for one in known.members):
+        raise DamagedError(f"the key in {home.identity} is not this home's", hint=RESTORE, code="damaged.key")
+
+
+def _hindrance(home: Home) -> str:
+    """Why no more goes to lost+found and what helps, or "": it never holds more than it leaves free."""
+    kept = len(kept_damaged(home))
+    if kept >= KEPT_MAX:
+        return f"{home.lost_and_found} holds {kept} damaged memories already; have the disk looked at, clear them away"
+    memory = sum(_size_bytes(home.root / part.value) for part in Aside)
+    left_free = shutil.disk_usage(home.root).free - memory  # once as much was learnt anew
+    if _size_bytes(home.lost_and_found) + memory > left_free:
+        return f"there is no room to keep it and to learn anew; free some space, or clear {home.lost_and_found}"
+    return ""
+
+
+def _size_bytes(path: Path) -> int:
+    return sum(one.stat().st_size for one in (path, *path.rglob("*")) if one.is_file())

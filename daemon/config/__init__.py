@@ -1,0 +1,1 @@
+"""Settings, limits, listeners and the state directory."""

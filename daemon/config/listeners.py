@@ -1,0 +1,213 @@
+"""The node's listening sockets: named ports must be free, others give way, and what was chosen is kept."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+from dataclasses import replace
+from pathlib import Path
+
+import trio
+
+from daemon.config.config import DEFAULT_ADDRESS, Config, is_loopback, split_address
+from daemon.config.home import Home, load_ports, save_ports
+from daemon.config.port_holders import holders_of
+from daemon.documents.status import Addresses
+from mesh.dataclass import dataclass
+from mesh.errors import FailedError, UsageError
+
+TRIES = 200
+"""So many ports above the default are tried; five nodes on one machine need four each."""
+
+BACKLOG = 4096
+"""Connections that wait until a busy node takes them; Linux keeps no more unless told to (`somaxconn`). Over that it
+answers with cookies, some of which it refuses afterwards: a client that thinks it is connected is reset (seen with 512,
+one cookie in a hundred)."""
+
+ADVERTISED = "advertise"
+"""Kept beside the ports."""
+
+LINK_SEGMENT_BYTES = 1220
+"""What one packet of a link carries, both ways: such a packet has 1,280 bytes, IPv6's least (RFC 8200 §5), which every
+path passes. Larger ones vanish without a word where a tunnel's refusals are filtered: the links would stand, gossip
+and heartbeats pass, and whatever is large never arrive (fault N8). Costs nothing on loopback, where it is not asked."""
+
+
+@dataclass(frozen=True, slots=True)
+class Listeners:
+    """Bound sockets, not yet served; closed by whoever serves them."""
+
+    mesh: socket.socket
+    gossip: socket.socket
+    http: socket.socket
+    ingress: socket.socket
+    sql: socket.socket
+    unix: socket.socket
+    sql_unix: socket.socket
+    addresses: Addresses
+    notices: tuple[str, ...]
+
+    def close(self) -> None:
+        """Let go of every port; closing what its server closed already does no harm."""
+        for one in (self.mesh, self.gossip, self.http, self.ingress, self.sql, self.unix, self.sql_unix):
+            one.close()
+
+
+@dataclass(frozen=True, slots=True)
+class GuestListeners:
+    """Of a node that is not trusted (rule T4): for links, and for this machine's owner."""
+
+    mesh: socket.socket
+    unix: socket.socket
+    address: str
+    notices: tuple[str, ...]
+
+    def close(self) -> None:
+        self.mesh.close()
+        self.unix.close()
+
+
+def as_advertised(config: Config, home: Home) -> Config:
+    """A start that does not say where it listens does so where the last one did, and tells the others the same: every
+    address of this machine, or one behind a router, is none that they could call."""
+    if config.listen is not None or config.advertise is not None:
+        return config
+    return replace(config, advertise=load_ports(home).get(ADVERTISED))
+
+
+def open_listeners(config: Config, home: Home) -> Listeners:
+    """Bind everything, or nothing.
+
+    Raises:
+        FailedError: A named port is taken, or the one behind an advertised address (`port.taken`).
+        UsageError: An address that is not this machine's.
+    """
+    stored = load_ports(home)
+    named = {"mesh": config.listen, "http": config.http, "ingress": config.ingress, "sql": config.sql}
+    notices: list[str] = []
+    bound: list[socket.socket] = []
+    found: dict[str, str] = {}
+    try:
+        for name, wanted in named.items():
+            advertised = config.advertise if name == "mesh" else None
+            sockets, address = _bind(name, wanted, stored.get(name), advertised, notices)
+            bound.extend(sockets)
+            found[name] = address
+        bound.append(_unix_listener(home.socket))
+        bound.append(_unix_listener(home.sql_socket))
+    except BaseException:
+        for opened in bound:
+            opened.close()
+        raise
+    mesh, gossip, http, ingress, sql, unix, sql_unix = bound
+    addresses = Addresses(mesh=found["mesh"], http=found["http"], ingress=found["ingress"], sql=found["sql"])
+    return Listeners(mesh, gossip, http, ingress, sql, unix, sql_unix, addresses, tuple(notices))
+
+
+def open_guest_listeners(config: Config, home: Home) -> GuestListeners:
+    """Bind these alone; what was chosen is kept. Raises as `open_listeners`."""
+    stored = load_ports(home)
+    notices: list[str] = []
+    (mesh, gossip), address = _bind("mesh", config.listen, stored.get("mesh"), config.advertise, notices)
+    gossip.close()  # it shares the number, so that nobody else's datagrams are taken for its own
+    try:
+        unix = _unix_listener(home.socket)
+        kept = {"mesh": address} | ({} if config.advertise is None else {ADVERTISED: config.advertise})
+        save_ports(home, kept)
+    except BaseException:
+        mesh.close()
+        raise
+    return GuestListeners(mesh, unix, address, tuple(notices))
+
+
+def keep_addresses(config: Config, home: Home, addresses: Addresses) -> None:
+    """The next start listens here again. A start that was refused keeps nothing: its ports may have given way to what
+    was there for a moment, and nobody was told."""
+    kept = {name: str(address) for name, address in addresses.items()}
+    save_ports(home, kept if config.advertise is None else {**kept, ADVERTISED: config.advertise})
+
+
+def _bind(
+    name: str, wanted: str | None, stored: str | None, advertised: str | None, notices: list[str]
+) -> tuple[list[socket.socket], str]:
+    host, port = split_address(wanted or stored or DEFAULT_ADDRESS[name])
+    # Whom others call by an address of its owner's choice must stay where that one leads to.
+    gives_way = wanted is None and advertised is None
+    for candidate in range(port, min(port + TRIES, 65536) if gives_way else port + 1):
+        sockets = _try_bind(name, host, candidate)
+        if sockets is not None:
+            if candidate != port:
+                notices.append(f"port {port} is taken; {name} listens on {candidate}")
+            return sockets, _address_of(host, sockets[0])
+    if gives_way:
+        raise FailedError(f"no free port from {port} on", hint=f"choose one with --{_flag(name)}", code="port.taken")
+    hint = f"choose another, or leave out --{_flag(name)}"
+    if name == "mesh" and not is_loopback(f"{host}:{port}"):
+        hint = "choose another with --listen"  # without it, no other machine would reach this one
+    if wanted is None:
+        hint = f"others call {advertised}, which leads there: free it, or start with another --listen and --advertise"
+    raise FailedError(f"port {port} on {host} is taken", why=_had_by(host, port), hint=hint, code="port.taken")
+
+
+def _had_by(host: str, port: int) -> str:
+    holders = holders_of(host, port)
+    return f"held by {holders}" if holders else ""
+
+
+def _try_bind(name: str, host: str, port: int) -> list[socket.socket] | None:
+    """TCP, and for the mesh UDP on the same port; None if either is taken."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    tcp = socket.socket(family, socket.SOCK_STREAM)
+    opened = [tcp]
+    try:
+        tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if name == "mesh" and not is_loopback(f"{host}:{port}"):
+            # Who accepts decides for both sides: it announces this size, and takes the smaller of the two.
+            tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, LINK_SEGMENT_BYTES)
+        tcp.bind((host, port))
+        tcp.listen(BACKLOG)
+        if name == "mesh":
+            udp = socket.socket(family, socket.SOCK_DGRAM)
+            opened.append(udp)
+            udp.bind((host, tcp.getsockname()[1]))
+    except OSError as error:
+        for one in opened:
+            one.close()
+        if error.errno == errno.EADDRINUSE:
+            return None
+        raise UsageError(
+            f"cannot listen on {host}:{port}",
+            why=(error.strerror or str(error)).lower(),
+            hint=f"give --{_flag(name)} an address of this machine",
+        ) from error
+    for one in opened:
+        one.setblocking(False)
+    return opened
+
+
+def _unix_listener(path: Path) -> socket.socket:
+    """A socket of the owner's: 0600 from its first moment. The home's lock is held, so a left-over file is nobody's."""
+    path.unlink(missing_ok=True)
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    before = os.umask(0o177)
+    try:
+        listener.bind(str(path))
+    finally:
+        os.umask(before)
+    listener.listen(BACKLOG)
+    listener.setblocking(False)
+    return listener
+
+
+def _address_of(host: str, bound: socket.socket) -> str:
+    return f"[{host}]:{bound.getsockname()[1]}" if ":" in host else f"{host}:{bound.getsockname()[1]}"
+
+
+def _flag(name: str) -> str:
+    return "listen" if name == "mesh" else name
+
+
+def trio_listener(bound: socket.socket) -> trio.SocketListener:
+    """A bound socket as trio serves it."""
+    return trio.SocketListener(trio.socket.from_stdlib_socket(bound))

@@ -1,0 +1,80 @@
+"""Whether machines that join one mesh can reach each other: a node listens on loopback unless told otherwise, and what
+it listens on is what the others are told to call."""
+
+from __future__ import annotations
+
+import socket
+
+from daemon.config.config import DEFAULT_ADDRESS, Config, is_loopback, split_address
+from mesh.errors import UnreachableError, UsageError
+from mesh.security.invite import InviteToken
+
+FROM_HERE_ONLY = (
+    "this node listens on loopback alone, so only this machine can use the token; "
+    "for others: `freecloud down`, then `freecloud up --listen ADDRESS:PORT` with an address that they reach"
+)
+
+PORTS_TRIED = 100
+"""One machine may run several nodes, of this mesh or of others."""
+
+LISTEN_TO_OTHERS = "start the node that made it again, with `--listen ADDRESS:PORT`, and ask it for a new token"
+
+
+def check_within_reach(config: Config, mesh_address: str, token: InviteToken) -> None:
+    """Refuse a join that could not work, before the token is used. May ask the resolver: call it in a worker thread.
+
+    Raises:
+        UnreachableError: The token leads back to this very node.
+        UsageError: The mesh is on other machines, and they could not call this one.
+    """
+    addresses = [address for pin in token.pins for address in pin.addresses]
+    if addresses == [mesh_address]:
+        raise UnreachableError(
+            f"the token is good on the machine alone where it was made: it says {mesh_address}, and that is this node",
+            hint=LISTEN_TO_OTHERS,
+        )
+    was_told = config.listen is not None or config.advertise is not None
+    if was_told or not is_loopback(mesh_address) or any(is_loopback(address) for address in addresses):
+        return
+    raise UsageError(
+        f"the mesh is at {addresses[0]}, and this node would listen on loopback alone",
+        hint=f"say where the others reach it: --listen {own_address_towards(addresses[0])}",
+    )
+
+
+def invite_notices(config: Config, mesh_address: str) -> list[str]:
+    """What whoever makes a token should know of it; a node behind a forwarded port listens on loopback, too."""
+    return [FROM_HERE_ONLY] if is_loopback(config.advertise or mesh_address) else []
+
+
+def explained(error: UnreachableError, token: InviteToken) -> UnreachableError:
+    """Why a join reached nobody: with a token of another machine's loopback that is no wonder, and waiting no use."""
+    if not all(is_loopback(address) for pin in token.pins for address in pin.addresses):
+        return error
+    why = "the token is good on the machine alone where it was made"
+    return UnreachableError(error.what, why=why, hint=f"if that is another one, {LISTEN_TO_OTHERS}")
+
+
+def own_address_towards(address: str) -> str:
+    """Where a node of this machine could listen for those there, on a port that is free; nothing is sent to find it."""
+    wanted = split_address(DEFAULT_ADDRESS["mesh"])[1]
+    host, port = split_address(address)
+    try:
+        family, kind, protocol, _, place = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0]
+        with socket.socket(family, kind, protocol) as probe:
+            probe.connect(place)
+            found = str(probe.getsockname()[0])
+    except OSError:
+        return f"ADDRESS:{wanted}"
+    free = next((port for port in range(wanted, wanted + PORTS_TRIED) if _is_free(family, found, port)), wanted)
+    return f"[{found}]:{free}" if ":" in found else f"{found}:{free}"
+
+
+def _is_free(family: int, host: str, port: int) -> bool:
+    with socket.socket(family, socket.SOCK_STREAM) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((host, port))
+        except OSError:
+            return False
+    return True

@@ -1,0 +1,136 @@
+"""What an app with `database: true` has in the SQL database: a role and a schema of its own, and the way there.
+
+Both are called `app_NAME`. The role may do what it likes in that schema, and elsewhere what everybody may, or what it
+is granted. Its password is made here, lies among the mesh's secrets, and is given to replicas alone. When the app is
+removed the role has none any more; its tables stay, and an app of that name finds them again.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from pathlib import Path
+
+import trio
+
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
+from daemon.documents.database import QueryResult
+from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.sql.sql_access import OWNER
+from mesh.errors import DeadlineError, FailedError, FreecloudError, MissingError
+from query.errors import SqlError
+from scheduler.manifest.manifest import DATABASE
+
+URL = "DATABASE_URL"
+"""The variable, and the file, by which an app finds its database; most frameworks look there."""
+
+PASSWORD_BYTES = 24
+
+HAS_ROLE, NO_ROLE = "42710", "42704"
+
+
+class AppDatabases:
+    """Gives apps their place in the database, and takes their way to it.
+
+    Args:
+        socket: Of this node's owner, at the database.
+        address: Where programs of this machine find the database.
+    """
+
+    def __init__(self, ledger: Ledger, sealed: SealedSecrets, socket: Path, address: str) -> None:
+        self._ledger = ledger
+        self._sealed = sealed
+        self._socket = socket
+        self._address = address
+
+    async def open_secrets(self, names: tuple[str, ...]) -> Mapping[str, str]:
+        """What a replica with these secrets is given; its database access is one of them.
+
+        Raises:
+            MissingError: One is not set; it is named.
+        """
+        values = dict(await self._sealed.open(names))
+        for name in names:
+            if name.startswith(DATABASE):
+                role = role_of(name.removeprefix(DATABASE))
+                values[URL] = f"postgresql://{role}:{values.pop(name)}@{self._address}/{OWNER}"
+        return values
+
+    async def open(self, app: str, *, deadline: float) -> None:
+        """See that its role and its schema are there, and that the role has the password that replicas are given.
+
+        Raises:
+            SqlError, UnavailableError: The database refused, or did not answer.
+            NoQuorumError, OutcomeUnknown: As `Ledger.propose`.
+        """
+        from query.pgwire.scram import SALT_BYTES, make_verifier  # of use to no node that never does this
+
+        role, name = role_of(app), DATABASE + app
+        given = ""
+        # Another deploy of the app may set another password at the same time: the one that the ledger has at the end
+        # is the role's.
+        while (password := await self._password(name, deadline)) != given:
+            try:
+                await self._tell(f"CREATE ROLE {role}", deadline)
+            except SqlError as error:
+                if error.sqlstate != HAS_ROLE:
+                    raise
+            verifier = await trio.to_thread.run_sync(make_verifier, password, secrets.token_bytes(SALT_BYTES))
+            await self._tell(f"ALTER ROLE {role} LOGIN PASSWORD '{verifier}'", deadline)
+            await self._tell(f"CREATE SCHEMA IF NOT EXISTS {role} AUTHORIZATION {role}", deadline)
+            given = password
+
+    async def close(self, app: str, *, deadline: float) -> None:
+        """Let nobody in any more with the password that the replicas of a removed app had. Its tables stay.
+
+        Raises:
+            FailedError: It is still valid.
+        """
+        name = DATABASE + app
+        try:
+            await self._ledger.read_barrier(deadline=deadline)
+            if name in self._ledger.state.secrets:
+                await self._shut(app, name, deadline)
+        except FreecloudError as error:
+            what = f"{app} is removed, and its password for the database may still be valid"
+            hint = f"freecloud db query 'ALTER ROLE {role_of(app)} NOLOGIN'"
+            raise FailedError(what, why=str(error), hint=hint) from error
+
+    async def _shut(self, app: str, name: str, deadline: float) -> None:
+        try:
+            await self._tell(f"ALTER ROLE {role_of(app)} NOLOGIN PASSWORD NULL", deadline)
+        except SqlError as error:
+            if error.sqlstate != NO_ROLE:  # its owner has dropped it
+                raise
+        try:
+            await self._ledger.propose(RemoveSecret(name), deadline=deadline)
+        except MissingError:
+            return  # somebody else removes the app, too
+
+    async def _password(self, name: str, deadline: float) -> str:
+        """The one that the mesh has agreed on; made if there is none."""
+        await self._ledger.read_barrier(deadline=deadline)
+        if name not in self._ledger.state.secrets:
+            record = self._sealed.seal(name, secrets.token_hex(PASSWORD_BYTES).encode())
+            committed = await self._ledger.propose(PutSecret(record), deadline=deadline)
+            await self._ledger.wait_index(committed.index, deadline=deadline)
+        return self._sealed.plain(name).decode()
+
+    async def _tell(self, script: str, deadline: float) -> None:
+        from daemon.sql.queries import Query, carry_out
+
+        with trio.move_on_at(deadline):
+            await carry_out(self._socket, Query(script, None, OWNER, OWNER), _ignore)
+            return
+        raise DeadlineError("the database did not answer in time", hint="look at `freecloud events`")
+
+
+def role_of(app: str) -> str:
+    """The role of an app, and its schema. No two apps share one: their names have no underscore."""
+    return "app_" + app.replace("-", "_")
+
+
+async def _ignore(part: QueryResult) -> None:
+    """Nobody asked for what statements like these tell."""
+    await trio.lowlevel.checkpoint()

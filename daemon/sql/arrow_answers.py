@@ -1,0 +1,97 @@
+"""A statement's result as a stream of Arrow, which a process writes that lives as long as the answer.
+
+Loading pyarrow holds the interpreter, also in a thread, and its memory is never given back: so the daemon never does.
+What the two say to each other stands in `daemon.sql.arrow_writer`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from subprocess import PIPE
+
+import trio
+
+from daemon.child_env import child_env
+from daemon.documents.database import QueryResult
+from daemon.sql.queries import Query, carry_out
+from mesh.errors import ExhaustedError, FailedError, UsageError
+from query.backend import ResultColumn
+from query.errors import SqlError
+
+PROGRAM = (sys.executable, "-P", "-m", "daemon.sql.arrow_writer")
+WRITERS_MAX = 4
+TURN_S = 30.0
+
+STYLES = (("DateStyle", "ISO"), ("IntervalStyle", "postgres"), ("bytea_output", "hex"), ("extra_float_digits", "1"))
+"""As the writer reads values, whatever the role likes."""
+
+_turns = trio.Semaphore(WRITERS_MAX)
+
+
+async def answer_in_arrow(socket: Path, query: Query, give: Callable[[bytes], Awaitable[None]]) -> None:
+    """A batch for each part of the result.
+
+    Raises:
+        UsageError: There is no pyarrow; the statement was not begun.
+        SqlError: It has failed, or Arrow has no form for one of its values.
+    """
+    columns: list[ResultColumn] = []
+    async with _writer() as writer:
+        if (await _ask(writer, None))[0] != b"+":
+            hint = "install pyarrow beside freecloud there (its extra `arrow`), or ask for JSON or CSV"
+            raise UsageError("this node cannot answer in Arrow", why="it has no pyarrow", hint=hint, code="accept")
+
+        async def take(part: QueryResult) -> None:
+            told = [(a["name"], a["type"], b.typmod) for a, b in zip(part["columns"] or (), columns, strict=False)]
+            sign, reply = await _ask(writer, (part["columns"] and told, part["rows"], part["tag"] is not None))
+            if sign != b"+":
+                raise SqlError("22000", reply.decode(), hint="cast it to text; what the statement changed may be kept")
+            await give(reply)
+
+        await carry_out(socket, replace(query, settings=STYLES), take, {}, columns.extend)
+
+
+@asynccontextmanager
+async def _writer() -> AsyncIterator[trio.Process]:
+    with trio.move_on_after(TURN_S) as waited:
+        await _turns.acquire()
+    if waited.cancelled_caught:
+        raise ExhaustedError(f"{WRITERS_MAX} answers in Arrow are under way", hint="ask again later")
+    try:
+        try:
+            process = await trio.lowlevel.open_process(
+                PROGRAM, stdin=PIPE, stdout=PIPE, cwd="/", env=child_env(os.environ)
+            )
+        except OSError as error:
+            raise FailedError("the writer of Arrow could not be started", why=str(error)) from error
+        try:
+            yield process
+        finally:
+            process.kill()
+            with trio.CancelScope(shield=True):
+                assert process.stdio is not None, "both are pipes"
+                await process.stdio.aclose()
+                await process.wait()
+    finally:
+        _turns.release()
+
+
+async def _ask(writer: trio.Process, part: object) -> tuple[bytes, bytes]:
+    """The sign of its reply, and the rest."""
+    assert writer.stdio is not None, "both are pipes"
+    gone, reply = FailedError("the writer of Arrow went away", hint="the log of this node may have more"), bytearray()
+    try:
+        await writer.stdio.send_all(json.dumps(part).encode() + b"\n")
+    except trio.BrokenResourceError as error:
+        raise gone from error
+    while len(reply) < 5 + int.from_bytes(reply[1:5]):
+        if not (piece := await writer.stdio.receive_some()):
+            raise gone
+        reply += piece
+    return bytes(reply[:1]), bytes(reply[5:])

@@ -1,0 +1,357 @@
+"""The SQL database's place in a node: its listening sockets, and the process beside the daemon that answers there.
+
+The daemon binds the sockets and never accepts. When somebody knocks it starts the process, which inherits them; when
+nobody has been connected for a while the process ends, and the daemon listens for the next knock. So a node whose
+database nobody uses pays nothing for it, and no client is ever refused in between: it waits in the kernel's queue.
+
+The process can be killed at any moment (decisions/certified-rows.md). It dies with the daemon (`channel.lifeline`).
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import field
+from math import inf
+from pathlib import Path
+from subprocess import DEVNULL
+
+import trio
+
+from consensus.fsm.sqlite_part import SqlitePart
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import NoSpace
+from consensus.proposals.read_indexes import PROMISING
+from daemon.child_env import child_env
+from daemon.config.limits import NodeLimits
+from daemon.sql.lock_tunnels import LockTunnels
+from daemon.sql.session_calls import SessionCalls
+from daemon.telemetry.headroom import spared_bytes
+from mesh.dataclass import dataclass
+from mesh.errors import LIMIT, ProtocolError
+from mesh.loop.sleep import Sleep
+from query.channel.lease import Lease, new_page
+from query.channel.line import Line
+from query.channel.messages import AboutLocks, Age, Awake, Begin, Closed, Message, Passed, Ping, Propose, ReadBarrier
+from query.pgwire.limits import WireLimits
+from query.store.tables import StoreTables
+
+FIRST_WAIT_S, LAST_WAIT_S = 0.5, 30.0
+"""Before a process is started again that did not end by itself."""
+
+SOUND_S = 60.0
+"""A process that lived for so long is no sign that the next one will die."""
+
+PING_EVERY_S = 5.0
+PINGS_MAX = 6
+"""So many without an answer, and the process is killed: a statement that keeps Python busy takes all others' time."""
+
+ENDING_S = 3.0
+"""For clients to be told that the node stops."""
+
+CALLS_MAX = 16 * 1024
+"""Of the process, under way at once: more than it ever has."""
+
+REPLACED = "the tables came anew from another node"
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseSecrets:
+    """What the process needs, and nobody else may know."""
+
+    key: bytes = field(repr=False)  # of the tables
+    password: str = field(repr=False)  # of this node's owner, for clients that come by TCP
+    salt: Callable[[], bytes] = field(repr=False)  # for `query.pgwire.scram.stand_in`
+    keep_salt: Callable[[], Awaitable[None]]  # runs beside the process: what was told once has to stay
+    pem: str = field(default="", repr=False)  # for TLS with clients from other machines
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseStatistics:
+    """How the process is."""
+
+    pid: int  # 0: there is none
+    connections: int
+    failures: int  # processes that did not end by themselves, since the daemon's start
+    trouble: str  # why the last one ended, until there is another
+    wrong_passwords: int  # since the daemon's start
+
+
+class Database:
+    """Runs the process whenever somebody wants the database.
+
+    Args:
+        listeners: Bound.
+        ledger: Of this node.
+        store: Its part with the tables.
+        locks: Its ways to the processes of other nodes.
+        secrets: What opens that, and the password of the node's owner.
+        limits: Of this node.
+        note: Tells of events.
+        program: What the process runs.
+    """
+
+    def __init__(
+        self,
+        listeners: Sequence[socket.socket],
+        ledger: Ledger,
+        store: SqlitePart[StoreTables],
+        locks: LockTunnels,
+        secrets: DatabaseSecrets,
+        limits: NodeLimits,
+        note: Callable[[str, str], None],
+        program: Sequence[str] = (sys.executable, "-P", "-m", "query.process"),
+    ) -> None:
+        self._listeners = tuple(listeners)
+        self._ledger = ledger
+        self._store = store
+        self._locks = locks
+        self._secrets = secrets
+        self._commits = store.deferred_commits()
+        self._limits = limits
+        self._note = note
+        self._program = tuple(program)
+        self._pid = self._connections = self._failures = self._unanswered = self._wrong_passwords = 0
+        self._trouble = ""
+        self._met: Counter[str] = Counter()
+
+    def limits_hit(self) -> dict[str, int]:
+        """By their codes, in all processes since the daemon's start."""
+        return {name: count for name, count in self._met.items() if name.startswith(LIMIT)}
+
+    def limits_reached(self) -> dict[str, int]:
+        """The same of those that refuse nobody, by their names."""
+        return {name: count for name, count in self._met.items() if not name.startswith(LIMIT)}
+
+    def statistics(self) -> DatabaseStatistics:
+        return DatabaseStatistics(self._pid, self._connections, self._failures, self._trouble, self._wrong_passwords)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._commits.run)
+            await self._live_when_wanted()
+
+    async def _live_when_wanted(self) -> None:
+        wait_s = FIRST_WAIT_S
+        while True:
+            await self._wait_wanted()
+            started_at = trio.current_time()
+            why = await self._live()
+            if not why:
+                self._met["sql_idle_s"] += 1
+                continue
+            self._failures, self._trouble = self._failures + 1, why
+            if trio.current_time() - started_at > SOUND_S:
+                wait_s = FIRST_WAIT_S
+            self._note("database.died", f"the database's process ended: {why}; the next one starts in {wait_s:g} s")
+            await trio.sleep(wait_s)
+            self._trouble = ""
+            wait_s = min(2 * wait_s, LAST_WAIT_S)
+
+    async def _wait_wanted(self) -> None:
+        """Until somebody has connected to a socket, who is not accepted here, or another node wants a lock."""
+        async with trio.open_nursery() as nursery:
+
+            async def listen(listener: socket.socket) -> None:
+                await trio.lowlevel.wait_readable(listener)
+                nursery.cancel_scope.cancel()
+
+            for listener in self._listeners:
+                nursery.start_soon(listen, listener)
+            await self._locks.wanted.wait()
+            nursery.cancel_scope.cancel()
+
+    async def _live(self) -> str:
+        """One life of the process; returns what ended it, "" if it was its own will."""
+        try:
+            await trio.to_thread.run_sync(self._store.make)
+            path = self._path()
+        except NoSpace as error:  # the first who comes makes the file
+            return str(error)
+        mine, its = socket.socketpair()
+        lifeline, held = os.pipe()
+        page = self._lease(path)
+        inherited = (its.fileno(), lifeline, page, *(listener.fileno() for listener in self._listeners))
+        try:
+            process = await trio.lowlevel.open_process(
+                [*self._program, *map(str, inherited)],
+                stdin=DEVNULL,
+                stdout=DEVNULL,
+                pass_fds=inherited,
+                cwd="/",
+                env=_environment(child_env(os.environ)),
+            )
+        except OSError as error:
+            mine.close()
+            os.close(held)
+            return f"it could not be started ({error.strerror})"
+        finally:
+            its.close()
+            os.close(lifeline)
+            os.close(page)
+        self._pid, self._connections, self._unanswered = process.pid, 0, 0
+        line = Line(mine)
+        try:
+            why = await self._talk(line, path)
+            if not why:  # it has hung up, so it is about to end
+                with trio.move_on_after(ENDING_S):
+                    await process.wait()
+            return why or _word(process.returncode)
+        finally:
+            with trio.CancelScope(shield=True):
+                await _end(process)
+            os.close(held)
+            line.close()
+            self._pid = self._connections = 0
+
+    def _lease(self, path: str) -> int:
+        """The page on which the next process finds whether it has to ask before it reads these tables."""
+        page, state = new_page(), self._ledger.state
+        lease = Lease(page)
+
+        def tell(until: float) -> None:
+            mesh = state.mesh
+            counts = mesh is not None and mesh.feature_level >= PROMISING and state.is_whole and self._path() == path
+            self._commits.show_until(until)
+            lease.give(until if counts else -inf, trio.current_time)
+
+        self._ledger.read_indexes.on_lease = tell
+        return page
+
+    async def _talk(self, line: Line, path: str) -> str:
+        """Answer the process until it hangs up; returns why it has to be ended, if it has."""
+        why = ""
+        line.say(self._begin(path))
+
+        async def watch() -> None:
+            nonlocal why
+            why = await self._watch(line, path)
+            nursery.cancel_scope.cancel()
+
+        def is_current() -> bool:
+            nonlocal why
+            if self._path() != path:
+                why = REPLACED
+                nursery.cancel_scope.cancel()
+            return not why
+
+        def pass_on(message: AboutLocks) -> None:
+            self._commits.show()  # who gets a lock reads what its last holder has written
+            if is_current():
+                line.say(message)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(line.run)
+            nursery.start_soon(watch)
+            nursery.start_soon(self._secrets.keep_salt)
+            nursery.start_soon(self._locks.run, pass_on)
+            try:
+                await self._listen(line, nursery, is_current)
+            except ProtocolError as error:
+                why = str(error)
+            nursery.cancel_scope.cancel()
+        return why
+
+    def _path(self) -> str:
+        with self._store.reading() as tables:
+            return tables.path
+
+    def _begin(self, path: str) -> Begin:
+        limits, secrets = self._limits, self._secrets
+        return Begin(
+            path,
+            secrets.key,
+            secrets.password,
+            secrets.salt(),
+            secrets.pem,
+            wire_limits(limits),
+            limits.sql_memory_mib << 20,
+            limits.sql_idle_s,
+            spill_bytes_max=limits.sql_spill_mib << 20,
+            free_bytes_min=spared_bytes(Path(path).parent, limits),
+        )
+
+    async def _listen(self, line: Line, nursery: trio.Nursery, is_current: Callable[[], bool]) -> None:
+        calls = SessionCalls(line, self._ledger, is_current, self._commits.show, nursery)
+
+        def take(message: Message) -> None:
+            if isinstance(message, Propose | ReadBarrier | Age):
+                if calls.under_way >= CALLS_MAX:
+                    raise ProtocolError(f"the database's process has {CALLS_MAX} calls under way")
+                calls.begin(message)
+            elif isinstance(message, Passed | Closed):
+                self._locks.take(message)
+            elif isinstance(message, Awake):
+                self._unanswered, self._connections = 0, message.connections
+                self._wrong_passwords += message.wrong_passwords
+                self._met.update(dict(message.limits_met))
+            else:
+                raise ProtocolError(f"the database's process said {type(message).__name__}")
+
+        def take_all(messages: Iterable[Message]) -> None:
+            for message in messages:
+                take(message)
+
+        try:
+            await line.hear(take_all)
+        finally:
+            calls.end()
+
+    async def _watch(self, line: Line, path: str) -> str:
+        """Ask whether it is awake; returns why it has to be ended. Questions are counted, not seconds: a machine may
+        sleep."""
+        sleep = Sleep(patient=True)
+        while self._unanswered < PINGS_MAX:
+            self._unanswered += 1
+            line.say(Ping())
+            await sleep.until(trio.current_time() + PING_EVERY_S)
+            if self._path() != path:
+                return REPLACED
+        return f"it did not answer for {PINGS_MAX * PING_EVERY_S:g} s"
+
+
+def wire_limits(limits: NodeLimits) -> WireLimits:
+    """What the owner has set for clients of the database."""
+    return WireLimits(
+        connections_max=limits.sql_connections,
+        connections_a_role_max=limits.sql_connections_a_role,
+        wrong_passwords_max=limits.sql_auth_failures,
+        login_s=float(limits.sql_login_s),
+        message_bytes_max=limits.sql_message_mib << 20,
+        statements_max=limits.sql_prepared,
+        portals_max=limits.sql_portals,
+        stalled_s=float(limits.sql_send_s),
+        idle_transaction_s=float(limits.sql_idle_transaction_s),
+        idle_snapshot_s=float(limits.sql_idle_snapshot_s),
+    )
+
+
+def _environment(own: Mapping[str, str]) -> dict[str, str]:
+    """What Python needs to find its modules. Nothing of the owner's concerns the process."""
+    return {"PATH": os.defpath, "LANG": "C.UTF-8"} | {
+        name: value for name, value in own.items() if name.startswith(("PYTHON", "LD_LIBRARY"))
+    }
+
+
+async def _end(process: trio.Process) -> None:
+    """Have it tell its clients that the node stops, and make sure that it is gone."""
+    if process.poll() is None:
+        process.terminate()
+        with trio.move_on_after(ENDING_S):
+            await process.wait()
+    if process.poll() is None:
+        process.kill()
+        await process.wait()
+
+
+def _word(status: int | None) -> str:
+    """How it ended, if not well."""
+    if status is None:
+        return "it hung up and did not end"
+    if status < 0:
+        return f"killed by signal {-status}"
+    return f"status {status}" if status else ""

@@ -1,0 +1,107 @@
+"""Statements that come by the API: carried out through the database's own socket, as those of any other client.
+
+So there is one way into the database, and its process answers for what a statement takes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import trio
+
+from daemon.documents.database import QueryResult
+from daemon.sql.query_parts import READERS, Parts, Readers
+from mesh.dataclass import dataclass
+from mesh.errors import UnavailableError
+from mesh.http.streams import SocketByteStream
+from query.backend import ResultColumn
+from query.errors import SqlError
+from query.pgwire.client import PgClient
+from query.pgwire.client_protocol import Columns
+
+CONNECT_S = 30.0
+"""For the process to start on a busy machine; it takes half a second."""
+
+CANCEL_S = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Query:
+    """What somebody wants to know, or to change.
+
+    Args:
+        text: One statement; several only without parameters.
+        parameters: Of $1, $2 …, as PostgreSQL's text. None: there are none, and there may be several statements.
+        role: As whom.
+        settings: Of its session.
+    """
+
+    text: str
+    parameters: tuple[str | None, ...] | None
+    role: str
+    database: str
+    settings: tuple[tuple[str, str], ...] = ()
+
+
+async def carry_out(
+    socket: Path,
+    query: Query,
+    emit: Callable[[QueryResult], Awaitable[None]],
+    readers: Readers | None = None,
+    described: Callable[[tuple[ResultColumn, ...]], None] = lambda columns: None,
+) -> None:
+    """Emit what its statements give, in parts; a slow `emit` holds the database back. `described` hears first.
+
+    Raises:
+        SqlError: A statement has failed; nothing of a series that is no transaction of its own was done.
+            25001: a transaction was left open, and so is undone.
+        UnavailableError: The database does not answer.
+    """
+    async with _connected(socket, query) as client:
+        if query.parameters is None:
+            await client.script(query.text)
+        else:
+            await client.query(query.text, query.parameters)
+        parts = Parts(READERS if readers is None else readers)
+        last = None
+        while (piece := await client.next()) is not None:
+            if isinstance(piece, Columns):
+                described(piece.columns)
+            if (part := parts.take(piece)) is None:
+                continue
+            if query.parameters is not None and part["tag"] is not None:
+                last = part  # its commit is still to come, and may fail
+            else:
+                await emit(part)
+        if client.is_in_transaction:
+            detail, hint = "nothing of it was kept", "end it with COMMIT in the same request"
+            raise SqlError("25001", "the transaction was left open, and is rolled back", detail=detail, hint=hint)
+        if last is not None:
+            await emit(last)
+
+
+@asynccontextmanager
+async def _connected(socket: Path, query: Query) -> AsyncGenerator[PgClient, None]:
+    """A session for one query. Who gives up in the middle has the statement cancelled: else it would go on."""
+    client: PgClient | None = None
+    with trio.move_on_after(CONNECT_S):
+        stream = SocketByteStream.over(await trio.open_unix_socket(str(socket)))
+        try:
+            client = await PgClient.log_in(stream, query.role, query.database, options=dict(query.settings))
+        finally:
+            if client is None:
+                await stream.aclose()
+    if client is None:
+        raise UnavailableError("the database does not answer", why=f"waited {CONNECT_S:g} s", hint="see `events`")
+    try:
+        yield client
+    except trio.Cancelled:
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + CANCEL_S):
+            other = await trio.open_unix_socket(str(socket))
+            await other.send_all(client.cancel_request())
+            await other.aclose()
+        raise
+    finally:
+        await client.close()

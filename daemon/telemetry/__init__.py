@@ -1,0 +1,1 @@
+"""Events, logs, readiness and resource usage."""

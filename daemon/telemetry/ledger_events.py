@@ -1,0 +1,108 @@
+"""What the mesh agreed on, told as events: every node tells the same, whoever asked for it and whoever led."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from consensus.fsm.parts import Part
+from consensus.ledger.ledger_entries import (
+    Admit,
+    Assign,
+    Entry,
+    MarkBack,
+    MarkOut,
+    OpenEpoch,
+    PutRelease,
+    RemoveApp,
+    Result,
+    ScaleApp,
+    SetApp,
+    Unassign,
+)
+from consensus.ledger.ledger_facts import Context, Facts
+from consensus.ledger.ledger_state import APPLY, LedgerState, is_done
+from consensus.ledger.records import App, ReleaseState
+from daemon.cluster.known_levels import KnownLevels
+from mesh.names import NodeId
+
+
+class LedgerStory:
+    """Makes the copy of the ledger that tells.
+
+    Args:
+        note: Told of each change, as (kind, text).
+    """
+
+    def __init__(self, note: Callable[[str, str], None]) -> None:
+        self._note = note
+        self._told: tuple[int, int] | None = None  # term and index; a copy that is made anew applies them again
+
+    def new_state(self, parts: Iterable[Part]) -> LedgerState:
+        """For `Ledger`."""
+        return _ToldState(parts, self._tell)
+
+    def begin(self) -> None:
+        """Tell from now on: what was agreed on before this start is no news."""
+        self._told = self._told or (0, 0)
+
+    def _tell(self, context: Context, kind: str, text: str) -> None:
+        if self._told is not None and (context.term, context.index) > self._told:
+            self._told = (context.term, context.index)
+            self._note(kind, text)
+
+
+TOLD = frozenset({Admit, MarkOut, MarkBack, OpenEpoch, PutRelease, SetApp, ScaleApp, RemoveApp, Assign, Unassign})
+
+
+class _ToldState(KnownLevels):
+    def __init__(self, parts: Iterable[Part], tell: Callable[[Context, str, str], None]) -> None:
+        super().__init__(parts=parts)
+        self._tell = tell
+        self._apply.update(dict.fromkeys(TOLD, self._apply_and_tell))
+
+    def _apply_and_tell(self, facts: Facts, entry: Entry, context: Context) -> Result:
+        event = self._event(entry, context)  # before: afterwards nobody knows where a replica ran
+        result = APPLY[type(entry)](facts, entry, context)
+        if event is not None and is_done(result):
+            self._tell(context, *event)
+        return result
+
+    def _event(self, entry: Entry, context: Context) -> tuple[str, str] | None:
+        match entry:
+            case Admit(token_id=token_id, member=member):
+                return "node.joined", f"{member.name} joined by the token {token_id}"
+            case MarkOut(node_id=node_id, reason=reason):
+                return "node.out", f"{self._name(node_id)} is out, its apps belong elsewhere: {reason}"
+            case MarkBack(node_id=node_id):
+                return "node.back", f"{self._name(node_id)} is back"
+            case OpenEpoch(epoch=epoch, reason=reason):
+                return "mesh.recovered", f"epoch {epoch} is open: {reason}"
+            case PutRelease(release=release):
+                return "app.deployed", f"{release.app} release {release.number}"
+            case SetApp(app=app):
+                return _verdict(self.apps.get(app.name), app)
+            case ScaleApp(app=name, replicas=replicas):
+                return "app.scaled", f"{name} to {replicas}"
+            case RemoveApp(name=name):
+                return "app.removed", name
+            case Assign(app=name, number=number, node=node, release=release, reason=reason):
+                return "replica.placed", f"{name}-{number} (release {release}) on {self._name(node)}: {reason}"
+            case Unassign(replica_id=replica_id, reason=reason):
+                known = self.assignments.get(replica_id)
+                return "replica.ended", f"{replica_id} on {self._name(known.node) if known else '-'}: {reason}"
+        return None
+
+    def _name(self, node_id: NodeId) -> str:
+        member = self.members.get(node_id)
+        return member.name if member is not None else node_id
+
+
+def _verdict(before: App | None, app: App) -> tuple[str, str] | None:
+    """What became of a release; None for what changes nothing that a person asked for."""
+    if app.state is ReleaseState.STABLE:
+        return "app.stable", f"{app.name} release {app.current}"
+    if app.state is ReleaseState.FAILED:
+        return "app.failed", f"{app.name}: {app.reason}"
+    if before is not None and before.current != app.current:
+        return "app.rolled-back", f"{app.name} to release {app.current}"
+    return None

@@ -1,0 +1,1 @@
+"""Untrusted nodes and the trusted peers that serve them."""

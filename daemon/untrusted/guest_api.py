@@ -1,0 +1,133 @@
+"""What a guest answers to its own machine's owner, over the unix socket alone: how it is, and to stop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import trio
+
+from daemon.api.answers import Emit, Lines, document
+from daemon.api.asgi import Receive, Response, Scope, Send
+from daemon.api.auth import principal_of_socket
+from daemon.api.problems import MEDIA_TYPE, problem
+from daemon.cluster.membership import MeshFile
+from daemon.documents.status import Addresses, Status
+from daemon.documents.system import StopLine
+from daemon.telemetry.headroom import MIB, Headroom
+from daemon.telemetry.refusals import Refusals
+from daemon.version import VERSION
+from mesh.errors import FreecloudError, RefusedError
+from mesh.names import NodeId
+from storage.chunks.lazy_store import Shelf
+
+
+class GuestApi:
+    """The ASGI application of a guest; its answers are those of any node, and most of what they tell is nothing.
+
+    Args:
+        known: Its mesh.
+        address: Where it listens for links.
+        linked: To how many trusted members it has a link.
+        stop: Ends the daemon.
+    """
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        known: MeshFile,
+        address: str,
+        shelf: Shelf,
+        headroom: Headroom,
+        refusals: Refusals,
+        *,
+        linked: Callable[[], int],
+        stop: Callable[[], None],
+    ) -> None:
+        self._node_id = node_id
+        self._known = known
+        self._shelf = shelf
+        self._headroom = headroom
+        self._refusals = refusals
+        self._linked = linked
+        self._stop = stop
+        self._started_at = trio.current_time()
+        self.addresses: Addresses = {"mesh": address, "http": "", "ingress": "", "sql": ""}
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        try:
+            response = await self._answer(scope)
+        except FreecloudError as error:
+            told = problem(error)
+            response = document(told, told["status"])
+            response.headers["Content-Type"] = MEDIA_TYPE
+        await response(scope, receive, send)
+
+    async def _answer(self, scope: Scope) -> Response:
+        principal_of_socket(scope.get("extensions", {}).get("freecloud.peer", {}).get("uid"))
+        match scope["type"], scope.get("method"), scope["path"]:
+            case "http", "GET", "/v1/status":
+                return document(await self._status())
+            case "http", "POST", "/v1/daemon/stop":
+                return Lines[StopLine](lambda emit: self._say_and_stop(emit))
+        raise RefusedError(
+            "this node is not trusted, and knows nothing of its mesh",
+            why="it holds sealed pieces of files, and answers `freecloud status` and `freecloud down`",
+            hint="ask a trusted node",
+            code="member.untrusted",
+        )
+
+    async def _say_and_stop(self, emit: Emit[StopLine]) -> None:
+        await emit({"text": "stopping", "stopped": True})
+        self._stop()
+
+    async def _status(self) -> Status:
+        held, linked = await trio.to_thread.run_sync(self._shelf.count), self._linked()
+        holds = f"it holds {held.chunks} sealed pieces of files ({held.stored_bytes // MIB} MiB), and nothing else"
+        warnings = [f"this node is not trusted: {holds}", *self._headroom.warnings()]
+        return {
+            "node": {
+                "id": self._node_id,
+                "name": self._known.name,
+                "zone": "",
+                "version": VERSION,
+                "uptime_s": round(trio.current_time() - self._started_at, 1),
+                "addresses": self.addresses,
+                "sandbox": "none",
+                "trusted": False,
+                "memory_used_bytes": self._headroom.memory_bytes(),
+                "disk_used_percent": round(self._headroom.disk_use().used_percent, 1),
+                "ledger_bytes": 0,
+            },
+            "mesh": {"id": self._known.mesh_id, "epoch": None, "feature_level": None},
+            "quorum": {
+                "has_quorum": False,
+                "leader": None,
+                "voters": [],
+                "reached": [],
+                "needed": 0,
+                "by_hearsay": False,
+                "term": 0,
+                "index": 0,
+                "proposals": 0,
+                "retries": 0,
+                "age_s": None,
+            },
+            "nodes": {
+                "total": linked,
+                "alive": linked,
+                "draining": 0,
+                "suspect": 0,
+                "down": 0,
+                "left": 0,
+                "away": 0,
+                "unknown": 0,
+            },
+            "sees": [],
+            "apps": {"total": 0, "replicas": 0, "healthy": 0},
+            "database": {"running": False, "connections": 0, "failures": 0},
+            "links": linked,
+            "refused": self._refusals.counts(),
+            "limits_hit": self._refusals.limits_hit(),
+            "limits_reached": self._refusals.limits_reached(),
+            "warnings": warnings,
+        }

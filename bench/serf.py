@@ -30,7 +30,7 @@ from bench.installed import missing_program
 from bench.meshes import APP, MANIFEST, app, deploy, mesh, moment, pid_of, resume, scratch
 from bench.processes import cpu_s, pss_mib
 from bench.samples import NotMeasuredError, median
-from cli.pack import pack
+from cli.commands.pack import pack
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import Cluster, Daemon
 

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
+from cli.commands.pack import pack
 from cli.documents import PRINTED
-from cli.pack import pack
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.tools.schema_check import SchemaCheck, misfits_printed
 

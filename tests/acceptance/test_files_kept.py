@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from cli.storage import path_of
+from cli.storage.commands import path_of
 from mesh.errors import FreecloudError
 from tests.e2e import mounts, rivals
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until

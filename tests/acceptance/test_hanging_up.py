@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.pack import pack
+from cli.commands.pack import pack
 from daemon.api.answers import LINES
 from daemon.api.app import OPERATIONS
 from daemon.config.home import Home

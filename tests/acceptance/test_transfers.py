@@ -21,7 +21,7 @@ from typing import Any
 
 import pytest
 
-from cli.storage import listed, path_of
+from cli.storage.commands import listed, path_of
 from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import WAIT_S, Daemon, cluster, wait_until

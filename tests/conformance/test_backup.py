@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from cli.backup import SCHEMA, save
-from cli.dumping import BEGIN, END, Dump
-from cli.restoring import restore_from
+from cli.db.backup import SCHEMA, save
+from cli.db.dumping import BEGIN, END, Dump
+from cli.db.restoring import restore_from
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import DamagedError, FreecloudError
 from tests.postgres import Postgres

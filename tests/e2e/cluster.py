@@ -18,8 +18,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
-from cli.demo import Node as DemoNode
-from cli.demo import kill_tree
+from cli.demo.demo import Node as DemoNode
+from cli.demo.demo import kill_tree
 from daemon.client import Client
 from daemon.config.home import Home, daemon_pid
 from mesh.errors import FreecloudError

@@ -7,7 +7,7 @@ import signal
 from contextlib import suppress
 from pathlib import Path
 
-from cli import demo
+from cli.demo import demo
 from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from mesh.security.identity import load_identity

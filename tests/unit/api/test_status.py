@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from cli.status import _quorum
+from cli.commands.status import _quorum
 from consensus.proposals.outcomes import Quorum
 from consensus.proposals.proposals import ProposalStatistics
 from daemon.api.status import _trouble, quorum_document

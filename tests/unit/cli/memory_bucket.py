@@ -10,7 +10,8 @@ from urllib.parse import unquote
 
 import pytest
 
-from cli import buckets, storage, sync, transfers
+from cli.storage import buckets, sync, transfers
+from cli.storage import commands as storage
 from mesh.errors import ConflictError, UnreachableError
 
 PLACE = "/v1/buckets/files/"

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from cli import output
+from cli.commands.nodes import _readable
+from cli.commands.pack import pack
 from cli.completion import candidates
 from cli.main import COMMANDS, main
-from cli.nodes import _readable
 from cli.options import duration_ms
-from cli.pack import pack
 from mesh.errors import EXIT_STATUS, Kind, UsageError, error_classes
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from cli.db.result_table import ROWS_MEASURED, ResultTable
+from cli.db.sql_shell import is_complete
+from cli.db.statements import mistake_in
 from cli.main import parser_of
-from cli.result_table import ROWS_MEASURED, ResultTable
-from cli.sql_shell import is_complete
-from cli.statements import mistake_in
 from daemon.client import problem_to_error
 from daemon.documents.database import QueryResult
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cli.dialects import translated
+from cli.db.dialects import translated
 from mesh.errors import UsageError
 from query.parse.statement import parse, split
 

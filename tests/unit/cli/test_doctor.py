@@ -8,8 +8,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
-from cli.doctor import LACKS, _closed, _daemon, _home, _port
-from cli.up import _make_private_if_new
+from cli.commands.doctor import LACKS, _closed, _daemon, _home, _port
+from cli.commands.up import _make_private_if_new
 from daemon.client import Client
 from daemon.config.home import Home
 from scheduler.runtimes.sandbox import Rung

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from cli import down
+from cli.commands import down
 from cli.main import main
 from daemon.client import Client
 from mesh.errors import UnreachableError

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cli import secrets, up
+from cli.commands import secrets, up
 from cli.credentials import token_for
 from cli.options import read_text, size_bytes
 from mesh.errors import UsageError

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from cli.db.migrate import Step, as_one_transaction, left_of, steps_in
 from cli.main import run
-from cli.migrate import Step, as_one_transaction, left_of, steps_in
 from mesh.errors import ConflictError, MissingError, UsageError
 from query.errors import SqlError
 
@@ -75,7 +75,7 @@ def test_it_goes_on_if_another_run_has_just_made_its_table(tmp_path: Path, monke
             raise SqlError("42P07", 'relation "freecloud_migrations" already exists')
         return []
 
-    monkeypatch.setattr("cli.migrate.carry_out", carry_out)
+    monkeypatch.setattr("cli.db.migrate.carry_out", carry_out)
     (tmp_path / "1.sql").write_text("SELECT 1")
     assert run(["db", "migrate", str(tmp_path)]) == 0
 

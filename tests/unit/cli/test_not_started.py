@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from cli import up
-from cli.up import _wait_until_ready
+from cli.commands import up
+from cli.commands.up import _wait_until_ready
 from mesh.errors import FailedError
 
 

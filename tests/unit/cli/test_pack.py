@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from cli.pack import pack
+from cli.commands.pack import pack
 from mesh.errors import UsageError
 
 GIT = shutil.which("git")

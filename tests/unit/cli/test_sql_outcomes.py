@@ -8,7 +8,7 @@ import pytest
 import trio.testing
 
 from cli import output
-from cli.demo_database import Visitors
+from cli.demo.demo_database import Visitors
 from daemon.api.problems import problem
 from daemon.client import problem_to_error
 from query.errors import SqlError

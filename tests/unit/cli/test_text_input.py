@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from cli.db.migrate import steps_in
 from cli.formulas import escape_formulas
 from cli.main import run
-from cli.migrate import steps_in
 from cli.text_input import as_utf8
 from mesh.errors import UsageError
 

@@ -13,8 +13,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from cli import output, parallel
+from cli import output
 from cli.main import main
+from cli.storage import parallel
 from daemon.config.home import Home
 from mesh.errors import ExhaustedError
 from mesh.security.identity import KEY_FILE

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgpack
 
-from cli.database import TABLES
+from cli.db.commands import TABLES
 from query.catalog_reader import CatalogReader
 from query.definitions import AT_HOME, CATALOG, Distribution, Table
 from query.sessions import Sessions

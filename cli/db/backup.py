@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.dumping import AS_CSV, BEGIN, END, Contents, Dump, between_statements
+from cli.db.dumping import AS_CSV, BEGIN, END, Contents, Dump, between_statements
+from cli.db.restoring import restore_from
 from cli.options import home_of
-from cli.restoring import restore_from
 from daemon.sql.csv_lines import csv_line
 from mesh.errors import ConflictError, MissingError, UsageError
 

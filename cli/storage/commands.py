@@ -9,8 +9,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from cli import buckets, output
+from cli import output
 from cli.options import about, client_of, duration_ms, verb, verbs
+from cli.storage import buckets
 from daemon.client import Client, segment
 from mesh.errors import MissingError, UsageError
 
@@ -90,37 +91,37 @@ def path_of(bucket: str, key: str) -> str:
 
 
 def upload(options: argparse.Namespace) -> int:
-    from cli.transfers import upload
+    from cli.storage.transfers import upload
 
     return upload(options)
 
 
 def download(options: argparse.Namespace) -> int:
-    from cli.transfers import download
+    from cli.storage.transfers import download
 
     return download(options)
 
 
 def sync(options: argparse.Namespace) -> int:
-    from cli.sync import run
+    from cli.storage.sync import run
 
     return run(options)
 
 
 def check(options: argparse.Namespace) -> int:
-    from cli.census import run
+    from cli.storage.check import run
 
     return run(options)
 
 
 def show_versions(options: argparse.Namespace) -> int:
-    from cli.versions import show
+    from cli.storage.versions import show
 
     return show(options)
 
 
 def restore(options: argparse.Namespace) -> int:
-    from cli.versions import restore
+    from cli.storage.versions import restore
 
     return restore(options)
 
@@ -282,14 +283,14 @@ def size(size_bytes: int) -> str:
 
 
 def remove_objects(options: argparse.Namespace) -> int:
-    from cli.parallel import Reached, in_parallel
+    from cli.storage.parallel import Reached, in_parallel
 
     client = client_of(options)
 
     def remove(key: str, reached: Reached) -> ObjectRemoved:
         removed: ObjectRemoved
         if options.all_versions:
-            from cli.versions import of_one
+            from cli.storage.versions import of_one
 
             # The newest last: without it the object would be again what it was, and stay so if this ends too soon.
             for version in reversed(of_one(client, options.bucket, key)):
@@ -309,7 +310,7 @@ def remove_objects(options: argparse.Namespace) -> int:
 
 def _keys_under(client: Client, options: argparse.Namespace, key: str) -> list[str]:
     """The object of this key, and those in the folder of this name; for --all-versions also those that were."""
-    from cli import versions
+    from cli.storage import versions
 
     if options.version is not None:
         raise UsageError("a version is of one object", hint="leave --recursive out, or use --all-versions")

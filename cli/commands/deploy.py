@@ -72,7 +72,7 @@ def _upload(client: Client, source: Path, project: Path) -> Bundle:
         with source.open("rb") as content:
             bundle = client.send_file("POST", "/v1/bundles", content)
         return bundle
-    from cli.pack import pack
+    from cli.commands.pack import pack
 
     with tempfile.TemporaryFile() as content:
         pack(source, content, project)

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 from cli import output
-from cli.dumping import AS_CSV, END, NO_ROWS_MORE
-from cli.scripts import Statement, statements_in
-from cli.statements import mistake_at
+from cli.db.dumping import AS_CSV, END, NO_ROWS_MORE
+from cli.db.scripts import Statement, statements_in
+from cli.db.statements import mistake_at
 from cli.text_input import as_utf8
 from mesh.errors import DamagedError, FreecloudError, UsageError
 

@@ -20,7 +20,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from cli import demo_database, demo_files, output
+from cli import output
+from cli.demo import demo_database, demo_files
 from daemon.client import Client
 from daemon.config.home import Home, daemon_pid
 from mesh.errors import FailedError, FreecloudError, UsageError
@@ -252,7 +253,7 @@ def remove_groups(node_id: str) -> None:
 
 
 def _deploy(nodes: list[Node]) -> None:
-    manifest = Path(__file__).resolve().parent.parent / "examples" / APP / "app.yaml"
+    manifest = Path(__file__).resolve().parents[2] / "examples" / APP / "app.yaml"
     command = [
         sys.executable,
         "-P",

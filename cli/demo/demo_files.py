@@ -16,7 +16,7 @@ from mesh.errors import FailedError
 if TYPE_CHECKING:
     from daemon.documents.files import FilesStatus
 
-FOLDER = Path(__file__).resolve().parent.parent / "docs"
+FOLDER = Path(__file__).resolve().parents[2] / "docs"
 """Real files that every copy of this program has."""
 
 SETTINGS = "[limits]\nfiles_moved_after_s = 5\n"

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.dialects import takes_dialect, translated
-from cli.scripts import statements_in
-from cli.statements import carry_out, mistake_at, position_of
+from cli.db.dialects import takes_dialect, translated
+from cli.db.scripts import statements_in
+from cli.db.statements import carry_out, mistake_at, position_of
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
 from mesh.text_files import decode_text
 

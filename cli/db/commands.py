@@ -8,11 +8,12 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from cli import migrate, output
-from cli.dialects import takes_dialect, translated
+from cli import output
+from cli.db import migrate
+from cli.db.dialects import takes_dialect, translated
+from cli.db.statements import check_text, common_to_sql, mistake_in, place_of
 from cli.formulas import escape_formulas
 from cli.options import client_of, verb, verbs
-from cli.statements import check_text, common_to_sql, mistake_in, place_of
 from cli.text_input import stdin_lines
 from mesh.errors import FreecloudError, UnreachableError, UsageError
 
@@ -105,7 +106,7 @@ def list_tables(options: argparse.Namespace) -> int:
 
 
 def _show(options: argparse.Namespace, text: str, parameters: list[str] | None) -> int:
-    from cli.result_table import ResultTable
+    from cli.db.result_table import ResultTable
 
     table = ResultTable()
     body = {"sql": text, "parameters": parameters} | place_of(options)
@@ -146,18 +147,18 @@ def _has_own_password(client: Client) -> bool:
 
 
 def _backup(options: argparse.Namespace) -> int:
-    from cli.backup import backup
+    from cli.db.backup import backup
 
     return backup(options)
 
 
 def _restore(options: argparse.Namespace) -> int:
-    from cli.backup import restore
+    from cli.db.backup import restore
 
     return restore(options)
 
 
 def shell(options: argparse.Namespace) -> int:
-    from cli.sql_shell import run_shell
+    from cli.db.sql_shell import run_shell
 
     return run_shell(options)

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from itertools import takewhile
 from typing import TYPE_CHECKING
 
-from cli import output, storage
+from cli import output
 from cli.options import client_of
+from cli.storage import commands as storage
 from daemon.client import Client, segment
 from mesh.errors import MissingError
 

@@ -17,12 +17,12 @@ from contextlib import closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 
 from cli import output
-from cli.backup import OWNER, session_of
-from cli.database import TABLES
+from cli.db.backup import OWNER, session_of
+from cli.db.commands import TABLES
+from cli.db.result_table import ResultTable
+from cli.db.scripts import statements_in
+from cli.db.statements import check_text, mistake_in
 from cli.options import home_of
-from cli.result_table import ResultTable
-from cli.scripts import statements_in
-from cli.statements import check_text, mistake_in
 from cli.text_input import stdin_lines
 from daemon.config.home import Home
 from daemon.sql.query_parts import READERS, Parts

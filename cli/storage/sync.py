@@ -14,9 +14,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from cli import file_names, output, partials, storage, transfers
+from cli import file_names, output
 from cli.options import client_of
-from cli.parallel import Reached, in_parallel
+from cli.storage import commands as storage
+from cli.storage import partials, transfers
+from cli.storage.parallel import Reached, in_parallel
 from daemon.client import Client
 from mesh.errors import FailedError, FreecloudError, MissingError, NoQuorumError, UsageError
 

@@ -1,0 +1,1 @@
+"""Commands for nodes, apps and the mesh, one module each."""

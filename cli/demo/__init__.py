@@ -1,0 +1,1 @@
+"""The `freecloud demo` command."""

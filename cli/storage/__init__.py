@@ -1,0 +1,1 @@
+"""The `freecloud storage` commands."""

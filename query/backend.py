@@ -11,8 +11,8 @@ from enum import Enum
 from typing import Protocol, runtime_checkable
 
 from mesh.dataclass import dataclass
+from query.context.settings import Settings
 from query.errors import SqlError
-from query.settings import Settings
 from query.types import Value
 
 Row = tuple[Value, ...]

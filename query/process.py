@@ -28,7 +28,6 @@ from mesh.loop.clock import run
 from mesh.loop.sleep import Sleep
 from mesh.security.key_file import in_memory
 from query.access import Access
-from query.accounts import NodeAccounts
 from query.channel.lease import Lease
 from query.channel.lifeline import die_with
 from query.channel.line import Line
@@ -37,6 +36,7 @@ from query.channel.node_access import NodeAccess, access_by
 from query.locking.tunnels import TunnelEnds
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession, PgServer, Tls
+from query.session.accounts import NodeAccounts
 from query.worker.asking import Worker
 from query.worker.executing import work
 from query.worker.forking import ForkServer
@@ -165,7 +165,7 @@ async def _end_when_idle(server: PgServer, ends: TunnelEnds, idle_s: int) -> Non
 
 
 if __name__ == "__main__":
-    from query.sessions import Sessions
+    from query.session.sessions import Sessions
 
     def sessions_of(access: Access, worker: Worker, limits: WireLimits) -> MakeSession:
         sessions = Sessions(access, worker, limits=limits)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from query.bind.blanks import PADDED
 from query.bind.changes import ChangeBinder
-from query.bound import Apply, Bound, ColumnOf, Constant, Input, TableScan
-from query.bound_changes import BoundChange
-from query.definitions import ForeignKey, Table
+from query.bound.bound import Apply, Bound, ColumnOf, Constant, Input, TableScan
+from query.bound.bound_changes import BoundChange
+from query.catalog.definitions import ForeignKey, Table
 from query.types import BOOL, INT8
 
 CASCADE, SET_NULL, SET_DEFAULT = "c", "n", "d"

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from query.bind.equivalents import comparable, joined_by
-from query.bound import Bound
-from query.catalog import Catalog
-from query.definitions import Table
+from query.bound.bound import Bound
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Table
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.statement import parse_expression

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from query.bind.coercions import Coercions
-from query.bound import Bound, Constant
+from query.bound.bound import Bound, Constant
 from query.parse import tree
 from query.resolution.casts import Context as Occasion
 from query.resolution.casts import cast_refusal

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
 from query import types
-from query.bound import Apply, Bound, Choice, Constant, EachElement, Extreme, FirstKnown, Input, Relabel
+from query.bound.bound import Apply, Bound, Choice, Constant, EachElement, Extreme, FirstKnown, Input, Relabel
 
 PADDED = (types.BPCHAR, types.ARRAY_OF[types.BPCHAR])
 

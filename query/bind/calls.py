@@ -18,7 +18,7 @@ from query.bind.expressions import Expressions
 from query.bind.folding import folded
 from query.bind.hypothetical import standing
 from query.bind.scope import Clause, Scope
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Apply,
     ArrayOfItems,
@@ -36,7 +36,8 @@ from query.bound import (
     Sorting,
     Windowed,
 )
-from query.bound_parts import all_parts
+from query.bound.bound_parts import all_parts
+from query.bound.volatile import once
 from query.errors import SqlError, unsupported
 from query.functions.library import VARIADIC
 from query.parse import tree
@@ -62,7 +63,6 @@ from query.types import (
 )
 from query.values.calendar import DAY_US
 from query.values.intervals import unpack
-from query.volatile import once
 
 MOMENTS = {
     "current_date": DATE,

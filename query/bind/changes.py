@@ -15,7 +15,7 @@ from query.bind.coercions import located
 from query.bind.scope import Clause, Common, Namespace, Scope
 from query.bind.sources import refuse_lateral
 from query.bind.through_views import Changed, ThroughViews, refuse_computed, with_defaults_of_view
-from query.bound import (
+from query.bound.bound import (
     Apply,
     Bound,
     BoundQuery,
@@ -31,10 +31,11 @@ from query.bound import (
     Output,
     TableScan,
 )
-from query.bound_changes import BoundChange, Checked, OnConflict
-from query.bound_parts import with_columns
-from query.definitions import Column, Table, View
-from query.definitions import Sequence as SequenceOf
+from query.bound.bound_changes import BoundChange, Checked, OnConflict
+from query.bound.bound_parts import with_columns
+from query.bound.volatile import draws_rows, shared
+from query.catalog.definitions import Column, Table, View
+from query.catalog.definitions import Sequence as SequenceOf
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.rewriting import nodes
@@ -42,7 +43,6 @@ from query.parse.statement import parse_expression
 from query.resolution.casts import Context as Occasion
 from query.resolution.types import format_type
 from query.types import BOOL, INT8, OID, REGCLASS, TEXT, TID
-from query.volatile import draws_rows, shared
 
 EXCLUDED = "excluded"
 ALWAYS = "an identity column defined as GENERATED ALWAYS"

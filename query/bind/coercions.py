@@ -12,7 +12,7 @@ from dataclasses import replace
 from query.bind.blanks import PADDED, evened, with_blanks
 from query.bind.context import Context
 from query.bind.folding import folded
-from query.bound import Apply, Bound, Constant, EachElement, Input, Relabel, Reread, RowOf
+from query.bound.bound import Apply, Bound, Constant, EachElement, Input, Relabel, Reread, RowOf
 from query.errors import SqlError
 from query.resolution.casts import Cast, Method, cast_refusal, common_type, find_cast, find_length_cast
 from query.resolution.casts import Context as Occasion

@@ -13,7 +13,7 @@ from string import ascii_lowercase, ascii_uppercase
 from query.bind.blanks import misses_blanks, padded
 from query.bind.context import Context
 from query.bind.folding import folded
-from query.bound import Apply, Bound, Constant
+from query.bound.bound import Apply, Bound, Constant
 from query.errors import unsupported
 from query.parse import tree
 from query.resolution.types import type_of

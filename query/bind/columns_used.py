@@ -6,12 +6,12 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from query.bound import BoundQuery, ColumnOf, TableScan
-from query.bound_changes import BoundChange
-from query.bound_parts import rewritten
-from query.catalog import Catalog
-from query.definitions import Table
-from query.privileges import ANY_COLUMN, NO_COLUMN, OF_COLUMNS, Need, meant_by, on_column
+from query.bound.bound import BoundQuery, ColumnOf, TableScan
+from query.bound.bound_changes import BoundChange
+from query.bound.bound_parts import rewritten
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Table
+from query.catalog.privileges import ANY_COLUMN, NO_COLUMN, OF_COLUMNS, Need, meant_by, on_column
 
 
 def by_columns(

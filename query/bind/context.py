@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from query.bound import Constant, Input
-from query.catalog import PG_CATALOG, Catalog
-from query.definitions import Relation, Role, Schema, Table, View
+from query.bound.bound import Constant, Input
+from query.catalog.catalog import PG_CATALOG, Catalog
+from query.catalog.definitions import Relation, Role, Schema, Table, View
+from query.catalog.privileges import Need, may_look_into, usable_path
+from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError, unsupported
 from query.parse.dotted_names import parts_of
-from query.privileges import Need, may_look_into, usable_path
-from query.settings import DEFAULT_SETTINGS, Settings
 from query.types import UNKNOWN
 
 PARAMETERS_MAX = 65535

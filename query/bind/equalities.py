@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 from query.bind.coercions import Coercions, located
 from query.bind.scope import Scope
-from query.bound import Among, Bound, ColumnOf, Constant, Input, IsSame, Logic, RowOf
-from query.bound_parts import within
+from query.bound.bound import Among, Bound, ColumnOf, Constant, Input, IsSame, Logic, RowOf
+from query.bound.bound_parts import within
 from query.errors import SqlError
 from query.resolution.casts import find_cast, select_common_type
 from query.resolution.operators import find_operator

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 
-from query.bound import (
+from query.bound.bound import (
     Among,
     Apply,
     ArrayOfItems,
@@ -17,7 +17,7 @@ from query.bound import (
     Logic,
     Relabel,
 )
-from query.bound_parts import rewritten
+from query.bound.bound_parts import rewritten
 from query.resolution.tables import table
 from query.types import BOOL, INT2, INT4, INT8
 

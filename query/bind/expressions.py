@@ -17,7 +17,7 @@ from query.bind.folding import folded
 from query.bind.guesses import missing_column, missing_relation
 from query.bind.rows_compared import rows_compared
 from query.bind.scope import Relation, Scope
-from query.bound import (
+from query.bound.bound import (
     Apply,
     ArrayOfItems,
     ArrayOfRows,
@@ -34,7 +34,8 @@ from query.bound import (
     OnlyValue,
     RowOf,
 )
-from query.bound_parts import refuse_swollen
+from query.bound.bound_parts import refuse_swollen
+from query.bound.volatile import once
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.resolution.casts import Context as Occasion
@@ -44,7 +45,6 @@ from query.resolution.types import array_of, format_type, read_type, type_of
 from query.types import ARRAY_OF, BOOL, CHAR, INT2, INT4, INT8, JSONB, NAME, NUMERIC, RECORD, TEXT, UNKNOWN, VARCHAR
 from query.values.array_form import DIMENSIONS_MAX
 from query.values.codecs import codec_of
-from query.volatile import once
 
 INT4_MAX, INT8_MAX = 2**31, 2**63
 

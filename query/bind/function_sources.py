@@ -13,7 +13,7 @@ from query.bind.calls import Calls
 from query.bind.coercions import located
 from query.bind.collations import check_collated
 from query.bind.scope import Clause, Namespace, Scope
-from query.bound import (
+from query.bound.bound import (
     Apply,
     Bound,
     BoundCommon,
@@ -28,12 +28,12 @@ from query.bound import (
     Output,
     Zipped,
 )
-from query.bound_parts import all_of, within
+from query.bound.bound_parts import all_of, within
+from query.bound.volatile import VOLATILE
 from query.errors import SqlError
 from query.parse import tree
 from query.resolution.functions import Function, find_function
 from query.types import INT8, RECORD
-from query.volatile import VOLATILE
 
 ORDINALITY = Output("ordinality", INT8)
 

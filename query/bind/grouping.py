@@ -16,7 +16,7 @@ from typing import Any
 
 from query.bind.expressions import ITEMS, Expressions
 from query.bind.scope import Clause, Scope
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Apply,
     ArrayOfRows,
@@ -32,11 +32,11 @@ from query.bound import (
     Output,
     Relabel,
 )
-from query.bound_parts import all_parts, parts_of, rewritten, within
-from query.definitions import Table
+from query.bound.bound_parts import all_parts, parts_of, rewritten, within
+from query.bound.volatile import VOLATILE
+from query.catalog.definitions import Table
 from query.errors import SqlError
 from query.parse import tree
-from query.volatile import VOLATILE
 
 Places = tuple[int, ...]
 """A grouping: places in the list of all that is grouped by."""

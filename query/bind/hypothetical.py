@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from query.bound import Aggregated, Apply, Bound, Choice, Constant, IsSame, IsWhat, Logic, Sorting
+from query.bound.bound import Aggregated, Apply, Bound, Choice, Constant, IsSame, IsWhat, Logic, Sorting
 from query.errors import unsupported
 from query.resolution.operators import find_operator
 from query.types import BOOL, FLOAT8, INT8

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from query.bound import Bound, BoundSource, ColumnOf, FunctionScan, Joined, Zipped
-from query.bound_parts import all_parts
+from query.bound.bound import Bound, BoundSource, ColumnOf, FunctionScan, Joined, Zipped
+from query.bound.bound_parts import all_parts
 from query.errors import SqlError, unsupported
 
 

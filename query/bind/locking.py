@@ -10,8 +10,8 @@ from dataclasses import replace
 
 from query.bind.context import Context
 from query.bind.scope import Relation
-from query.bound import BoundQuery, BoundSelect, BoundSource, ColumnOf, Derived, Joined, TableScan, Windowed
-from query.bound_parts import all_parts, relations_of
+from query.bound.bound import BoundQuery, BoundSelect, BoundSource, ColumnOf, Derived, Joined, TableScan, Windowed
+from query.bound.bound_parts import all_parts, relations_of
 from query.errors import SqlError
 from query.parse.tree import Locking
 

@@ -21,7 +21,7 @@ from query.bind.recursion import explained, in_order, no_aggregates, speaks_of
 from query.bind.result_names import name_of
 from query.bind.scope import Clause, Common, Scope, Visible
 from query.bind.sources import Sources
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Bound,
     BoundCommon,
@@ -37,7 +37,7 @@ from query.bound import (
     RowOf,
     Sorting,
 )
-from query.bound_parts import common_uses, within
+from query.bound.bound_parts import common_uses, within
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.resolution.casts import Context as Occasion

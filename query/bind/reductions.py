@@ -15,7 +15,7 @@ import msgpack
 
 from query.bind.context import Context
 from query.bind.folding import applied, failure_of, folded, made_of, result_of
-from query.bound import (
+from query.bound.bound import (
     Among,
     Apply,
     ArrayOfItems,
@@ -32,7 +32,7 @@ from query.bound import (
     Relabel,
     Reread,
 )
-from query.bound_parts import all_parts
+from query.bound.bound_parts import all_parts
 from query.functions.all import find
 from query.functions.library import COMPARISONS, Inline
 from query.store.numerics import SCALE_SIGNS, key_of

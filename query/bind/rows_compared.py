@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from query.bound import Bound, ColumnOf, Constant, Input, IsWhat, Logic, Relabel, RowOf
+from query.bound.bound import Bound, ColumnOf, Constant, Input, IsWhat, Logic, Relabel, RowOf
+from query.bound.volatile import once
 from query.errors import SqlError
 from query.types import UNKNOWN
-from query.volatile import once
 
 Operate = Callable[[str, Bound, Bound, int], Bound]
 """Binds an operator between two values, at a place of the text."""

@@ -11,7 +11,7 @@ from dataclasses import field, replace
 
 from mesh.dataclass import dataclass
 from query.bind.listed_rows import ListedRows
-from query.bound import Bound, ColumnOf, Output
+from query.bound.bound import Bound, ColumnOf, Output
 from query.errors import SqlError, unsupported
 from query.parse import tree
 

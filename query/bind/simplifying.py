@@ -14,7 +14,7 @@ from typing import Any
 from query.bind.context import Context
 from query.bind.folding import applied, failure_of
 from query.bind.reductions import reduced
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Among,
     Apply,
@@ -35,9 +35,9 @@ from query.bound import (
     Logic,
     Windowed,
 )
-from query.bound_parts import common_uses, relations_of, rewritten, within
+from query.bound.bound_parts import common_uses, relations_of, rewritten, within
+from query.bound.plain_queries import plain_targets
 from query.errors import SqlError
-from query.plain_queries import plain_targets
 from query.types import BOOL
 
 

@@ -12,7 +12,7 @@ from query.bind.blanks import width_of
 from query.bind.coercions import common_typmod, located
 from query.bind.function_sources import FunctionSources
 from query.bind.scope import Clause, Namespace, Relation, Scope, Visible, renamed
-from query.bound import (
+from query.bound.bound import (
     Bound,
     BoundQuery,
     BoundSource,
@@ -27,14 +27,14 @@ from query.bound import (
     SystemScan,
     TableScan,
 )
-from query.bound_parts import rewritten
-from query.definitions import Index, Table, View
-from query.definitions import Sequence as SequenceOf
+from query.bound.bound_parts import rewritten
+from query.bound.row_places import STAMP
+from query.catalog.definitions import Index, Table, View
+from query.catalog.definitions import Sequence as SequenceOf
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.statement import parse
 from query.resolution.system_tables import OF_A_SEQUENCE, SEQUENCE, columns_of, system_table_named
-from query.row_places import STAMP
 from query.types import INT8, OID, TID
 
 

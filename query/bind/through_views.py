@@ -12,8 +12,8 @@ from mesh.dataclass import dataclass
 from query.bind.queries import Binder
 from query.bind.scope import Clause, Namespace, Scope, Visible
 from query.bind.sources import aliased
-from query.bound import Bound, ColumnOf, Output
-from query.definitions import Column, Table, View
+from query.bound.bound import Bound, ColumnOf, Output
+from query.catalog.definitions import Column, Table, View
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.simple_views import NO_TABLE, why_not
@@ -54,7 +54,7 @@ class ThroughViews(Binder):
         Args:
             source: The number of the row.
             kind: insert, update, delete.
-            privileges: What it takes, by the letters of `definitions.Grant`.
+            privileges: What it takes, by the letters of `query.catalog.definitions.Grant`.
 
         Raises:
             SqlError: 55000, the view's rows are none of a table.

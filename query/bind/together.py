@@ -13,15 +13,15 @@ from query.bind.changes import ChangeBinder
 from query.bind.context import Context
 from query.bind.queries import renamed
 from query.bind.scope import Common, Scope
-from query.bound import (
+from query.bound.bound import (
     BoundCommon,
     BoundQuery,
     CommonScan,
     Constant,
     FunctionScan,
 )
-from query.bound_changes import BoundStep
-from query.bound_parts import all_of
+from query.bound.bound_changes import BoundStep
+from query.bound.bound_parts import all_of
 from query.errors import SqlError
 from query.parse import tree
 from query.types import INT8

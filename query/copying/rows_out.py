@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from query.backend import ResultColumn, Row
+from query.context.settings import Settings
 from query.copying.options import CopyOptions
-from query.settings import Settings
 from query.types import Value
 from query.values.codecs import codec_of
 

@@ -10,13 +10,13 @@ from collections.abc import Awaitable, Callable, Sequence
 import trio
 
 from query.backend import CopyIn, CopyOut, Execution, ResultColumn, Row
+from query.catalog.definitions import Column
+from query.context.settings import Settings
 from query.copying.binary import END, HEADER, BinaryReader, binary_writer
 from query.copying.options import CopyOptions
 from query.copying.rows_in import Line, LineReader, shown
 from query.copying.rows_out import header, line_writer
-from query.definitions import Column
 from query.errors import SqlError
-from query.settings import Settings
 from query.types import Value
 from query.values.codecs import codec_of
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Index, IndexPart, Table
 from query.defining.names import first_free, is_relation, joined
 from query.defining.planned import Change
-from query.definitions import Index, IndexPart, Table
 from query.store.duplicates import BUILDING
 
 

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from query.catalog import constraints_of
+from query.catalog.catalog import constraints_of
+from query.catalog.definitions import Key, Object, Relation, Table, View
 from query.defining.column_types import set_types
 from query.defining.columns import check_collation, column_named, default_of, find_column, type_named, with_column
 from query.defining.constraints import add_constraint, no_nulls, verify
@@ -19,7 +20,6 @@ from query.defining.renaming import check_new_name, rename, rename_column, renam
 from query.defining.roles import role_to_rename
 from query.defining.sequences import sequence_for, sequences_of, with_options
 from query.defining.tables import add_column, check_identity, fill_with_default
-from query.definitions import Key, Object, Relation, Table, View
 from query.errors import SqlError, unsupported
 from query.parse.action_tree import (
     Action,

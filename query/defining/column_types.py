@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
+from query.catalog.definitions import Column, Table
 from query.defining.columns import check_storable, column_named, type_named, with_column
 from query.defining.constraints import check_comparable, check_ordered, no_nulls, verify
 from query.defining.dependencies import views_on
@@ -19,7 +20,6 @@ from query.defining.pinned_types import pinned
 from query.defining.planned import Convert
 from query.defining.queries import speaks_of_column
 from query.defining.sequences import sequences_of, with_options
-from query.definitions import Column, Table
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.action_tree import SetType

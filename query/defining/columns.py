@@ -9,9 +9,10 @@ from dataclasses import replace
 
 from query.bind.coercions import located
 from query.bind.context import refuse_row_type
+from query.catalog.definitions import Column, Table
+from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.defining.draft import Draft
 from query.defining.expressions import bind, columns_in, is_immutable, is_untyped, plain_type, stored
-from query.definitions import Column, Table
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.rewriting import nodes
@@ -20,7 +21,6 @@ from query.parse.written_queries import QueryWriter
 from query.resolution.casts import Context as Occasion
 from query.resolution.casts import find_cast
 from query.resolution.types import format_type, read_type, type_of
-from query.settings import DEFAULT_SETTINGS, Settings
 from query.types import BOOL, INT2, INT4, INT8, INTERVAL, UNKNOWN
 from query.values.codecs import codec_of
 

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from query.catalog import constraints_of
+from query.catalog.catalog import constraints_of
+from query.catalog.definitions import Check, ForeignKey, Key, Table, View
 from query.defining.columns import find_column, with_column
 from query.defining.draft import Draft, kind_of
-from query.definitions import Check, ForeignKey, Key, Table, View
 from query.errors import SqlError, unsupported
 from query.parse.definition_tree import Comment
 

@@ -9,19 +9,19 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from query.bind.coercions import located
-from query.catalog import PG_TEMP
+from query.catalog.catalog import PG_TEMP
+from query.catalog.definitions import Check, Column, ForeignKey, Index, Key, Table
+from query.catalog.privileges import require
 from query.defining.columns import find_column, with_column
 from query.defining.draft import Draft
 from query.defining.expressions import bind, columns_in, stored, uses
 from query.defining.names import Constraint, constraint_names, first_free, is_constraint, is_relation, joined
 from query.defining.planned import Verify
-from query.definitions import Check, Column, ForeignKey, Index, Key, Table
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.statement import parse
 from query.parse.table_tree import CheckClause, ConstraintClause, KeyClause, Names, ReferenceClause
 from query.parse.written import qualified, quoted
-from query.privileges import require
 from query.resolution.operators import find_operator
 from query.resolution.types import format_type
 from query.store.numerics import scale_of

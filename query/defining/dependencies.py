@@ -10,11 +10,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
-from query.catalog import constraints_of
+from query.catalog.catalog import constraints_of
+from query.catalog.definitions import Index, Relation, Schema, Sequence, Table, View
 from query.defining.draft import Draft, kind_of
 from query.defining.expressions import relations_in, uses
 from query.defining.queries import groups_by_key, speaks_of_column, with_columns_renamed
-from query.definitions import Index, Relation, Schema, Sequence, Table, View
 from query.errors import SqlError
 
 SHOWN_MAX = 100

@@ -7,14 +7,14 @@ from typing import TypeVar
 
 from query.backend import Notice
 from query.bind.coercions import located
-from query.catalog import PG_CATALOG, PG_TEMP, Catalog
+from query.catalog.catalog import PG_CATALOG, PG_TEMP, Catalog
+from query.catalog.definitions import Database, Index, Key, Object, Relation, Role, Schema, Table, View
+from query.catalog.definitions import Sequence as SequenceOf
+from query.catalog.privileges import is_owner, may, may_look_into, refuse_predefined, require, usable_path
 from query.defining.planned import Change, Context, Planned, Step
-from query.definitions import Database, Index, Key, Object, Relation, Role, Schema, Table, View
-from query.definitions import Sequence as SequenceOf
 from query.errors import SqlError, unsupported
 from query.parse.table_tree import RoleName
 from query.parse.written import qualified, quoted
-from query.privileges import is_owner, may, may_look_into, refuse_predefined, require, usable_path
 
 KINDS: dict[type, str] = {
     Database: "database",

@@ -5,11 +5,11 @@ Source: PostgreSQL 15, `dropcmds.c`, `tablecmds.c` (RemoveRelations), `dbcommand
 
 from __future__ import annotations
 
-from query.catalog import PG_TEMP
+from query.catalog.catalog import PG_TEMP
+from query.catalog.definitions import Relation, Sequence
 from query.defining.dependencies import Thing, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.roles import drop_roles
-from query.definitions import Relation, Sequence
 from query.errors import SqlError
 from query.parse.definition_tree import Drop
 from query.parse.table_tree import Names

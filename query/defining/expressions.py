@@ -14,11 +14,11 @@ from functools import lru_cache
 from query.bind.context import Context as BindingContext
 from query.bind.queries import Binder
 from query.bind.scope import Clause, Scope
-from query.bound import Bound, Output, Reread
-from query.catalog import PG_TEMP, Catalog
+from query.bound.bound import Bound, Output, Reread
+from query.catalog.catalog import PG_TEMP, Catalog
+from query.catalog.definitions import Table
 from query.defining.draft import Draft
 from query.defining.moments import Moments
-from query.definitions import Table
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.rewriting import nodes, rewritten
@@ -167,7 +167,7 @@ def is_immutable(found: object) -> bool:
         node = waiting.pop()
         if isinstance(node, tuple):
             waiting.extend(node)
-        elif type(node).__module__.startswith("query.bound"):
+        elif type(node).__module__.startswith("query.bound.bound"):
             if getattr(node, "function", "") in _changeable():
                 return False
             if isinstance(node, Reread) and ({node.type} | {node.operand.type} - {TIME, TIMETZ}) & WRITTEN_BY_SETTINGS:

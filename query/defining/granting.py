@@ -9,16 +9,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 from itertools import product
 
-from query.defining.columns import type_named
-from query.defining.dependencies import Thing, drop
-from query.defining.draft import Draft, kind_of
-from query.defining.roles import objects
-from query.definitions import PUBLIC, Database, Role, Schema, Sequence, Table, View
-from query.definitions import Grant as GrantOf
-from query.errors import SqlError, unsupported
-from query.parse.definition_tree import Grant, Privilege, ReassignOwned
-from query.parse.table_tree import Names, RoleName
-from query.privileges import (
+from query.catalog.definitions import PUBLIC, Database, Role, Schema, Sequence, Table, View
+from query.catalog.definitions import Grant as GrantOf
+from query.catalog.privileges import (
     ALL,
     FOR_ALL,
     OF_COLUMNS,
@@ -35,6 +28,13 @@ from query.privileges import (
     settled,
     upheld,
 )
+from query.defining.columns import type_named
+from query.defining.dependencies import Thing, drop
+from query.defining.draft import Draft, kind_of
+from query.defining.roles import objects
+from query.errors import SqlError, unsupported
+from query.parse.definition_tree import Grant, Privilege, ReassignOwned
+from query.parse.table_tree import Names, RoleName
 from query.resolution.tables import table
 from query.resolution.types import all_types, format_type
 

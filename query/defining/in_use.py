@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Index, Table
 from query.defining.planned import Planned
-from query.definitions import Index, Table
 from query.errors import SqlError
 from query.parse.action_tree import Rename, RenameColumn, RenameConstraint, SetSchema
 from query.parse.definition_tree import Alter, Definition

@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from query.bind.coercions import located
+from query.catalog.definitions import Column, Index, IndexPart, Table, View
 from query.defining.columns import find_column, with_column
 from query.defining.constraints import check_ordered, no_duplicates
 from query.defining.draft import Draft
@@ -15,7 +16,6 @@ from query.defining.expressions import bind, is_immutable, stored
 from query.defining.names import first_free, index_columns, is_relation, joined
 from query.defining.planned import Fill, Verify
 from query.defining.stored_expressions import bounded, stored_key, stored_where
-from query.definitions import Column, Index, IndexPart, Table, View
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.definition_tree import CreateIndex, IndexKey

@@ -8,7 +8,7 @@ from query.bind.coercions import TIMES
 from query.bind.context import Context
 from query.bind.queries import Binder
 from query.bind.scope import Scope
-from query.bound import Bound, Constant
+from query.bound.bound import Bound, Constant
 from query.parse import tree
 from query.types import ELEMENT_OF
 from query.values.codecs import codec_of

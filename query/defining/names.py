@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from query.bind.result_names import name_of
-from query.catalog import Catalog, constraints_of
-from query.definitions import Check, ForeignKey, IndexPart, Key, Table
+from query.catalog.catalog import Catalog, constraints_of
+from query.catalog.definitions import Check, ForeignKey, IndexPart, Key, Table
 from query.parse.statement import parse_expression
 from query.parse.tokens import IDENTIFIER_BYTES_MAX
 

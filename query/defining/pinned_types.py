@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from query.bound import Apply, Bound, Constant, Relabel
-from query.bound_parts import within
+from query.bound.bound import Apply, Bound, Constant, Relabel
+from query.bound.bound_parts import within
+from query.catalog.definitions import Table
 from query.defining.draft import Draft
 from query.defining.expressions import bind, plain_type
-from query.definitions import Table
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.rewriting import nodes, rewritten

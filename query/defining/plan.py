@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.catalog.privileges import require
 from query.defining.altering import alter
 from query.defining.comments import comment
 from query.defining.draft import Draft
@@ -41,7 +42,6 @@ from query.parse.definition_tree import (
     SchemaElement,
     Truncate,
 )
-from query.privileges import require
 
 ELEMENT_ORDER = (CreateSequence, CreateTable, CreateView, CreateIndex, Grant)
 """Of CREATE SCHEMA, however they are written: `parse_utilcmd.c` (transformCreateSchemaStmtElements)."""

@@ -7,10 +7,10 @@ from dataclasses import field
 
 from mesh.dataclass import dataclass
 from query.backend import Notice
-from query.definitions import Object, Role
+from query.catalog.definitions import Object, Role
+from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError
 from query.parse.tree import Insert, Query, Update
-from query.settings import DEFAULT_SETTINGS, Settings
 
 Change = tuple[int, Object | None]
 """The object of this number has another definition now; None: it is gone."""

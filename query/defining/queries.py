@@ -11,10 +11,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Table, View
 from query.defining.draft import Draft
 from query.defining.expressions import binder, describe, resolver
-from query.definitions import Table, View
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.rewriting import fields_of, nodes, rewritten

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from query.catalog import PG_TEMP
+from query.catalog.catalog import PG_TEMP
+from query.catalog.definitions import Column, Database, Index, Object, Relation, Role, Schema, Sequence, Table, View
+from query.catalog.privileges import handed_over, is_member, may, require
 from query.defining.columns import column_named, find_column, with_column
 from query.defining.dependencies import tables, views_on
 from query.defining.draft import Draft, kind_of
@@ -15,10 +17,8 @@ from query.defining.expressions import with_column_renamed
 from query.defining.names import constraint_names, is_relation
 from query.defining.queries import with_columns_renamed, with_relation_renamed
 from query.defining.sequences import sequences_of
-from query.definitions import Column, Database, Index, Object, Relation, Role, Schema, Sequence, Table, View
 from query.errors import SqlError
 from query.parse.table_tree import RoleName
-from query.privileges import handed_over, is_member, may, require
 
 
 def rename(draft: Draft, found: Object, name: str) -> None:

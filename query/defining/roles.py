@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from query.catalog.definitions import Database, Index, Object, Role
+from query.catalog.privileges import is_member, owner_of
+from query.context.parameters import NOTHING_SET
 from query.defining.draft import Draft, kind_of
-from query.definitions import Database, Index, Object, Role
 from query.errors import SqlError, unsupported
-from query.parameters import NOTHING_SET
 from query.parse.definition_tree import AlterRole, AlterRoleSetting, CreateRole, Drop, GrantRole, RoleOption
 from query.parse.table_tree import RoleName
-from query.privileges import is_member, owner_of
 from query.store.catalog import OWNER
 
 ATTRIBUTES = {

@@ -5,14 +5,14 @@ Source: PostgreSQL 15, `schemacmds.c`, `dbcommands.c` (createdb).
 
 from __future__ import annotations
 
-from query.catalog import PG_CATALOG
+from query.catalog.catalog import PG_CATALOG
+from query.catalog.definitions import PUBLIC, Database, Grant, Schema
+from query.catalog.privileges import is_member, may
+from query.context.function_context import ObjectNames
 from query.defining.draft import Draft
 from query.defining.expressions import binder
-from query.definitions import PUBLIC, Database, Grant, Schema
 from query.errors import SqlError, unsupported
 from query.parse.definition_tree import CreateDatabase, CreateSchema
-from query.privileges import is_member, may
-from query.surroundings import ObjectNames
 from query.types import REGCLASS
 
 SAME_AS_HERE = {

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Sequence as Several
 from dataclasses import replace
 
+from query.catalog.definitions import Column, Schema, Sequence, Table
 from query.defining.columns import find_column, type_named
 from query.defining.draft import Draft
 from query.defining.names import first_free, is_relation
-from query.definitions import Column, Schema, Sequence, Table
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.definition_tree import AlterSequence, CreateSequence

@@ -6,10 +6,10 @@ import re
 from dataclasses import replace
 
 from query.bind.equivalents import with_lists
-from query.bound import Apply, Bound, BoundQuery, ColumnOf, Constant
-from query.bound_parts import all_parts
-from query.catalog import Catalog
-from query.definitions import IndexPart, Table
+from query.bound.bound import Apply, Bound, BoundQuery, ColumnOf, Constant
+from query.bound.bound_parts import all_parts
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import IndexPart, Table
 from query.emit.expressions import Expressions
 from query.errors import SqlError, unsupported
 

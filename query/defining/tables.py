@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from query.catalog.definitions import Column, Table, View
+from query.catalog.privileges import require
 from query.defining.columns import (
     check_storable,
     column_named,
@@ -25,13 +27,11 @@ from query.defining.indexes import copy_index
 from query.defining.names import is_relation
 from query.defining.planned import Fill
 from query.defining.sequences import BOUNDS, sequence_for, sequences_of
-from query.definitions import Column, Table, View
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.definition_tree import CreateTable, CreateTableAs
 from query.parse.statement import parse_expression
 from query.parse.table_tree import CheckClause, ColumnClause, KeyClause, LikeClause, Names, ReferenceClause
-from query.privileges import require
 from query.types import TEXT, UNKNOWN
 
 PARAMETERS = frozenset(

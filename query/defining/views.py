@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from query.catalog import PG_TEMP
+from query.catalog.catalog import PG_TEMP
+from query.catalog.definitions import Relation, Schema, View, ViewColumn
 from query.defining.draft import Draft
 from query.defining.expressions import describe, relations_in
 from query.defining.names import is_relation
 from query.defining.queries import Keeper
-from query.definitions import Relation, Schema, View, ViewColumn
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.definition_tree import CreateView

@@ -9,7 +9,7 @@ import msgpack
 
 from query import types
 from query.bind.blanks import PADDED, is_whole
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Apply,
     ArrayOfRows,
@@ -28,7 +28,8 @@ from query.bound import (
     Relabel,
     Windowed,
 )
-from query.bound_parts import all_parts
+from query.bound.bound_parts import all_parts
+from query.bound.volatile import VOLATILE, is_volatile
 from query.emit import columns
 from query.emit.elements import make_array
 from query.emit.expressions import NATIVE_EQUALITY, Expressions
@@ -44,7 +45,6 @@ from query.functions.library import Aggregate, Inline, Rows, Scalar
 from query.resolution.types import type_of
 from query.store.numerics import scaled
 from query.types import Value
-from query.volatile import VOLATILE, is_volatile
 
 WINDOW_FUNCTIONS = {
     "window_row_number": "row_number",

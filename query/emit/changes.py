@@ -12,11 +12,12 @@ from dataclasses import replace
 
 from mesh.dataclass import dataclass
 from query import types
-from query.bound import Bound, BoundQuery, BoundSource, Choice, ColumnOf, CommonScan, Constant, Joined, TableScan
-from query.bound_changes import BoundChange, OnConflict
-from query.bound_parts import common_uses, within
-from query.catalog import Catalog
-from query.definitions import Column, Table
+from query.bound.bound import Bound, BoundQuery, BoundSource, Choice, ColumnOf, CommonScan, Constant, Joined, TableScan
+from query.bound.bound_changes import BoundChange, OnConflict
+from query.bound.bound_parts import common_uses, within
+from query.bound.volatile import is_volatile
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Column, Table
 from query.emit.expressions import stored_name
 from query.emit.failing import may_fail
 from query.emit.functions import Functions
@@ -27,7 +28,6 @@ from query.functions.library import Scalar
 from query.store.columns import compared
 from query.store.numerics import key_of, scale_of, scaled
 from query.types import Value
-from query.volatile import is_volatile
 
 SCALED = Scalar(scaled)
 KEY_OF = Scalar(key_of)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from decimal import ROUND_CEILING, ROUND_FLOOR, Decimal
 
-from query.definitions import Column
+from query.catalog.definitions import Column
 from query.functions.library import Scalar
 from query.store.numerics import SCALE_SIGNS, key_of, scale_of, text_of, unscaled
 from query.types import NUMERIC, Value

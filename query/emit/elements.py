@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import msgpack
 
-from query.bound import Apply, Bound, Constant, EachElement, Input, Relabel, Reread
+from query.bound.bound import Apply, Bound, Constant, EachElement, Input, Relabel, Reread
+from query.context.settings import Moment
 from query.errors import SqlError, unsupported
 from query.functions.all import find
 from query.functions.library import Inline, Scalar
-from query.settings import Moment
 from query.types import Value
 from query.values.codecs import codec_of
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from math import prod
 
-from query.bound import (
+from query.bound.bound import (
     Among,
     Apply,
     ArrayOfItems,
@@ -32,11 +32,11 @@ from query.bound import (
     Reread,
     TableScan,
 )
-from query.bound_parts import parts_of, within
+from query.bound.bound_parts import parts_of, within
+from query.bound.volatile import is_volatile
 from query.emit.failing import has_query, is_harmless
 from query.emit.terms import comparison_of, has_column, terms_of
 from query.values.array_form import unpack
-from query.volatile import is_volatile
 
 HASHED_FROM, HASHED_COST, QUERY_COST = 9, 2, 1000
 

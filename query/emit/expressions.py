@@ -10,7 +10,7 @@ from hashlib import sha256
 
 from query import types
 from query.bind.blanks import CARELESS, is_whole, with_blanks, without_blanks
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Among,
     Apply,
@@ -34,9 +34,10 @@ from query.bound import (
     Sorting,
     Windowed,
 )
-from query.bound_parts import all_parts, within
-from query.catalog import Catalog
-from query.definitions import Column, Table
+from query.bound.bound_parts import all_parts, within
+from query.bound.volatile import VOLATILE, is_volatile, once
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Column, Table
 from query.emit import columns, late_errors
 from query.emit.elements import each_element, make_array, reread
 from query.emit.failing import is_harmless, may_be_repeated, may_fail
@@ -48,7 +49,6 @@ from query.functions.library import Aggregate, Inline, Rows, Scalar
 from query.resolution.types import type_of
 from query.store.numerics import SCALE_SIGNS
 from query.values.keys import key_of
-from query.volatile import VOLATILE, is_volatile, once
 
 NATIVE_EQUALITY = "({0} = {1})"
 

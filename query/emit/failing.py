@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from query.bound import (
+from query.bound.bound import (
     Apply,
     ArrayOfRows,
     Bound,
@@ -18,10 +18,10 @@ from query.bound import (
     OnlyValue,
     Reread,
 )
-from query.bound_parts import all_parts, within
+from query.bound.bound_parts import all_parts, within
+from query.bound.volatile import VOLATILE
 from query.functions.all import find
 from query.functions.library import Inline
-from query.volatile import VOLATILE
 
 FOR_ALL_VALUES = re.compile(
     r"(numeric|jsonb|array)_(eq|ne|lt|le|gt|ge)|lower|upper|now|int[248]_numeric|array(contains|contained|overlap)"

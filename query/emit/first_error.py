@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Apply,
     Bound,
@@ -28,8 +28,9 @@ from query.bound import (
     TableScan,
     Windowed,
 )
-from query.bound_parts import all_parts, relations_of, rewritten, within
-from query.catalog import Catalog
+from query.bound.bound_parts import all_parts, relations_of, rewritten, within
+from query.bound.volatile import gives_volatile, is_volatile
+from query.catalog.catalog import Catalog
 from query.emit.estimates import computed_to_estimate, found_rows
 from query.emit.failing import fails_itself, has_query, may_fail
 from query.emit.guards import fetched_first
@@ -37,7 +38,6 @@ from query.emit.late_errors import apart, behind
 from query.emit.scans import indexed_columns
 from query.emit.terms import has_column
 from query.types import BOOL, BPCHAR, DATE, INT2, INT4, INT8, TEXT, VARCHAR
-from query.volatile import gives_volatile, is_volatile
 
 BELOW_BYTES = frozenset((BOOL, INT2, INT4, INT8, DATE, TEXT, VARCHAR, BPCHAR))
 """SQLite sorts these before any bytes; and by one key much faster than by two."""

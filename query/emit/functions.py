@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from mesh.dataclass import dataclass
+from query.bound.volatile import VOLATILE
 from query.functions.library import Aggregate, Rows, Scalar
 from query.types import Value
-from query.volatile import VOLATILE
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from query.bind.folding import is_strict
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Among,
     Apply,
@@ -31,8 +31,9 @@ from query.bound import (
     TableScan,
     Windowed,
 )
-from query.bound_parts import all_parts, rewritten, within
-from query.catalog import Catalog
+from query.bound.bound_parts import all_parts, rewritten, within
+from query.bound.volatile import is_volatile
+from query.catalog.catalog import Catalog
 from query.emit.estimates import cost
 from query.emit.failing import has_query, is_harmless, may_fail
 from query.emit.lifted import sources_of
@@ -43,7 +44,6 @@ from query.functions.all import find
 from query.functions.library import Inline, Scalar
 from query.types import BOOL
 from query.values.array_form import unpack
-from query.volatile import is_volatile
 
 OF_ANOTHER_ROW = ("window_lag", "window_lead", "window_first_value", "window_last_value", "window_nth_value")
 """How the names of those functions begin whose first argument is computed for one row of the window."""

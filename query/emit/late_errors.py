@@ -11,14 +11,14 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
-from query.bound import Aggregated, Apply, Bound, BoundQuery, Choice, FirstKnown, IsWhat, Windowed
-from query.bound_parts import within
+from query.bound.bound import Aggregated, Apply, Bound, BoundQuery, Choice, FirstKnown, IsWhat, Windowed
+from query.bound.bound_parts import within
+from query.bound.volatile import is_volatile
+from query.context.settings import Moment
 from query.emit.failing import may_fail
 from query.errors import SqlError
 from query.functions.library import Scalar
-from query.settings import Moment
 from query.types import TEXT, Value
-from query.volatile import is_volatile
 
 OR_NULL, ERROR_OF, RAISED = "or null", "error of", "raised"
 """Functions of the emitter's own: a value in which failing calls are NULL; the first error of values; its end."""

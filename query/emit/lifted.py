@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import fields, replace
 from typing import Any
 
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Apply,
     Bound,
@@ -33,10 +33,10 @@ from query.bound import (
     RowOf,
     Windowed,
 )
-from query.bound_parts import all_of, all_parts, relations_of, rewritten, within
+from query.bound.bound_parts import all_of, all_parts, relations_of, rewritten, within
+from query.bound.volatile import VOLATILE, gives_volatile, is_volatile
 from query.errors import unsupported
 from query.types import BOOL, INT8
-from query.volatile import VOLATILE, gives_volatile, is_volatile
 
 
 class _Lifted:

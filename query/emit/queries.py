@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from mesh.dataclass import dataclass
 from query.bind.blanks import is_whole
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Bound,
     BoundCommon,
@@ -32,7 +32,9 @@ from query.bound import (
     Windowed,
     Zipped,
 )
-from query.bound_parts import all_parts, common_uses, relations_of, within
+from query.bound.bound_parts import all_parts, common_uses, relations_of, within
+from query.bound.plain_queries import pulled_up
+from query.bound.volatile import gives_volatile, is_volatile
 from query.emit.failing import query_may_fail
 from query.emit.first_error import in_order
 from query.emit.functions import Functions, calls_volatile, sql_name
@@ -52,11 +54,9 @@ from query.emit.literals import literal
 from query.emit.rows_beside import RowsBeside
 from query.errors import SqlError, unsupported
 from query.functions.library import Scalar
-from query.plain_queries import pulled_up
 from query.resolution.system_tables import SEQUENCE
 from query.resolution.types import type_of
 from query.types import INT8, INTERVAL, JSON, JSONB, NUMERIC, RECORD, Value
-from query.volatile import gives_volatile, is_volatile
 
 LIFTED_FROM = 1_000_000
 """More relations than a statement has: the numbers of those that are made here are above."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from query.bound import ColumnOf, Derived, FunctionScan, RowOf, Zipped
+from query.bound.bound import ColumnOf, Derived, FunctionScan, RowOf, Zipped
 from query.emit.aggregates import PACKED, Aggregates
 from query.emit.functions import InnerQuery, Needed, Together, calls_volatile, sql_name
 from query.emit.literals import literal

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from itertools import groupby
 
-from query.bound import (
+from query.bound.bound import (
     Among,
     Apply,
     Bound,
@@ -23,14 +23,14 @@ from query.bound import (
     Relabel,
     TableScan,
 )
-from query.bound_parts import all_parts, parts_of, within
-from query.catalog import Catalog
+from query.bound.bound_parts import all_parts, parts_of, within
+from query.bound.volatile import is_volatile
+from query.catalog.catalog import Catalog
 from query.emit.estimates import cost
 from query.emit.failing import has_query, is_harmless, may_be_repeated, may_fail
 from query.emit.semi_joins import with_lazy_keys
 from query.emit.terms import comparison_of, terms_of
 from query.types import BOOL
-from query.volatile import is_volatile
 
 BEFORE_ALL_ROWS, FOR_EACH_ROW, AS_A_JOIN = range(3)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from query.bound import (
+from query.bound.bound import (
     Apply,
     Bound,
     BoundQuery,
@@ -23,10 +23,10 @@ from query.bound import (
     Logic,
     TableScan,
 )
-from query.bound_parts import within
+from query.bound.bound_parts import within
+from query.bound.plain_queries import plain_targets
+from query.bound.volatile import is_volatile
 from query.emit.failing import may_fail
-from query.plain_queries import plain_targets
-from query.volatile import is_volatile
 
 KEYS_MAX = 4
 """Each is computed once more for each later one that can fail."""

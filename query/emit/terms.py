@@ -8,13 +8,13 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import cache
 
-from query.bound import Among, Apply, Bound, BoundQuery, ColumnOf, Constant, Logic
-from query.bound_parts import all_parts, within
+from query.bound.bound import Among, Apply, Bound, BoundQuery, ColumnOf, Constant, Logic
+from query.bound.bound_parts import all_parts, within
+from query.bound.volatile import is_volatile
 from query.resolution.tables import table
 from query.resolution.types import type_of
 from query.types import BOOL
 from query.values.keys import key_of
-from query.volatile import is_volatile
 
 ITEMS_MAX = 8
 """Of an IN that is taken apart: what is looked for is computed for each."""

@@ -6,10 +6,10 @@ Their details show values, so they are for those who may read these. Source: Pos
 
 from __future__ import annotations
 
-from query.catalog import Catalog, constraints_of
-from query.definitions import PUBLIC, ForeignKey, Key, Role, Table, View
+from query.catalog.catalog import Catalog, constraints_of
+from query.catalog.definitions import PUBLIC, ForeignKey, Key, Role, Table, View
+from query.catalog.privileges import is_member, may, on_column
 from query.errors import SqlError
-from query.privileges import is_member, may, on_column
 
 OF_RULES = "23"
 """How the SQLSTATEs of such errors begin."""

@@ -15,15 +15,15 @@ from functools import lru_cache
 from mesh.dataclass import dataclass
 from query.bind.actions import SET_DEFAULT, ActionBinder
 from query.bind.context import Context
-from query.catalog import Catalog
-from query.definitions import Column, Role, Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Column, Role, Table
+from query.context.settings import Settings
 from query.emit.changes import ChangeEmitter, WrittenChange
 from query.errors import unsupported
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Changing
 from query.execution.connection import Connection
 from query.execution.rules import CASCADES, Referred, Row, Rules, places_of, references_to
-from query.settings import Settings
 from query.store.columns import named
 from query.store.numerics import scale_of, text_of, unscaled
 from query.types import NUMERIC, Value

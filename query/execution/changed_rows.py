@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from mesh.dataclass import dataclass
-from query.definitions import Table
+from query.catalog.definitions import Table
 from query.execution.pieces import ChangedRows
 from query.types import Value
 

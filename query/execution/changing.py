@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from mesh.dataclass import dataclass
-from query.definitions import Table
+from query.catalog.definitions import Table
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow

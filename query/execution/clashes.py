@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from query.catalog import Catalog
-from query.definitions import Index, Object, Role, Sequence, Table, View
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Index, Object, Role, Sequence, Table, View
 from query.errors import SqlError
 
 Defined = Mapping[int, Object | None]

@@ -11,13 +11,13 @@ from typing import Any
 import apsw
 import msgpack
 
+from query.context.settings import Moment
 from query.emit.functions import Functions, InnerQuery, Needed, Together, sql_name
 from query.emit.queries import Written
 from query.errors import SqlError
 from query.execution.row_functions import RowFunction
 from query.execution.system_tables import SystemTable, add_system_table
 from query.functions.library import Accumulator, Aggregate, Rows, Scalar
-from query.settings import Moment
 from query.store import equal_values
 from query.types import Value
 

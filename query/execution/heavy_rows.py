@@ -11,8 +11,8 @@ from dataclasses import replace
 import msgpack
 import trio
 
-from query.catalog import Catalog
-from query.definitions import Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Table
 from query.execution.pieces import ChangedRows, Row, check_row
 from query.execution.short_reads import ShortReads
 from query.store.columns import stored_type

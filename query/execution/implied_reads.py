@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
 from query.emit.changes import WrittenChange
 from query.execution.plans import Plan
 from query.execution.rules import NO_ACTION, references_to

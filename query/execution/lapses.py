@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from typing import TYPE_CHECKING
 
-from query.catalog import Catalog
-from query.definitions import Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Table
 from query.errors import SqlError
 from query.execution.holders import PLANS_MAX
 from query.execution.implied_reads import read_by_rules

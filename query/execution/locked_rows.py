@@ -15,8 +15,8 @@ import apsw
 import msgpack
 
 from mesh.dataclass import dataclass
-from query.catalog import Catalog
-from query.definitions import Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Table
 from query.errors import SqlError
 from query.execution.holders import Holder
 from query.execution.locks import KEY_SHARE, SHARE, RowLocks

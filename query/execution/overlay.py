@@ -20,8 +20,8 @@ from functools import lru_cache
 import apsw
 
 from mesh.dataclass import dataclass
-from query.catalog import Catalog
-from query.definitions import Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Table
 from query.execution.changed_rows import ChangedRow, LiveColumns, Unseen, for_the_store
 from query.execution.moving import Extent, MovedRow
 from query.execution.own_rows import FEW_ROWS, Changed

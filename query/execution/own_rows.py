@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import lru_cache
 
-from query.definitions import Table
+from query.catalog.definitions import Table
 from query.execution.changed_rows import ChangedRow
 from query.store.columns import stored_type
 from query.types import Value

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from query.definitions import Sequence
+from query.catalog.definitions import Sequence
 from query.errors import SqlError
 from query.execution.sequences import Taken
 from query.store.entries import SequenceAt, SetSequence

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import apsw
 
-from query.definitions import ForeignKey, Table
+from query.catalog.definitions import ForeignKey, Table
 from query.errors import SqlError
 from query.execution.rules import Row, matching, not_present, places_of
 from query.store.columns import named

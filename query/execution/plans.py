@@ -20,12 +20,14 @@ from query.bind.columns_used import by_columns
 from query.bind.context import Context
 from query.bind.simplifying import simplified
 from query.bind.together import StatementBinder
-from query.bound import BoundQuery, Output
-from query.bound_changes import BoundChange
-from query.brief_calls import NotBrief, call_briefly
-from query.catalog import Catalog
-from query.definitions import Role, Table
-from query.distribution import groups_of
+from query.bound.bound import BoundQuery, Output
+from query.bound.bound_changes import BoundChange
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Role, Table
+from query.catalog.distribution import groups_of
+from query.catalog.privileges import Need
+from query.context.cpu_budget import NotBrief, call_briefly
+from query.context.settings import Settings
 from query.emit.changes import ChangeEmitter, WrittenChange
 from query.emit.queries import Emitter, Written, write_query
 from query.errors import OTHER_RESULT, SqlError, other_types
@@ -39,8 +41,6 @@ from query.parse.command_tree import Speaking
 from query.parse.statement import Statement, parse
 from query.parse.tokens import cut_names
 from query.parse.tree import Delete, Insert, Query, Update
-from query.privileges import Need
-from query.settings import Settings
 from query.types import INT2, INT4, INT8, TEXT, UNKNOWN, VARCHAR, Value
 
 T = TypeVar("T")

@@ -16,7 +16,8 @@ import trio
 
 from mesh.errors import FreecloudError
 from query.backend import Row
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.context.settings import Moment
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
@@ -36,7 +37,6 @@ from query.execution.short_reads import ShortRead
 from query.execution.small_changes import SmallChange
 from query.execution.table_locks import WRITING
 from query.execution.transaction import Transaction
-from query.settings import Moment
 from query.store.entries import CATALOG, SQL, Commit, RelyingCommit, TableRead
 from query.types import Value
 

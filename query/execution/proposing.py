@@ -12,8 +12,8 @@ import trio
 from mesh.errors import FreecloudError, ProtocolError
 from mesh.versioned import Codec
 from query.access import Access, harmless
-from query.catalog import Catalog
-from query.definitions import CATALOG, Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import CATALOG, Table
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changing import Outcome

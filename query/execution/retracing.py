@@ -10,8 +10,8 @@ from itertools import chain, islice
 import apsw
 
 from query.bind.context import Context
-from query.bound import BoundQuery
-from query.catalog import Catalog
+from query.bound.bound import BoundQuery
+from query.catalog.catalog import Catalog
 from query.emit.queries import Emitter, Written, write_query
 from query.errors import SqlError
 from query.execution.connection import Connection, Row

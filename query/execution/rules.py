@@ -17,8 +17,8 @@ from hashlib import blake2b
 import apsw
 
 from mesh.dataclass import dataclass
-from query.catalog import PG_TEMP, Catalog
-from query.definitions import Column, ForeignKey, Key, Table
+from query.catalog.catalog import PG_TEMP, Catalog
+from query.catalog.definitions import Column, ForeignKey, Key, Table
 from query.emit.changes import WrittenChange, WrittenConflict
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow

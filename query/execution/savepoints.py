@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mesh.dataclass import dataclass
-from query.catalog import Catalog
-from query.definitions import Object
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Object
+from query.context.parameters import Parameters
 from query.errors import SqlError
 from query.execution.own_sequences import OwnSequences
 from query.execution.timing import SavedTiming
-from query.parameters import Parameters
 
 
 @dataclass(frozen=True, slots=True)

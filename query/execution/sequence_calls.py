@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Callable, Iterator
 
 from query.access import Access
-from query.catalog import Catalog
-from query.definitions import Sequence
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Sequence
 from query.errors import SqlError, unsupported
 from query.execution.locked_rows import RowTaken
 from query.execution.runner import Runner

@@ -20,8 +20,8 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from query.access import Access, harmless
-from query.catalog import Catalog
-from query.definitions import CATALOG, Sequence
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import CATALOG, Sequence
 from query.errors import SqlError
 from query.store.entries import SQL, Commit, ObjectChange, Reserve, SequenceAt, SetSequence
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
-from query.catalog import Catalog
-from query.definitions import Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Table
 from query.emit.changes import WrittenChange
 from query.emit.queries import Written
 from query.errors import unsupported

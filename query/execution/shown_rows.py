@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from query import types
-from query.definitions import Column, Table
-from query.settings import DEFAULT_SETTINGS
+from query.catalog.definitions import Column, Table
+from query.context.settings import DEFAULT_SETTINGS
 from query.store.numerics import scale_of, text_of, unscaled
 from query.types import Value
 from query.values.codecs import codec_of

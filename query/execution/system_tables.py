@@ -10,8 +10,8 @@ from typing import Any
 
 import apsw
 
+from query.context.settings import Moment
 from query.resolution.system_rows import system_relation
-from query.settings import Moment
 from query.system.all import find
 from query.system.library import Record, seen_at, usual_value
 from query.types import Value

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from query.catalog import PG_TEMP, Catalog
-from query.definitions import Database, Index, Object, Role, Schema, Sequence, Table, View
+from query.catalog.catalog import PG_TEMP, Catalog
+from query.catalog.definitions import Database, Index, Object, Role, Schema, Sequence, Table, View
 from query.errors import SqlError
 from query.execution.overlay import Overlay
 from query.execution.own_sequences import OwnSequences

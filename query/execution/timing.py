@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import msgpack
 
-from query.definitions import ForeignKey, Key
+from query.catalog.definitions import ForeignKey, Key
 from query.errors import SqlError
 from query.types import Value
 

@@ -16,8 +16,9 @@ from functools import partial
 from query.access import see_newest
 from query.backend import Row
 from query.bind.locking import STRENGTHS
-from query.catalog import Catalog
-from query.definitions import Object, Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Object, Table
+from query.context.parameters import Parameters
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
@@ -41,7 +42,6 @@ from query.execution.table_locks import WRITING
 from query.execution.taking import give_back_keys, is_late, take_changed, take_referred, take_rows, take_table, wait_for
 from query.execution.timing import Timing
 from query.execution.tools import Tools
-from query.parameters import Parameters
 from query.store.entries import Commit, SetSequence, TableRead
 from query.types import Value
 

@@ -19,7 +19,7 @@ from typing import TypeVar
 
 import apsw
 
-from query import brief_calls
+from query.context import cpu_budget
 from query.store import equal_values
 
 T = TypeVar("T")
@@ -64,7 +64,7 @@ class Turns:
     def watch(self) -> None:
         """Have the signal from now on; for the main thread, where the loop has to be."""
         signal.signal(signal.SIGALRM, self._end)
-        brief_calls.watch()
+        cpu_budget.watch()
         self._is_watching = True
 
     def take(self, job: Callable[[], T], seconds: float) -> T:

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Accumulator, Aggregate, Library, Scalar
-from query.settings import Moment
 from query.types import ELEMENT_OF, Value
 from query.values.array_form import listed, pack, unpack
 from query.values.codecs import codec_of

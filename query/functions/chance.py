@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from random import Random
 
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.floats import Float
 from query.functions.library import Library
-from query.settings import Moment
 from query.types import Value
 
 LIBRARY = Library()
@@ -56,7 +56,7 @@ def gen_random_uuid(moment: Moment) -> bytes:
 
 @LIBRARY.scalar("put_aside", momentary=True, constant=False, strict=False)
 def put_aside(moment: Moment, place: int, value: Value) -> int:
-    """See `query.volatile`."""
+    """See `query.bound.volatile`."""
     moment.aside[place] = value
     return 1
 

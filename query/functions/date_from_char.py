@@ -12,10 +12,10 @@ import re
 from collections.abc import Sequence
 
 from mesh.dataclass import dataclass
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.date_patterns import ROMAN, Kind, Piece, is_separator, parse
 from query.functions.library import Library
-from query.settings import Moment
 from query.values.calendar import (
     DATE_END,
     DATE_MIN,

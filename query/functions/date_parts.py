@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from decimal import Decimal
 
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.dates import timestamp_of_date
 from query.functions.library import Library, Scalar
 from query.functions.numerics import divided
-from query.settings import Moment
 from query.values.calendar import (
     DATE_EARLY,
     DATE_LATE,

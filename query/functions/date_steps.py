@@ -8,12 +8,12 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.date_parts import century, decade, millennium, unit_named, unsupported_unit
 from query.functions.dates import clock_timestamp, timestamp_of_date, to_instant, to_local
 from query.functions.intervals import PLAIN, in_microseconds, later
 from query.functions.library import Library, Rows, Scalar
-from query.settings import Moment
 from query.types import Value
 from query.values.calendar import (
     DAY_US,

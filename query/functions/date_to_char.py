@@ -8,10 +8,10 @@ from __future__ import annotations
 import math
 
 from mesh.dataclass import dataclass
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.date_patterns import ROMAN, Kind, Piece, parse
 from query.functions.library import Library
-from query.settings import Moment
 from query.values.calendar import (
     DAY_US,
     EARLY,

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from query.context.settings import DEFAULT_SETTINGS, Moment
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
-from query.settings import DEFAULT_SETTINGS, Moment
 from query.types import Value
 from query.values import interval_writer
 from query.values.calendar import DAY_US, EARLY, LATE, SECOND_US

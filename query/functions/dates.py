@@ -10,9 +10,9 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
-from query.settings import Moment
 from query.values.calendar import (
     DATE_EARLY,
     DATE_END,

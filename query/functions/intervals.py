@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import isfinite
 
+from query.context.settings import Moment
 from query.errors import SqlError, unsupported
 from query.functions.dates import OPERATORS, order, timestamp_of_date
 from query.functions.library import Aggregate, Library, Scalar
-from query.settings import Moment
 from query.types import Value
 from query.values.calendar import DAY_US, EARLY, LATE, MINUTE_US, SECOND_US, shift_months
 from query.values.dates import checked, pack_timetz, unpack_timetz

@@ -10,9 +10,9 @@ from json.encoder import encode_basestring
 from typing import cast
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS, Moment, Settings
 from query.errors import SqlError
 from query.functions.library import Aggregate, Library, Scalar
-from query.settings import DEFAULT_SETTINGS, Moment, Settings
 from query.types import ELEMENT_OF, Value
 from query.values.array_form import unpack
 from query.values.arrays import braced

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from query import types
+from query.context.settings import Moment, Settings
 from query.errors import SqlError
 from query.functions.json_access import elements, kind, members, text_of_json
 from query.functions.library import Library, Rows
-from query.settings import Moment, Settings
 from query.types import ELEMENT_OF, Value
 from query.values.arrays import braced, quoted
 from query.values.codecs import codec_of

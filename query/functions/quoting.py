@@ -9,11 +9,11 @@ import re
 from collections.abc import Iterator, Sequence
 
 from query import types
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
 from query.functions.texts import RESULT_CHARACTERS_MAX, too_long
 from query.parse.written import quoted
-from query.settings import Moment
 from query.types import Value
 from query.values.codecs import codec_of
 from query.values.numbers import INT4

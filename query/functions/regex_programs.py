@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import re2
 
-from query.brief_calls import give_way
+from query.context.cpu_budget import give_way
 from query.errors import unsupported
 from query.functions.regex_groups import ASCII, TOO_MUCH, Span
 from query.functions.regex_parts import Kind, Part

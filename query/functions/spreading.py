@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from query.context.settings import Moment
 from query.functions.all import find
 from query.functions.library import VARIADIC, Library, Scalar
-from query.settings import Moment
 from query.types import ELEMENT_OF, Value
 from query.values.array_form import unpack
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from query.catalog import PG_TEMP
+from query.catalog.catalog import PG_TEMP
 from query.errors import unsupported
 from query.parse.expressions import Expressions
 from query.parse.reader import DEPTH_MAX

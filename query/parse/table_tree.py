@@ -64,7 +64,7 @@ class ReferenceClause:
     table: Names
     target_columns: Names  # (): its primary key
     at: int
-    on_update: str = "a"  # the letters of `definitions.ForeignKey`
+    on_update: str = "a"  # the letters of `query.catalog.definitions.ForeignKey`
     on_delete: str = "a"
     match: str = "s"
     deferrable: bool = False

@@ -11,9 +11,9 @@ from struct import Struct
 
 from query import types
 from query.backend import ResultColumn, Row
+from query.context.settings import Settings
 from query.errors import SqlError
 from query.pgwire.messages import malformed
-from query.settings import Settings
 from query.types import Value
 from query.values.codecs import codec_of
 from query.values.texts import decoded

@@ -11,13 +11,13 @@ from collections.abc import Callable, Sized
 from functools import cache, partial
 
 from query.backend import Prepared, Session, Standing
+from query.context.settings import Settings
 from query.errors import SqlError
 from query.pgwire import messages, replies, requests
 from query.pgwire.client_line import Tell
 from query.pgwire.framing import INT32
 from query.pgwire.row_codecs import CellReader, RowsWriter
 from query.pgwire.statements import Statement
-from query.settings import Settings
 from query.types import Value
 
 PARSE, BIND = b"PB"

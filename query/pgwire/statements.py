@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from mesh.dataclass import dataclass
 from query import types
 from query.backend import Execution, Prepared, ResultColumn, Session
+from query.context.settings import Settings
 from query.errors import OTHER_RESULT, SqlError, other_types
 from query.pgwire import replies
 from query.pgwire.messages import Bind, Parse, malformed
@@ -21,7 +22,6 @@ from query.pgwire.row_codecs import (
     rows_writer,
     spread,
 )
-from query.settings import Settings
 from query.types import NAMES_OBJECTS, Value
 
 

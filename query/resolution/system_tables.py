@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from query.bound import Output
-from query.catalog import PG_CATALOG
+from query.bound.bound import Output
+from query.catalog.catalog import PG_CATALOG
 from query.resolution.system_rows import SystemRelation, system_relation
 from query.types import BOOL, INT8
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 
-from query.bound import Bound, ColumnOf, Derived, TableScan
+from query.bound.bound import Bound, ColumnOf, Derived, TableScan
 from query.retrace.orders import SortKey, hash_of, sort_order, table_order
 from query.retrace.paths import BUCKETS, Path
 from query.retrace.problem import Problem

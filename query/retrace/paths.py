@@ -10,7 +10,7 @@ from dataclasses import replace
 from math import ceil, log2, sqrt
 
 from mesh.dataclass import dataclass
-from query.bound import Among, Bound, ComparedWithItems, Derived, IsWhat, Logic
+from query.bound.bound import Among, Bound, ComparedWithItems, Derived, IsWhat, Logic
 from query.emit.estimates import cost
 from query.emit.terms import comparison_of
 from query.retrace.problem import Clause, Sources, sides_of

@@ -11,7 +11,7 @@ from itertools import pairwise
 
 from mesh.dataclass import dataclass
 from query import types
-from query.bound import (
+from query.bound.bound import (
     Apply,
     Bound,
     BoundSelect,
@@ -27,11 +27,11 @@ from query.bound import (
     Relabel,
     TableScan,
 )
-from query.bound_parts import with_columns, within
+from query.bound.bound_parts import with_columns, within
+from query.bound.plain_queries import plain_targets
 from query.emit.guards import needed_by
 from query.emit.lifted import sources_of
 from query.emit.terms import comparison_of, equality_of, operands_of, terms_of
-from query.plain_queries import plain_targets
 
 Sources = frozenset[int]
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import Any
 
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Bound,
     BoundQuery,
@@ -21,13 +21,13 @@ from query.bound import (
     Logic,
     Windowed,
 )
-from query.bound_parts import all_parts, rewritten, within
-from query.catalog import Catalog
+from query.bound.bound_parts import all_parts, rewritten, within
+from query.bound.plain_queries import pulled_up
+from query.catalog.catalog import Catalog
 from query.emit.estimates import computed_to_estimate, cost
 from query.emit.failing import has_query, may_fail
 from query.emit.first_error import EXTREMES, windows_first, windows_of
 from query.emit.terms import terms_of
-from query.plain_queries import pulled_up
 from query.retrace.joins import Rows
 from query.retrace.orders import SortKey, table_order
 from query.retrace.paths import ALIKE, sort_cost

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.bound import Bound
+from query.bound.bound import Bound
 from query.retrace.paths import Joins, Path, cheapest, distinct, keys_of, scans
 from query.retrace.problem import Clause, Sources, SpecialJoin, Unknown
 from query.retrace.sizes import Sizes, whole

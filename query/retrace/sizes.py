@@ -10,10 +10,10 @@ from collections.abc import Iterable, Sequence
 from math import prod
 
 from query import types
-from query.bound import Bound, ColumnOf, ComparedWith, Constant, Derived, TableScan
-from query.bound_parts import within
-from query.catalog import Catalog
-from query.definitions import Column
+from query.bound.bound import Bound, ColumnOf, ComparedWith, Constant, Derived, TableScan
+from query.bound.bound_parts import within
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Column
 from query.emit.estimates import EQUAL, QUERY_COST, UNKNOWN, Shares, cost
 from query.emit.terms import comparison_of
 from query.resolution.types import type_of

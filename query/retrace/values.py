@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Bound,
     BoundQuery,
@@ -19,8 +19,8 @@ from query.bound import (
     Output,
     TableScan,
 )
-from query.bound_parts import rewritten
-from query.catalog import Catalog
+from query.bound.bound_parts import rewritten
+from query.catalog.catalog import Catalog
 from query.emit.queries import LIFTED_FROM, Emitter, Written, write_query
 from query.retrace.problem import Unknown
 from query.types import INT8, Value

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from query.bind.context import Context
 from query.bind.simplifying import simplified
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Apply,
     Bound,
@@ -23,18 +23,18 @@ from query.bound import (
     SystemScan,
     TableScan,
 )
-from query.bound_parts import parts_of, rewritten, within
-from query.catalog import Catalog
+from query.bound.bound_parts import parts_of, rewritten, within
+from query.bound.plain_queries import pulled_up
+from query.bound.volatile import VOLATILE
+from query.catalog.catalog import Catalog
 from query.emit.failing import has_query, is_harmless
 from query.emit.late_errors import OR_NULL
 from query.emit.scans import indexed_columns
 from query.emit.terms import operands_of
-from query.plain_queries import pulled_up
 from query.retrace.problem import RELATIONS_MAX, Unknown, sides_of
 from query.retrace.results import selects_of
 from query.retrace.values import Values, is_long, query_of
 from query.types import BOOL, Value
-from query.volatile import VOLATILE
 
 ROWS_MAX = 50
 """Of a table. One with more is soon analyzed by PostgreSQL (`autovacuum_analyze_threshold`), and has other plans."""

@@ -9,14 +9,14 @@ import trio
 from trio.lowlevel import in_trio_run
 
 from query.backend import Prepared, Row, Standing
-from query.cursor import Cursor
+from query.context.cursor import Cursor
+from query.context.function_context import Activity
 from query.errors import SqlError
 from query.session import setting
 from query.store.entries import SetSequence
-from query.surroundings import Activity
 
 if TYPE_CHECKING:
-    from query.catalog import Catalog
+    from query.catalog.catalog import Catalog
     from query.session.state import SessionState
 
 IDLE = {
@@ -50,7 +50,7 @@ def require_changeable(state: SessionState, what: str, oid: int) -> None:
 
 
 class Asked:
-    """See `surroundings.Surroundings`."""
+    """See `query.context.function_context.Surroundings`."""
 
     def __init__(self, state: SessionState) -> None:
         self._state = state

@@ -10,7 +10,8 @@ from math import inf
 
 from mesh.errors import FreecloudError
 from query.backend import Row, Standing, Tell
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.catalog.privileges import require_all
 from query.emit.changes import WrittenChange
 from query.emit.queries import Written
 from query.errors import SqlError
@@ -23,7 +24,6 @@ from query.execution.small_changes import SmallChange, as_query, small_change
 from query.execution.transaction import READ_COMMITTED
 from query.parse.command_tree import Begin, Commit
 from query.parse.statement import Statement
-from query.privileges import require_all
 from query.session import transactions
 from query.session.read_levels import QUORUM, STRONG
 from query.session.state import SessionState, now_us

@@ -7,10 +7,10 @@ from dataclasses import replace
 from math import inf
 
 from mesh.dataclass import dataclass
-from query.parameters import Parameters
+from query.context.function_context import ObjectNames
+from query.context.parameters import Parameters
+from query.context.settings import Settings
 from query.session.roles import acting_role
-from query.settings import Settings
-from query.surroundings import ObjectNames
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,16 +10,16 @@ import trio
 
 from query.backend import Execution, Prepared, Row
 from query.bind.context import Context
+from query.catalog.definitions import Column, Table, View
+from query.catalog.definitions import Sequence as SequenceObject
+from query.catalog.privileges import require
 from query.copying.options import FORCED, CopyOptions, read_options
 from query.copying.transfer import CopyingIn, CopyingOut, FromClient, ToClient
-from query.definitions import Column, Table, View
-from query.definitions import Sequence as SequenceObject
 from query.errors import SqlError, unsupported
 from query.execution.rules import Rules
 from query.execution.timing import Reference
 from query.parse import command_tree as commands
 from query.parse.written import qualified, quoted
-from query.privileges import require
 from query.session import away
 from query.session.asked import require_changeable
 from query.session.told_types import wait_for_types

@@ -7,14 +7,14 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from query.backend import Execution, Prepared, Standing
-from query.cursor import Cursor
+from query.bound.row_places import with_places
+from query.context.cursor import Cursor
 from query.errors import SqlError
 from query.execution.plans import PreparedStatement
 from query.execution.portals import Kept, Said
 from query.parse import command_tree as commands
 from query.parse import tree
 from query.parse.written_queries import written
-from query.row_places import with_places
 from query.spill.rows import KeptRows
 
 if TYPE_CHECKING:

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 import trio
 
 from query.backend import Execution, Standing
+from query.catalog.definitions import Database, Index, Table
 from query.defining.ahead import ahead
 from query.defining.in_use import refuse_in_use
 from query.defining.plan import plan_definition
 from query.defining.planned import Context, Convert, Fill, Planned, Verify
-from query.definitions import Database, Index, Table
 from query.errors import SqlError
 from query.execution.plans import Place, make_plan
 from query.execution.portals import Said

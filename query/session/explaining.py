@@ -7,8 +7,8 @@ import time
 from typing import TYPE_CHECKING
 
 from query.backend import Execution, ResultColumn, Row
-from query.catalog import constraints_of
-from query.definitions import Table
+from query.catalog.catalog import constraints_of
+from query.catalog.definitions import Table
 from query.errors import SqlError, unsupported
 from query.execution.plans import Plan, make_plan
 from query.execution.portals import Given
@@ -18,8 +18,8 @@ from query.parse import command_tree as commands
 from query.parse import tree
 from query.parse.statement import Statement, parse
 from query.parse.written_queries import written
-from query.plan_texts import FORMATS, Step, lines
 from query.session import statements
+from query.session.explain_text import FORMATS, Step, lines
 from query.types import JSON, TEXT
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING
 
+from query.catalog.definitions import Table
 from query.defining.planned import Convert, Fill
-from query.definitions import Table
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Changing
 from query.execution.plans import OldPlan, Place, make_plan

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
-from query.catalog import Catalog
-from query.definitions import Role
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Role
+from query.catalog.privileges import is_member, refuse_predefined
+from query.context.parameters import Parameters, started
 from query.errors import SqlError
-from query.parameters import Parameters, started
-from query.privileges import is_member, refuse_predefined
 
 NOBODY_ELSE = "none"
 

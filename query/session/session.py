@@ -11,9 +11,11 @@ import trio
 
 from mesh.errors import OutcomeUnknown
 from query.backend import Execution, Notice, Prepared, Row, Standing, Tell
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.catalog.privileges import require_all
+from query.context.cursor import Cursor
+from query.context.settings import Settings
 from query.copying.transfer import ROWS_IN
-from query.cursor import Cursor
 from query.errors import SqlError, aborted
 from query.execution.plans import LOCKING, SHORT_TEXT, OldPlan, Plan, PreparedStatement, understand
 from query.execution.portals import Failed, Given, Reading, carried_out
@@ -23,12 +25,10 @@ from query.execution.transaction import Transaction
 from query.parse.command_tree import AboutTables, Copy, Fetch
 from query.parse.definition_tree import Definition
 from query.parse.statement import is_one, parse, split
-from query.privileges import require_all
 from query.session import at_once, away, commands, cursors, setting, transactions
 from query.session.read_levels import NEWEST, see
 from query.session.state import Arguments, SessionState, now_us
 from query.session.told_types import made_sure
-from query.settings import Settings
 from query.types import Value
 
 BARRIER_S = 10.0

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from query.backend import Execution, Notice, ResultColumn, Standing
+from query.context.parameter_values import parameter_named
+from query.context.parameters import OF_A_TRANSACTION, values_of
 from query.execution.portals import Given, Said
-from query.parameter_values import parameter_named
-from query.parameters import OF_A_TRANSACTION, values_of
 from query.parse import command_tree as commands
 from query.parse import tokens
 from query.session.modes import change_modes

@@ -13,9 +13,9 @@ import trio
 
 from query.access import harmless, see_newest
 from query.backend import Standing
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Object, Table
 from query.defining.planned import Planned, Verify
-from query.definitions import Object, Table
 from query.execution.holders import Holder
 from query.execution.proposing import COMMIT_S
 from query.execution.table_locks import RETYPING, has_rows_of

@@ -11,9 +11,12 @@ from weakref import WeakMethod
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from query.backend import Notice, Prepared, Standing, Tell
-from query.catalog import PG_TEMP, Catalog
-from query.cursor import Cursor
-from query.definitions import Role
+from query.catalog.catalog import PG_TEMP, Catalog
+from query.catalog.definitions import Role
+from query.catalog.privileges import Need, require_all
+from query.context.cursor import Cursor
+from query.context.parameters import Parameters
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.execution.broken_rules import hide_values, name_table
 from query.execution.connection import Connection
@@ -29,19 +32,16 @@ from query.execution.sequences import SequenceValues
 from query.execution.tools import Tools
 from query.execution.transaction import Transaction
 from query.functions.chance import Chance
-from query.parameters import Parameters
 from query.parse.command_tree import Modes
-from query.privileges import Need, require_all
 from query.session.asked import Asked
 from query.session.bearings import bearings
 from query.session.read_levels import QUORUM
 from query.session.roles import parameters_at_start
-from query.settings import Moment
 from query.system.references import SessionObjects
 from query.types import Value
 
 if TYPE_CHECKING:
-    from query.sessions import Sessions
+    from query.session.sessions import Sessions
     from query.worker.asking import Statement
     from query.worker.holding import HeldRows
 

@@ -7,7 +7,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from query.backend import Execution, Prepared, Row, Standing
-from query.catalog import PG_TEMP
+from query.catalog.catalog import PG_TEMP
+from query.context.settings import Settings
 from query.defining.columns import type_named
 from query.errors import SqlError
 from query.execution.plans import PreparedStatement
@@ -21,7 +22,6 @@ from query.parse.written_queries import written
 from query.resolution.types import format_type
 from query.session import cursors
 from query.session.definitions import define
-from query.settings import Settings
 from query.values.codecs import codec_of
 
 if TYPE_CHECKING:

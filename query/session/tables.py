@@ -6,18 +6,18 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from query.backend import Execution, Notice, Standing
-from query.catalog import constraints_of
+from query.catalog.catalog import constraints_of
+from query.catalog.definitions import ForeignKey, Key, Table
+from query.catalog.privileges import may
 from query.defining.constraints import verify as verifying
 from query.defining.draft import Draft
 from query.defining.planned import Verify
-from query.definitions import ForeignKey, Key, Table
 from query.errors import SqlError
 from query.execution.portals import Said
 from query.execution.table_locks import AGAINST_WRITING, WRITING
 from query.execution.taking import take_table
 from query.execution.transaction import Transaction
 from query.parse import command_tree as commands
-from query.privileges import may
 from query.session.definitions import context_of, verify
 from query.session.standstill import stop_writers
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from query.access import see_newest
 from query.backend import Prepared
-from query.definitions import Table
+from query.catalog.definitions import Table
 from query.errors import other_types
 from query.execution.plans import PreparedStatement
 from query.execution.table_locks import PARSING

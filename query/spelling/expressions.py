@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial, reduce
 
-from query.bound import Constant
+from query.bound.bound import Constant
+from query.bound.volatile import is_volatile
 from query.errors import unsupported
 from query.parse import tree
 from query.parse.rewriting import nodes
@@ -19,7 +20,6 @@ from query.resolution.operators import find_operator
 from query.resolution.types import array_of, format_type, type_of
 from query.spelling.terms import Kind, Term, Terms, listed
 from query.types import BOOL, INT4, JSONB, RECORD, TEXT, UNKNOWN
-from query.volatile import is_volatile
 
 
 class Expressions(Terms):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from query.bind.context import Context
 from query.bind.queries import Binder
 from query.bind.scope import Namespace, Scope
-from query.bound import Bound, BoundQuery, BoundSource, BoundValues, Output
-from query.definitions import View
+from query.bound.bound import Bound, BoundQuery, BoundSource, BoundValues, Output
+from query.catalog.definitions import View
 from query.errors import unsupported
 from query.parse import tree
 

@@ -10,7 +10,8 @@ from functools import partial
 
 from query.bind.queries import NAMELESS
 from query.bind.result_names import name_of
-from query.bound import CommonScan, Constant
+from query.bound.bound import CommonScan, Constant
+from query.bound.volatile import is_volatile
 from query.errors import unsupported
 from query.parse import tree
 from query.parse.written import quoted
@@ -19,7 +20,6 @@ from query.spelling.calls import ordered
 from query.spelling.sources import Sources, in_brackets, singles
 from query.spelling.terms import BREAK, STEP, Kind, Term
 from query.types import INT8
-from query.volatile import is_volatile
 
 
 class Speller(Sources):

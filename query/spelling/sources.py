@@ -9,9 +9,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
 from query.bind.scope import Relation
-from query.bound import ColumnOf, CommonScan, Joined, RowOf
-from query.bound_parts import within
-from query.definitions import Table, View
+from query.bound.bound import ColumnOf, CommonScan, Joined, RowOf
+from query.bound.bound_parts import within
+from query.catalog.definitions import Table, View
 from query.errors import unsupported
 from query.parse import tree
 from query.parse.written import qualified, quoted

@@ -11,7 +11,7 @@ from dataclasses import replace
 from enum import Enum, auto
 
 from mesh.dataclass import dataclass
-from query.bound import Constant
+from query.bound.bound import Constant
 from query.parse.written import string
 from query.resolution.casts import Context as Occasion
 from query.resolution.casts import Method, find_cast

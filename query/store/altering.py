@@ -8,7 +8,7 @@ import apsw
 
 from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
-from query.definitions import ForeignKey, Index, Key, Sequence, Table
+from query.catalog.definitions import ForeignKey, Index, Key, Sequence, Table
 from query.store.catalog import Catalog, Change
 from query.store.duplicates import Duplicates
 from query.store.filling import FIRST, Filling

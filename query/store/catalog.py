@@ -1,6 +1,6 @@
 """The catalog's tables: each object's definition, the names that are taken, and what needs what.
 
-objects    oid → the definition, as `definitions.CATALOG` writes it, and the entry that it is from
+objects    oid → the definition, as `query.catalog.definitions.CATALOG` writes it, and the entry that it is from
 names      what has this name there; the index of a key has the name of the key, and is its table's
 needs      what an object is made on: none of that goes before it
 changed    the last entry that changed a table's rows; 0 stands for the catalog
@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from consensus.fsm.sqlite_state import SqliteState
 from mesh.errors import ProtocolError
-from query.definitions import (
+from query.catalog.definitions import (
     CATALOG,
     PUBLIC,
     Database,
@@ -26,7 +26,7 @@ from query.definitions import (
     Table,
     View,
 )
-from query.definitions import Sequence as SequenceOf
+from query.catalog.definitions import Sequence as SequenceOf
 from query.store.entries import ObjectChange
 from query.store.refusals import NotApplied, stale
 

@@ -8,7 +8,7 @@ changed by; and c1, c2 … for its columns. All but numeric lies there in its st
 from __future__ import annotations
 
 from query import types
-from query.definitions import Column, Table
+from query.catalog.definitions import Column, Table
 from query.store import equal_values
 from query.store.numerics import SCALE_SIGNS, scale_of
 

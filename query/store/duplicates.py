@@ -19,7 +19,7 @@ import apsw
 
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_copies import StateView
-from query.definitions import Index, Table
+from query.catalog.definitions import Index, Table
 from query.store.catalog import Catalog
 from query.store.unique_keys import UniqueKey, check_distinct, first_duplicate, not_unique, of_index
 

@@ -1,6 +1,6 @@
 """What the ledger carries for the SQL tables: a transaction's rows, with what they were computed from.
 
-See decisions/certified-rows.md for why, and `query.definitions` for what the catalog's objects are.
+See decisions/certified-rows.md for why, and `query.catalog.definitions` for what the catalog's objects are.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class ObjectChange:
 
     oid: int
     before: int  # the entry that the definition is from which this one replaces; 0: there was none
-    definition: bytes  # as `definitions.CATALOG` writes it; b"": it goes, with all that a table holds
+    definition: bytes  # as `query.catalog.definitions.CATALOG` writes it; b"": it goes, with all that a table holds
 
 
 @dataclass(frozen=True, slots=True)

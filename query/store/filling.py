@@ -31,7 +31,7 @@ from consensus.fsm import sealed_sqlite
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_copies import StateView
 from mesh.dataclass import dataclass
-from query.definitions import Table
+from query.catalog.definitions import Table
 from query.store.catalog import Catalog
 from query.store.physical import create_like, order_of
 from query.store.schema_edits import edit_schema

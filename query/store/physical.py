@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from query.definitions import Column, Index, IndexPart, Table
+from query.catalog.definitions import Column, Index, IndexPart, Table
 from query.store.columns import compared, named, stored_type
 
 

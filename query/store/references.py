@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from consensus.fsm.sqlite_state import SqliteState
-from query.definitions import ForeignKey, Table
+from query.catalog.definitions import ForeignKey, Table
 from query.store import shown
 from query.store.catalog import Catalog
 from query.store.columns import compared, named

@@ -16,7 +16,7 @@ import msgpack
 
 from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
-from query.definitions import Table
+from query.catalog.definitions import Table
 from query.store.catalog import Catalog
 from query.store.entries import RowsSeen, TableChanges
 from query.store.leaving import Leaving

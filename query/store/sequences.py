@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.fsm.sqlite_state import SqliteState
-from query.definitions import FIRST_OID, Sequence
+from query.catalog.definitions import FIRST_OID, Sequence
 from query.store.catalog import Catalog
 from query.store.entries import Reserve, SetSequence
 from query.store.refusals import NotApplied, stale

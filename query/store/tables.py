@@ -21,7 +21,7 @@ from consensus.fsm.state_head import Tables
 from consensus.ledger.ledger_entries import Done, Result
 from consensus.ledger.ledger_facts import Context, done, refused
 from mesh.errors import ProtocolError
-from query.definitions import CATALOG, Index, Object, Table
+from query.catalog.definitions import CATALOG, Index, Object, Table
 from query.store.altering import Altering
 from query.store.catalog import Catalog, first_rows
 from query.store.duplicates import Duplicates

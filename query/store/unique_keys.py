@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError
-from query.definitions import Column, Index, Key, Table
+from query.catalog.definitions import Column, Index, Key, Table
 from query.store import shown
 from query.store.columns import compared, named
 from query.store.refusals import NotApplied

@@ -5,9 +5,9 @@ Source: PostgreSQL 15, section 5.7; `acl.c` (aclitemout, acldefault).
 
 from __future__ import annotations
 
-from query.catalog import Catalog
-from query.definitions import PUBLIC, Grant, Role
-from query.privileges import ALL, FOR_ALL, Grantable, Rights, grants_on, meant_by, rights_of
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import PUBLIC, Grant, Role
+from query.catalog.privileges import ALL, FOR_ALL, Grantable, Rights, grants_on, meant_by, rights_of
 from query.types import Value
 from query.values.array_form import listed
 

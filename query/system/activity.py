@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.parameter_values import checked, parameter_named
+from query.context.parameter_values import checked, parameter_named
 from query.system.library import Record, Seen, SystemTables
 from query.values.array_form import listed
 

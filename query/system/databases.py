@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.catalog import PG_CATALOG, constraints_of
-from query.definitions import Column, Database, Index, Object, Schema, Sequence, Table, View, ViewColumn
+from query.catalog.catalog import PG_CATALOG, constraints_of
+from query.catalog.definitions import Column, Database, Index, Object, Schema, Sequence, Table, View, ViewColumn
 from query.resolution.system_tables import INFORMATION_SCHEMA
 from query.system.access_lists import access_list
 from query.system.library import Record, Seen, SystemTables, system_records

@@ -10,9 +10,9 @@ from dataclasses import replace
 
 from query.bind.context import Context
 from query.bind.queries import Binder
-from query.catalog import constraints_of
+from query.catalog.catalog import constraints_of
+from query.catalog.definitions import Index, Key, Relation, Sequence, Table, View
 from query.defining.expressions import relations_in
-from query.definitions import Index, Key, Relation, Sequence, Table, View
 from query.errors import SqlError
 from query.system.databases import PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE
 from query.system.indexes import index_referred_to

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 
-from query.definitions import Check, ForeignKey, Index, Key, Table
+from query.catalog.definitions import Check, ForeignKey, Index, Key, Table
 from query.resolution.types import type_of
 from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.relations import BTREE

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from mesh.dataclass import dataclass
-from query.catalog import PG_CATALOG, Catalog
-from query.definitions import Database, Role
+from query.catalog.catalog import PG_CATALOG, Catalog
+from query.catalog.definitions import Database, Role
+from query.context.function_context import Surroundings
+from query.context.settings import Moment
 from query.errors import unsupported
 from query.resolution.system_rows import SystemColumn, system_relation, system_rows, system_rows_of
 from query.resolution.types import type_of
-from query.settings import Moment
-from query.surroundings import Surroundings
 from query.types import Value
 from query.values.array_form import listed
 

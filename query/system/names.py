@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from query.catalog import PG_CATALOG, PG_TEMP
-from query.definitions import FIRST_OID, Index, Table, View
-from query.definitions import Sequence as SequenceOf
+from query.catalog.catalog import PG_CATALOG, PG_TEMP
+from query.catalog.definitions import FIRST_OID, Index, Table, View
+from query.catalog.definitions import Sequence as SequenceOf
+from query.catalog.privileges import may_look_into, usable_path
 from query.errors import SqlError
 from query.parse.dotted_names import parts_of
 from query.parse.written import quoted
-from query.privileges import may_look_into, usable_path
 from query.resolution.system_rows import system_relation_with
 from query.resolution.system_tables import INFORMATION_SCHEMA, system_table_named
 from query.resolution.types import format_type, read_type

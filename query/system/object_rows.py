@@ -8,10 +8,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from query.definitions import PUBLIC, Grant
+from query.catalog.definitions import PUBLIC, Grant
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Library, Rows
-from query.settings import Moment
 from query.system.access_lists import written
 from query.system.library import seen_at
 from query.types import Value

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cache, partial
 
-from query.catalog import PG_CATALOG, PG_TEMP
-from query.definitions import Role, Sequence, Table, View
+from query.catalog.catalog import PG_CATALOG, PG_TEMP
+from query.catalog.definitions import Role, Sequence, Table, View
+from query.context.settings import Moment
 from query.errors import SqlError, unsupported
 from query.functions.library import Library
 from query.resolution.system_rows import system_relation, system_rows
 from query.resolution.types import format_type
-from query.settings import Moment
 from query.system import wanted, written
 from query.system.databases import PG_CLASS, descriptions_of
 from query.system.library import seen_at, system_records

@@ -9,11 +9,11 @@ from collections.abc import Callable
 from itertools import product
 
 from mesh.dataclass import dataclass
-from query.definitions import Database, Index, Role, Schema, Sequence, Table, View
+from query.catalog.definitions import Database, Index, Role, Schema, Sequence, Table, View
+from query.catalog.privileges import is_member, on_column, refuse_predefined, rights_of
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
-from query.privileges import is_member, on_column, refuse_predefined, rights_of
-from query.settings import Moment
 from query.system import wanted
 from query.system.access_lists import holds
 from query.system.library import Seen, seen_at
@@ -32,7 +32,7 @@ OF_TABLES = {
     "trigger": "t",
 }
 OF_COLUMNS = {word: OF_TABLES[word] for word in ("select", "insert", "update", "references")}
-"""By PostgreSQL's words, the letters of `definitions.Grant`."""
+"""By PostgreSQL's words, the letters of `query.catalog.definitions.Grant`."""
 
 OF_ROLES = {"member": "m", "usage": "u", "member with admin option": "a", "usage with admin option": "a"}
 

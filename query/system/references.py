@@ -9,13 +9,13 @@ from collections.abc import Callable
 
 from mesh.dataclass import dataclass
 from query import types
-from query.definitions import Role
+from query.catalog.definitions import Role
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.parse.dotted_names import parts_of
 from query.parse.written import quoted
 from query.resolution.tables import table
 from query.resolution.types import format_type
-from query.settings import Moment
 from query.system.library import Seen, seen_at, system_records
 from query.system.names import (
     find_relation,
@@ -215,7 +215,7 @@ def read(seen: Seen, type_: int, text: str) -> int:
 
 
 class SessionObjects:
-    """See `surroundings.ObjectNames`.
+    """See `query.context.function_context.ObjectNames`.
 
     Args:
         moment: Of the session; it gives None once that is gone. Plans outlive sessions, and have their settings.

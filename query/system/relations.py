@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.catalog import PG_TEMP
+from query.catalog.catalog import PG_TEMP
+from query.catalog.definitions import FIRST_OID, Column, Index, Key, Relation, Sequence, Table, View
 from query.defining.names import index_columns
-from query.definitions import FIRST_OID, Column, Index, Key, Relation, Sequence, Table, View
 from query.resolution.system_rows import SystemRelation, system_relation_with, system_relations
 from query.resolution.system_tables import INFORMATION_SCHEMA, OF_A_SEQUENCE
 from query.resolution.types import type_of

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.definitions import Role
+from query.catalog.definitions import Role
 from query.errors import SqlError
 from query.system.library import Record, Seen, SystemTables
 from query.values.array_form import listed

@@ -5,10 +5,10 @@ Source: PostgreSQL 15, section 9.17; `sequence.c`.
 
 from __future__ import annotations
 
-from query.definitions import Sequence
+from query.catalog.definitions import Sequence
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Library
-from query.settings import Moment
 from query.system.access_lists import holds
 from query.system.library import seen_at
 from query.system.names import relation_name

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from query.catalog import PG_CATALOG, PG_TEMP
+from query.catalog.catalog import PG_CATALOG, PG_TEMP
+from query.catalog.privileges import is_member
+from query.context.function_context import Surroundings
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
-from query.privileges import is_member
-from query.settings import Moment
-from query.surroundings import Surroundings
 from query.system.library import Seen, seen_at
 from query.system.names import schema_number
 from query.types import Value

@@ -8,9 +8,9 @@ from __future__ import annotations
 import re
 from decimal import ROUND_HALF_UP, Decimal
 
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Library
-from query.settings import Moment
 from query.system import wanted
 from query.system.library import seen_at
 from query.system.names import relation_name

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.catalog import constraints_of
-from query.definitions import Check, Column, ForeignKey, Key, Table
+from query.catalog.catalog import constraints_of
+from query.catalog.definitions import Check, Column, ForeignKey, Key, Table
 from query.system import written
 from query.system.indexes import index_referred_to
 from query.system.library import Record, Seen, SystemTables

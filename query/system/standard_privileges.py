@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from query.definitions import PUBLIC, Grant, Table, View
-from query.privileges import grants_on, is_member
+from query.catalog.definitions import PUBLIC, Grant, Table, View
+from query.catalog.privileges import grants_on, is_member
 from query.system.access_lists import all_grants
 from query.system.library import Record, Seen, SystemTables
 from query.system.standard_tables import NO, OF_COLUMNS, YES, place, relations_seen

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from query import types
-from query.definitions import Column, Sequence, Table, View, ViewColumn
+from query.catalog.definitions import Column, Sequence, Table, View, ViewColumn
+from query.catalog.privileges import is_member
 from query.parse.simple_views import is_simple
 from query.parse.statement import parse
 from query.parse.tree import Query
-from query.privileges import is_member
 from query.resolution.system_rows import SystemRelation, system_relations
 from query.resolution.system_tables import INFORMATION_SCHEMA
 from query.resolution.types import format_type, type_of

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import lru_cache
 
-from query.definitions import Table, View
+from query.catalog.definitions import Table, View
 from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.names import ROW_ARRAY, ROW_TYPE
 from query.types import Value

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.definitions import Index, Sequence, Table, View
+from query.catalog.definitions import Index, Sequence, Table, View
 from query.resolution.system_rows import system_relations
 from query.system import written
 from query.system.access_lists import holds

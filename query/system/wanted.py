@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from query.catalog import PG_TEMP
-from query.definitions import Sequence, Table
+from query.catalog.catalog import PG_TEMP
+from query.catalog.definitions import Sequence, Table
 from query.errors import SqlError
 from query.parse.dotted_names import parts_of
 from query.system.library import Seen, system_records

@@ -16,11 +16,11 @@ from query.bind.context import Context
 from query.bind.equivalents import comparable
 from query.bind.result_names import name_of
 from query.bind.scope import Scope
-from query.bound import Bound
-from query.catalog import PG_TEMP, constraints_of
+from query.bound.bound import Bound
+from query.catalog.catalog import PG_TEMP, constraints_of
+from query.catalog.definitions import Check, Column, ForeignKey, Index, IndexPart, Key, Table, View
 from query.defining.expressions import with_names
 from query.defining.queries import query_of, with_later_columns_aside
-from query.definitions import Check, Column, ForeignKey, Index, IndexPart, Key, Table, View
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.statement import parse_expression

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from struct import Struct, error
 from typing import NoReturn
 
+from query.context.settings import Settings
 from query.errors import SqlError
-from query.settings import Settings
 from query.types import ELEMENT_OF, Value
 from query.values.array_form import DIMENSIONS_MAX, Dimensions, checked_size, pack, unpack
 from query.values.codecs import Codec, codec_of

@@ -10,8 +10,8 @@ from importlib import import_module
 
 from mesh.dataclass import dataclass
 from query import types
+from query.context.settings import Settings
 from query.errors import unsupported
-from query.settings import Settings
 from query.types import Value
 
 

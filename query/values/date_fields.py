@@ -8,7 +8,7 @@ Source: PostgreSQL 15, appendix B.1.
 
 from __future__ import annotations
 
-from query.settings import Settings
+from query.context.settings import Settings
 from query.values.calendar import DAY_US, JULIAN_DAYS, civil, clock, days_of, month_length
 from query.values.date_words import WORD_LENGTH, WORDS, Complaint, Role
 

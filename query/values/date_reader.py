@@ -12,7 +12,7 @@ import time
 from abc import ABC, abstractmethod
 from functools import cached_property
 
-from query.settings import Settings
+from query.context.settings import Settings
 from query.values.calendar import DAY_US, EPOCH_US, JULIAN_DAYS, SECOND_US, civil
 from query.values.date_fields import (
     CHANGING_ZONE,

@@ -10,8 +10,8 @@ from datetime import date
 from struct import Struct, error
 
 from query import types
+from query.context.settings import Settings
 from query.errors import SqlError
-from query.settings import Settings
 from query.types import Value
 from query.values import interval_writer, intervals
 from query.values.calendar import (

@@ -10,8 +10,8 @@ from __future__ import annotations
 import json
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError
-from query.settings import DEFAULT_SETTINGS, Settings
 from query.types import Value
 from query.values.codecs import Codec
 from query.values.json_form import decode, invalid, read, write

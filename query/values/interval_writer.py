@@ -5,7 +5,7 @@ Source: PostgreSQL 15, section 8.5.5 (interval output).
 
 from __future__ import annotations
 
-from query.settings import Settings
+from query.context.settings import Settings
 from query.types import Value
 from query.values.calendar import clock
 from query.values.intervals import unpack

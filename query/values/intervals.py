@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from struct import Struct
 
+from query.context.settings import Settings
 from query.errors import SqlError
-from query.settings import Settings
 from query.types import Value
 from query.values.calendar import DAY_US, HOUR_US, MINUTE_US, SECOND_US
 from query.values.date_fields import read_clock

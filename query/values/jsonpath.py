@@ -15,8 +15,8 @@ from typing import NoReturn
 
 from mesh.dataclass import dataclass
 from query import types
+from query.context.settings import Settings
 from query.errors import SqlError
-from query.settings import Settings
 from query.types import Value
 from query.values.codecs import Codec
 from query.values.json_form import Json, read, scalar

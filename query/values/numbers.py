@@ -11,8 +11,8 @@ from decimal import Decimal
 from struct import Struct, error
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError
-from query.settings import DEFAULT_SETTINGS, Settings
 from query.types import Value
 from query.values import numerics
 from query.values.codecs import Codec

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 from query import types
+from query.context.settings import Settings
 from query.errors import SqlError
-from query.settings import Settings
 from query.types import Value
 from query.values.codecs import Codec, codec_of
 from query.values.record_form import unpack

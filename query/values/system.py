@@ -10,8 +10,8 @@ from struct import Struct
 from typing import NoReturn
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError
-from query.settings import DEFAULT_SETTINGS, Settings
 from query.types import Value
 from query.values.array_form import listed, unpack
 from query.values.arrays import CODECS as ARRAYS

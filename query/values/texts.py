@@ -9,8 +9,8 @@ import re
 from contextlib import suppress
 
 from query import types
+from query.context.settings import Settings
 from query.errors import SqlError, unsupported
-from query.settings import Settings
 from query.types import Value
 from query.values.codecs import Codec
 

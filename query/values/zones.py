@@ -18,8 +18,8 @@ from io import BytesIO
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 from mesh.dataclass import dataclass
+from query.context.settings import Settings
 from query.errors import SqlError, unsupported
-from query.settings import Settings
 from query.values.calendar import DAY_US, SECOND_US
 
 _ORIGIN = datetime(2000, 1, 1)  # of clocks that say nothing of a zone

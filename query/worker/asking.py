@@ -18,7 +18,7 @@ import trio
 
 from mesh.errors import OutcomeUnknown
 from mesh.loop.sleep import Sleep
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
 from query.channel.line import Line
 from query.channel.messages import Age, Begin, Call, Propose, ReadBarrier
 from query.channel.node_access import NodeAccess

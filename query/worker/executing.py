@@ -26,7 +26,7 @@ from query.execution.moving import Extent, MovedRow, Terms
 from query.execution.plans import LONG_PLANS, PreparedStatement, are_alike, refuse_other_types
 from query.execution.turns import lower_priority, spare_a_processor
 from query.parse.command_tree import Copy
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.worker import messages
 from query.worker.leaving import may_leave
 from query.worker.messages import Execute, Found, More, Stays, Understand, Understood, WorkLine, packed, unpacked

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
 from query.execution.lapses import refuse_lapsed, tables_locked
 from query.execution.moving import MovedRow
 from query.execution.plans import Plan

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import msgpack
 
 from mesh.errors import FreecloudError
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
 from query.execution.sequences import Loan, SequenceValues
 from query.worker.messages import Borrow, Lent, Repay, refusal_of
 

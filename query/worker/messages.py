@@ -42,7 +42,7 @@ class Asker:
     process_number: int
     database: int
     user: str
-    at_start: Texts  # see `query.parameters.Parameters`
+    at_start: Texts  # see `query.context.parameters.Parameters`
     session: Texts
     local: Texts
     began_us: int  # the transaction that it is a part of; 0: it is one by itself

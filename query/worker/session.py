@@ -7,13 +7,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from query.backend import Standing
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.context.parameters import NOTHING_SET
 from query.errors import SqlError
 from query.execution.locks import RowLocks
 from query.execution.moving import MovedRow, Terms
 from query.execution.plans import Plan, PreparedStatement
 from query.execution.transaction import READ_COMMITTED
-from query.parameters import NOTHING_SET
 from query.session.session import SqlSession
 from query.session.state import SessionState
 from query.worker.claiming import ClaimingTransaction, ClaimLocks
@@ -23,7 +23,7 @@ from query.worker.messages import Asker
 
 if TYPE_CHECKING:
     from query.execution.connection import Connection
-    from query.sessions import Sessions
+    from query.session.sessions import Sessions
 
 COPY_TURN_S = 0.1
 """The short INSERTs of a COPY stay on the loop: on a busy machine this process often stands still for longer than a

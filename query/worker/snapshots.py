@@ -3,8 +3,8 @@ tables nobody has changed between the two (decisions/worker.md)."""
 
 from __future__ import annotations
 
-from query.catalog import Catalog
-from query.definitions import Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Table
 from query.emit.changes import WrittenChange
 from query.execution.overlay import tables_of
 from query.execution.plans import Plan

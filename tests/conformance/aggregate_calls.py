@@ -11,10 +11,10 @@ import apsw
 import psycopg
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS, Moment
 from query.errors import SqlError
 from query.functions import all as functions
 from query.functions.library import Aggregate, Scalar
-from query.settings import DEFAULT_SETTINGS, Moment
 from query.types import Value
 from query.values.codecs import codec_of
 from query.values.keys import key_of

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import psycopg
 
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Index, Relation, Sequence, Table, View
 from query.defining.expressions import with_names
-from query.definitions import Index, Relation, Sequence, Table, View
 from query.resolution.types import format_type
 from query.store.catalog import DATABASE
 

@@ -18,11 +18,11 @@ import apsw
 import psycopg
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS, Moment, Settings
 from query.errors import SqlError
 from query.functions import all as functions
 from query.functions import keywords
 from query.functions.library import Inline, Rows, Scalar
-from query.settings import DEFAULT_SETTINGS, Moment, Settings
 from query.system import object_rows, objects, privileges, sequences, session_facts, sizes
 from query.types import Value
 from query.values.codecs import codec_of

@@ -22,8 +22,9 @@ from psycopg.pq import ExecStatus
 from query.bind.context import Context
 from query.bind.queries import Binder
 from query.bind.simplifying import simplified
-from query.catalog_reader import CatalogReader
-from query.definitions import CATALOG, FIRST_OID, Column, Key, Table, View, ViewColumn
+from query.catalog.catalog_reader import CatalogReader
+from query.catalog.definitions import CATALOG, FIRST_OID, Column, Key, Table, View, ViewColumn
+from query.context.settings import DEFAULT_SETTINGS, Moment, Settings
 from query.emit.queries import Emitter, write_query
 from query.errors import SqlError
 from query.execution.connection import Connection
@@ -31,7 +32,6 @@ from query.execution.retracing import Retracing
 from query.execution.sqlite_errors import translated
 from query.parse import tree
 from query.parse.statement import parse
-from query.settings import DEFAULT_SETTINGS, Moment, Settings
 from query.store.alone import Alone
 from query.store.entries import SQL, Commit, ObjectChange, TableChanges
 from query.store.numerics import key_of, scale_of, scaled

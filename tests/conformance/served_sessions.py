@@ -10,7 +10,7 @@ import trio
 
 from query.pgwire.login import Client
 from query.pgwire.server import PgServer
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from query.store.upkeep import Upkeep
 

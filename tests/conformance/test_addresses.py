@@ -7,9 +7,9 @@ from random import Random
 import psycopg
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS
 from query.errors import SqlError
 from query.functions.all import find
-from query.settings import DEFAULT_SETTINGS
 from query.types import Value
 from query.values.codecs import codec_of
 from tests.postgres import Postgres

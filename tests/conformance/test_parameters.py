@@ -6,8 +6,8 @@ from pathlib import Path
 
 import psycopg
 
+from query.context.parameters import Parameters, started
 from query.errors import SqlError
-from query.parameters import Parameters, started
 from query.parse.command_tree import Reset, SetParameter, Show
 from query.parse.statement import parse, split
 from tests.postgres import Postgres

@@ -11,7 +11,7 @@ import trio
 from query.errors import SqlError
 from query.parse.statement import split
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from query.store.catalog import DATABASE, OWNER
 from query.values.codecs import codec_of

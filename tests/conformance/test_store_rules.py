@@ -11,7 +11,7 @@ import psycopg
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from query.definitions import ForeignKey, Key, Table
+from query.catalog.definitions import ForeignKey, Key, Table
 from query.errors import SqlError
 from query.store.entries import TableChanges
 from query.types import INT4, TEXT

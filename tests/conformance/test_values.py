@@ -7,7 +7,7 @@ import random
 import psycopg
 import pytest
 
-from query.settings import Settings
+from query.context.settings import Settings
 from tests.conformance import function_calls
 from tests.conformance.text_forms import differences
 from tests.postgres import Postgres

@@ -12,8 +12,8 @@ from dataclasses import dataclass, replace
 import psycopg
 
 from query import types
+from query.context.settings import Settings
 from query.errors import SqlError
-from query.settings import Settings
 from query.values.codecs import codec_of
 from tests.conformance.function_calls import set_styles
 from tests.conformance.written_texts import ARRAYS, array, dated, document, span

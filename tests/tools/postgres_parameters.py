@@ -11,7 +11,7 @@ from pathlib import Path
 
 import psycopg
 
-FOLDER = Path(__file__).resolve().parents[2] / "query"
+FOLDER = Path(__file__).resolve().parents[2] / "query" / "context"
 
 PARAMETERS = """
 select name, context, vartype, coalesce(unit, ''), coalesce(boot_val, ''), coalesce(min_val, ''),

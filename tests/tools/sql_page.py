@@ -12,7 +12,7 @@ from query.errors import SqlError
 from query.functions import all as functions
 from query.resolution.tables import table
 from query.resolution.types import all_types
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from query.values.codecs import codec_of
 

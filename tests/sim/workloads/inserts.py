@@ -14,7 +14,7 @@ import msgpack
 
 from consensus.ledger.ledger_entries import Entry, ForPart
 from consensus.ledger.ledger_state import LedgerState
-from query.definitions import CATALOG, Column, Table
+from query.catalog.definitions import CATALOG, Column, Table
 from query.store.entries import JOINED, PART, SQL, Commit, Fragment, ObjectChange, Reserve, Stage, TableChanges
 from query.store.sequences import OIDS
 from query.types import INT4, TEXT

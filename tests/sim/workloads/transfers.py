@@ -19,7 +19,7 @@ import msgpack
 
 from consensus.ledger.ledger_entries import Entry, ForPart
 from consensus.ledger.ledger_state import LedgerState
-from query.definitions import CATALOG, Column, Index, IndexPart, Key, Table
+from query.catalog.definitions import CATALOG, Column, Index, IndexPart, Key, Table
 from query.store.entries import (
     NO_TENURE,
     PART,

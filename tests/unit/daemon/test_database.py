@@ -26,13 +26,13 @@ from daemon.sql.lock_tunnels import LockTunnels
 from daemon.sql.session_calls import SessionCalls
 from mesh.loop.linux_calls import process_descriptor
 from mesh.security.identity import create_identity
-from query.accounts import NodeAccounts
 from query.channel.line import Line
 from query.channel.messages import Propose
 from query.execution.plans import PLAN_TEXT_MAX
 from query.pgwire.framing import FatalError
 from query.pgwire.limits import WireLimits
 from query.pgwire.login import Client
+from query.session.accounts import NodeAccounts
 from query.store.alone import Alone
 from query.store.catalog import FIRST_OBJECTS
 from query.store.entries import DEFINITIONS_LEVEL, SHARING_LEVEL, SQL, Reserve

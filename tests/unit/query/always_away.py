@@ -14,7 +14,7 @@ from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession
 from query.process import main
 from query.session import away
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.worker import asking
 from query.worker.asking import Worker
 

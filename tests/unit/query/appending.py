@@ -18,7 +18,7 @@ from mesh.errors import FreecloudError
 from query.backend import Prepared, Row
 from query.pgwire.replies import sqlstate_of
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.types import Value
 from tests.tools.append_histories import Appender, Outcome, anomalies
 from tests.unit.query.clients import ask, say

@@ -6,10 +6,10 @@ import random
 
 import apsw
 
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.all import find
 from query.functions.library import Aggregate, Inline, Scalar
-from query.settings import Moment
 from query.types import Value
 
 

@@ -13,7 +13,7 @@ from query.backend import Prepared, Row, Standing
 from query.errors import SqlError
 from query.pgwire.replies import sqlstate_of
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from query.types import Value
 

@@ -21,11 +21,11 @@ import trio
 from mesh.dataclass import dataclass
 from query.access import Access
 from query.backend import Execution, Notice, Prepared, ResultColumn, Row, Standing
+from query.context.settings import DEFAULT_SETTINGS
 from query.errors import SqlError
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession
 from query.process import main
-from query.settings import DEFAULT_SETTINGS
 from query.store.entries import SQL, Reserve
 from query.types import TEXT, Value
 from query.worker.asking import Worker

@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS, Moment
 from query.errors import SqlError
 from query.functions.all import find
 from query.functions.library import Aggregate, Scalar
-from query.settings import DEFAULT_SETTINGS, Moment
 from query.types import ARRAY_OF, Value
 from query.values.array_form import listed, pack, unpack
 from query.values.codecs import codec_of

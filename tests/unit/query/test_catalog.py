@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from query.catalog import Catalog, constraints_of
-from query.definitions import Table
+from query.catalog.catalog import Catalog, constraints_of
+from query.catalog.definitions import Table
 from query.errors import SqlError
 from query.parse.statement import split
 from query.store.catalog import DATABASE

@@ -15,7 +15,7 @@ from query.backend import Prepared, Standing
 from query.errors import SqlError
 from query.session.asked import activity_of
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.types import Value
 from tests.unit.query.clients import ask, refusal, say, sessions_at
 from tests.unit.query.replicas import Log, Replica

@@ -9,7 +9,7 @@ import pytest
 from query.errors import SqlError
 from query.execution.overlay import IN_VAIN_MAX
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from tests.unit.query.clients import say, sessions_at
 

@@ -11,7 +11,7 @@ import pytest
 from query.backend import Row
 from query.errors import SqlError
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from query.types import Value
 

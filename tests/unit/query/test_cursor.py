@@ -9,7 +9,7 @@ import trio
 
 from query import types
 from query.backend import ResultColumn, Row
-from query.cursor import KEPT_MAX, Cursor
+from query.context.cursor import KEPT_MAX, Cursor
 from query.errors import SqlError
 from query.execution.portals import Given
 from query.spill.files import Spill, SpillLimits

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError
-from query.settings import DEFAULT_SETTINGS, Settings
 from query.values.calendar import DATE_END, DATE_MIN, DAY_US, TIMESTAMP_END, TIMESTAMP_MIN
 from query.values.codecs import codec_of
 from query.values.dates import pack_timetz

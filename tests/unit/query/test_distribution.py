@@ -8,9 +8,9 @@ from pathlib import Path
 import msgpack
 
 from cli.db.commands import TABLES
-from query.catalog_reader import CatalogReader
-from query.definitions import AT_HOME, CATALOG, Distribution, Table
-from query.sessions import Sessions
+from query.catalog.catalog_reader import CatalogReader
+from query.catalog.definitions import AT_HOME, CATALOG, Distribution, Table
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from query.store.entries import SQL, Commit, ObjectChange
 from query.values.array_form import listed

@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS
 from query.errors import SqlError
 from query.functions.all import find
 from query.functions.library import Scalar
-from query.settings import DEFAULT_SETTINGS
 from query.values.array_form import listed
 from query.values.codecs import codec_of
 from query.values.json_form import parsed, write

@@ -15,11 +15,11 @@ from types import FrameType
 import apsw
 import pytest
 
-from query.definitions import Table
+from query.catalog.definitions import Table
 from query.execution.changed_rows import ChangedRow
 from query.execution.overlay import IN_VAIN_MAX, Overlay
 from query.execution.turns import Turns
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from tests.unit.query.test_client_habits import ask
 

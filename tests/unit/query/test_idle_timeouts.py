@@ -12,7 +12,7 @@ from query.pgwire import requests
 from query.pgwire.client import PgClient
 from query.pgwire.limits import DEFAULT_LIMITS
 from query.pgwire.server import PgServer
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from tests.unit.query.test_pipelines import Everybody
 

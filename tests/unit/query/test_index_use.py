@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 
 TABLE = """create table people (id int primary key, name varchar(50) unique, born date, weight numeric(5, 2),

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from tests.tools.append_histories import Outcome, anomalies
 from tests.unit.query.appending import LEVELS, history_of
 from tests.unit.query.clients import refusal, say, sessions_at

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from query.errors import SqlError
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 
 LARGE = [

@@ -16,7 +16,7 @@ from consensus.ledger.ledger_facts import Context
 from mesh.errors import ProtocolError
 from query.errors import SqlError
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.entries import FEATURE_LEVEL, FRAGMENTS_LEVEL, JOINED, SQL, Commit, Fragment, Stage, level_of
 from query.values.texts import read_bytea
 from tests.unit.query.clients import ask, say

@@ -8,10 +8,10 @@ from unittest.mock import patch
 import apsw
 import pytest
 
-from query.catalog import Catalog, Parts
-from query.definitions import ForeignKey
+from query.catalog.catalog import Catalog, Parts
+from query.catalog.definitions import ForeignKey
 from query.execution import sequences
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from query.types import INT4
 from tests.unit.query.clients import say

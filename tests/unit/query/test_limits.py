@@ -19,7 +19,7 @@ from query.pgwire.client import PgClient
 from query.pgwire.client_protocol import TextRows
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import PgServer
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from tests.unit.query.test_pipelines import Everybody
 

@@ -10,7 +10,7 @@ import trio.testing
 
 from query.errors import SqlError
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 
 

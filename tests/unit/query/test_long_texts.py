@@ -11,7 +11,7 @@ from query.errors import SqlError
 from query.parse.reader import DEPTH_MAX
 from query.parse.statement import Statements, parse
 from query.parse.tokens import Token, tokens_of
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 
 

@@ -21,7 +21,7 @@ from query.execution.locks import UPDATE, RowLocks
 from query.locking.messages import LAYERS_MAX, LOCKS, Ask, Granted, LetGo, Want
 from query.locking.tunnels import TunnelEnds
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from tests.unit.query.clients import ask, refusal, say
 from tests.unit.query.replicas import Log, Replica
 

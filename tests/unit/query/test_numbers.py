@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from query import types
-from query.settings import DEFAULT_SETTINGS
+from query.context.settings import DEFAULT_SETTINGS
 from query.types import Value
 from query.values.codecs import codec_of
 from tests.unit.query.calling import call, refusal, summary

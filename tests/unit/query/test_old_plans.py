@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from query.context.settings import DEFAULT_SETTINGS
 from query.errors import SqlError
 from query.execution.plans import PLAN_TEXT_MAX
 from query.session.session import SqlSession
-from query.sessions import Sessions
-from query.settings import DEFAULT_SETTINGS
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from query.types import TIMESTAMP
 from query.values.codecs import codec_of

@@ -9,8 +9,8 @@ from pathlib import Path
 import apsw
 import pytest
 
-from query.catalog import Catalog
-from query.definitions import CATALOG, Column, Key, Object, Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import CATALOG, Column, Key, Object, Table
 from query.execution.changed_rows import ChangedRow
 from query.execution.overlay import IN_VAIN_MAX, Overlay
 from query.store.alone import Alone

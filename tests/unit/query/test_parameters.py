@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from query.context.parameters import NOTHING_SET, started
 from query.errors import SqlError
-from query.parameters import NOTHING_SET, started
 from query.parse.command_tree import Modes
 
 

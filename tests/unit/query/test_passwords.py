@@ -6,7 +6,7 @@ from pathlib import Path
 
 from query.pgwire.scram import make_verifier, read_verifier
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 
 

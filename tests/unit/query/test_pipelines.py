@@ -11,7 +11,7 @@ from query.pgwire.client import PgClient
 from query.pgwire.client_protocol import TextRows
 from query.pgwire.login import Client
 from query.pgwire.server import PgServer
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 
 

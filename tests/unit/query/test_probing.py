@@ -13,14 +13,14 @@ from typing import Any
 
 import pytest
 
-from query.accounts import NodeAccounts
 from query.pgwire import replies
 from query.pgwire.framing import FatalError
 from query.pgwire.limits import WireLimits
 from query.pgwire.login import Secrets, prove
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.scram import NONCE_BYTES
-from query.sessions import Sessions
+from query.session.accounts import NodeAccounts
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from tests.unit.query.pgwire.test_conversation import MemoryLine
 

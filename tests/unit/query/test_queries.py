@@ -9,13 +9,13 @@ import pytest
 
 from query.bind.context import Context
 from query.bind.queries import Binder
-from query.catalog_reader import CatalogReader
+from query.catalog.catalog_reader import CatalogReader
+from query.context.settings import DEFAULT_SETTINGS
 from query.emit.queries import Emitter, write_query
 from query.errors import SqlError
 from query.execution.connection import Connection
 from query.parse import tree
 from query.parse.statement import parse
-from query.settings import DEFAULT_SETTINGS
 from query.store.alone import Alone
 from query.values.codecs import codec_of
 

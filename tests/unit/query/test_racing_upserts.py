@@ -10,7 +10,7 @@ import trio
 
 from query.errors import SqlError
 from query.execution.rules import Rules
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from tests.unit.query.clients import ask, say, sessions_at
 from tests.unit.query.store.script import Script
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from query.definitions import Table
+from query.catalog.definitions import Table
 from query.session.session import SqlSession
 from tests.unit.query.clients import refusal, say, sessions_at
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from mesh.errors import FreecloudError
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
 from query.execution.sequences import AT_ONCE, NoValueLeft, SequenceValues
 from query.spill.files import Spill
 from query.store.entries import SQL, Reserve

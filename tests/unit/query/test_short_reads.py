@@ -12,7 +12,7 @@ from query.errors import SqlError
 from query.execution import short_reads
 from query.execution.plans import PreparedStatement
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from query.types import Value
 from tests.unit.query.clients import refusal, say

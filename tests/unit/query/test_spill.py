@@ -21,7 +21,7 @@ from query.execution.turns import Turns
 from query.execution.whole_writes import WholeWrites
 from query.limits import Limit
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.spill.files import BLOCK_BYTES, MIB, SEALED_BYTES, Spill, SpillFile, SpillLimits
 from query.store.alone import Alone
 from tests.e2e.cluster import wait_until

@@ -11,7 +11,7 @@ import trio
 from query.backend import Row
 from query.errors import SqlError
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 
 LONG = "select count(*) from generate_series(1, 100000) a, generate_series(1, 100000) b"

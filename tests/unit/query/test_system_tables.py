@@ -12,13 +12,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from query.backend import Row
+from query.context.settings import Moment
 from query.errors import SqlError
 from query.parse.statement import split
 from query.resolution.system_rows import system_relations
 from query.session.asked import Asked
 from query.session.session import SqlSession
-from query.sessions import Sessions
-from query.settings import Moment
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from query.store.catalog import DATABASE, OWNER
 from query.system.all import find

@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from query import types
+from query.context.settings import DEFAULT_SETTINGS
 from query.functions import regex_groups
 from query.functions.patterns import like
-from query.settings import DEFAULT_SETTINGS
 from query.types import Value
 from query.values.array_form import unpack
 from query.values.codecs import codec_of

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 
 

@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from bench.sql_hostile import STATEMENTS
-from query.brief_calls import NotBrief, call_briefly
+from query.context.cpu_budget import NotBrief, call_briefly
 from query.errors import SqlError
 from query.execution.plans import understand
 from query.execution.runner import Runner, TakesLong
@@ -25,7 +25,7 @@ from query.execution.sqlite_errors import translated
 from query.execution.turns import PASSES, Aside, Turns, spare_a_processor
 from query.functions.regular_expressions import matches
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 
 ROOT = Path(__file__).resolve().parents[3]

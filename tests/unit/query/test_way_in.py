@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from query.errors import SqlError
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from tests.unit.query.test_client_habits import ask, begun
 

@@ -8,7 +8,7 @@ import pytest
 
 from query.errors import SqlError
 from query.session.session import SqlSession
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.store.alone import Alone
 from tests.unit.query.forbidden import BELOW, MADE, MAY, REFUSALS, WAYS, each_of
 

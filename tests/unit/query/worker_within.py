@@ -19,7 +19,7 @@ from query.execution.plans import LONG_PLANS
 from query.execution.prompt import PromptTransaction
 from query.pgwire.limits import WireLimits
 from query.session import away
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from query.worker.asking import Worker
 from query.worker.executing import Executing
 from query.worker.messages import WorkLine

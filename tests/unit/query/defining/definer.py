@@ -5,10 +5,10 @@ from __future__ import annotations
 from itertools import count
 
 from query.backend import Notice
-from query.catalog import Catalog
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Object, Table
 from query.defining.plan import plan_definition
 from query.defining.planned import Context, Planned
-from query.definitions import Object, Table
 from query.parse import command_tree as commands
 from query.parse.definition_tree import Definition
 from query.parse.statement import parse, split

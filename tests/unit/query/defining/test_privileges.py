@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from query.definitions import Role, Sequence, Table, View
+from query.catalog.definitions import Role, Sequence, Table, View
+from query.catalog.privileges import is_member, may, require
 from query.errors import SqlError
-from query.privileges import is_member, may, require
 from tests.unit.query.defining.definer import Definer
 
 

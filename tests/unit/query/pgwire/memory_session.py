@@ -17,8 +17,8 @@ import trio
 
 from query import types
 from query.backend import CopyIn, CopyOut, Execution, Notice, Prepared, ResultColumn, Row, Standing, Tell
+from query.context.settings import Settings
 from query.errors import SqlError
-from query.settings import Settings
 from query.types import Value
 from query.values.texts import decoded
 

@@ -9,7 +9,7 @@ from typing import Any
 import msgpack
 
 from mesh.errors import FreecloudError
-from query.definitions import CATALOG, Column, Object, Table
+from query.catalog.definitions import CATALOG, Column, Object, Table
 from query.errors import SqlError
 from query.store.alone import Alone
 from query.store.entries import SQL, Commit, ObjectChange, Stage, TableChanges, TableRead

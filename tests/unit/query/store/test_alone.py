@@ -7,7 +7,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
-from query.definitions import CATALOG, Column, Key, Table
+from query.catalog.definitions import CATALOG, Column, Key, Table
 from query.errors import SqlError
 from query.store.alone import Alone
 from query.store.entries import SQL, Commit, ObjectChange, Reserve, TableChanges

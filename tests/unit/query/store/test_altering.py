@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from query.definitions import (
+from query.catalog.definitions import (
     Column,
     Database,
     ForeignKey,

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from query.catalog_reader import CatalogReader
+from query.catalog.catalog_reader import CatalogReader
 from query.errors import SqlError
 from query.store.entries import TableRead
 from query.types import INT4

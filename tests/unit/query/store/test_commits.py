@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from mesh.errors import ProtocolError
-from query.definitions import ForeignKey, Key, Table
+from query.catalog.definitions import ForeignKey, Key, Table
 from query.errors import SqlError
 from query.store.entries import REFUSED, SQL, Commit, TableChanges, TableRead, Together
 from query.types import INT4, TEXT

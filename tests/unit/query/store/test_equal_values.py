@@ -8,7 +8,7 @@ from pathlib import Path
 import msgpack
 
 from consensus.fsm.sqlite_state import SqliteState
-from query.definitions import CATALOG, Column, Key, Table
+from query.catalog.definitions import CATALOG, Column, Key, Table
 from query.store.alone import KEY
 from query.store.entries import DEFINITIONS_LEVEL, FEATURE_LEVEL, SQL, Commit, ObjectChange, level_of
 from query.store.equal_values import canonical

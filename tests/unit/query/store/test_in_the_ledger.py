@@ -16,7 +16,7 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger_entries import ForPart
 from consensus.ledger.ledger_state import LedgerState
 from mesh.errors import FreecloudError, RefusedError
-from query.definitions import CATALOG, Key
+from query.catalog.definitions import CATALOG, Key
 from query.store.entries import FEATURE_LEVEL, PART, SQL, Commit, ObjectChange, TableChanges
 from query.store.proposing import propose
 from query.store.tables import StoreTables, open_store

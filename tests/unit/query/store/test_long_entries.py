@@ -18,7 +18,7 @@ from consensus.ledger.ledger_facts import Context
 from consensus.log.disk import NoSpace
 from consensus.replica.group_effects import Unfinished
 from mesh.names import NodeId
-from query.definitions import CATALOG, ForeignKey, Key
+from query.catalog.definitions import CATALOG, ForeignKey, Key
 from query.store.entries import SQL, Commit, ObjectChange, TableChanges
 from query.types import INT4
 from tests.unit.consensus.test_ledger import mesh_of, soon

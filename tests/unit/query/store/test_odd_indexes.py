@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from query.sessions import Sessions
+from query.session.sessions import Sessions
 from tests.unit.query.clients import say
 from tests.unit.query.store.script import Script
 from tests.unit.query.store.test_short_steps import keep, stored

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from query.definitions import Key
+from query.catalog.definitions import Key
 from query.store.alone import KEY
 from query.types import INT4
 from tests.unit.query.store.script import Script, table_of

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from query.definitions import Sequence
+from query.catalog.definitions import Sequence
 from query.errors import SqlError
 from query.store.entries import SQL, Reserve, SetSequence
 from query.types import INT8

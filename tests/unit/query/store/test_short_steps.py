@@ -14,7 +14,7 @@ import pytest
 import trio
 import trio.testing
 
-from query.definitions import Index, IndexPart, Key, Object, Table
+from query.catalog.definitions import Index, IndexPart, Key, Object, Table
 from query.errors import SqlError
 from query.store import duplicates, leaving, upkeep
 from query.store.alone import Alone

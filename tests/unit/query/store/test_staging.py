@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from query.definitions import Key
+from query.catalog.definitions import Key
 from query.errors import SqlError
 from query.execution import pieces
 from query.execution.pieces import ChangedRows, in_pieces

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from query.definitions import Index, IndexPart, Key, Object, Table
+from query.catalog.definitions import Index, IndexPart, Key, Object, Table
 from query.errors import SqlError
 from query.store.alone import Alone
 from query.store.filling import LARGE_ROWS

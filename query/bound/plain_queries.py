@@ -8,9 +8,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from query.bound import Bound, BoundQuery, BoundSelect, ColumnOf, CommonScan, Derived, Logic, TableScan, Windowed
-from query.bound_parts import all_parts, common_uses, relations_of, rewritten, within
-from query.volatile import gives_volatile
+from query.bound.bound import Bound, BoundQuery, BoundSelect, ColumnOf, CommonScan, Derived, Logic, TableScan, Windowed
+from query.bound.bound_parts import all_parts, common_uses, relations_of, rewritten, within
+from query.bound.volatile import gives_volatile
 
 
 def plain_targets(query: BoundQuery) -> tuple[Bound, ...]:

@@ -7,8 +7,8 @@ row.
 from __future__ import annotations
 
 from mesh.dataclass import dataclass
-from query.bound import Bound, BoundCommon, BoundQuery, BoundSource, Output
-from query.definitions import Table
+from query.bound.bound import Bound, BoundCommon, BoundQuery, BoundSource, Output
+from query.catalog.definitions import Table
 
 
 @dataclass(frozen=True, slots=True)

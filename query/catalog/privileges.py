@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
-from query.catalog import PG_TEMP, Catalog
-from query.definitions import PUBLIC, Database, Grant, Index, Object, Role, Schema, Sequence, Table, View
+from query.catalog.catalog import PG_TEMP, Catalog
+from query.catalog.definitions import PUBLIC, Database, Grant, Index, Object, Role, Schema, Sequence, Table, View
 from query.errors import SqlError, unsupported
 
 Need = tuple[int, str, int]

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from itertools import chain
 
-from query.definitions import (
+from query.catalog.definitions import (
     Check,
     Database,
     ForeignKey,

@@ -8,7 +8,7 @@ from contextlib import closing
 from ipaddress import ip_address
 
 from query.access import Access, catch_up
-from query.definitions import CATALOG, Role
+from query.catalog.definitions import CATALOG, Role
 from query.pgwire.framing import FatalError
 from query.pgwire.login import Client
 from query.pgwire.scram import make_verifier

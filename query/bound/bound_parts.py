@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import fields, is_dataclass, replace
 from typing import Any, TypeVar
 
-from query.bound import (
+from query.bound.bound import (
     Aggregated,
     Among,
     Apply,

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import field
 
 from mesh.dataclass import dataclass
-from query.surroundings import ObjectNames, Surroundings
+from query.context.function_context import ObjectNames, Surroundings
 from query.types import Value
 
 
@@ -47,4 +47,4 @@ class Moment:
     random: object = None  # of random.Random; a test gives its own
     session: Surroundings | None = None  # for functions that speak of the catalog, of parameters, of sequences
     clock: Callable[[], int] | None = None  # the time now, as a stored timestamptz, for those who ask several times
-    aside: dict[int, Value] = field(default_factory=dict, compare=False)  # see `query.volatile`
+    aside: dict[int, Value] = field(default_factory=dict, compare=False)  # see `query.bound.volatile`

@@ -7,8 +7,8 @@ from contextlib import closing
 
 import apsw
 
-from query.catalog import Catalog
-from query.definitions import CATALOG, Object
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import CATALOG, Object
 
 Objects = Mapping[int, tuple[int, Object]]
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from query.bound import (
+from query.bound.bound import (
     Apply,
     ArrayOfRows,
     Bound,
@@ -23,7 +23,7 @@ from query.bound import (
     Derived,
     OnlyValue,
 )
-from query.bound_parts import all_parts, refuse_swollen, relations_of, rewritten
+from query.bound.bound_parts import all_parts, refuse_swollen, relations_of, rewritten
 from query.types import BOOL, INT4
 
 VOLATILE = frozenset(

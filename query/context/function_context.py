@@ -9,8 +9,8 @@ from mesh.dataclass import dataclass
 
 if TYPE_CHECKING:
     from query.backend import Prepared
-    from query.catalog import Catalog
-    from query.cursor import Cursor
+    from query.catalog.catalog import Catalog
+    from query.context.cursor import Cursor
     from query.types import Value
 
 

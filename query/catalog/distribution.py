@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from query.catalog import Catalog
-from query.definitions import AT_HOME, Table
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import AT_HOME, Table
 from query.errors import unsupported
 
 

@@ -11,11 +11,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
+from query.context.parameter_values import Parameter, checked, date_style, parameter_named, parameters, shown, unknown
+from query.context.settings import Settings
 from query.errors import SqlError
-from query.parameter_values import Parameter, checked, date_style, parameter_named, parameters, shown, unknown
 from query.parse.command_tree import Modes
 from query.parse.written import quoted
-from query.settings import Settings
 
 REPORTED = (
     "application_name",

@@ -10,8 +10,9 @@ from weakref import WeakValueDictionary
 import trio
 
 from query.access import Access, catch_up
-from query.catalog_reader import CatalogReader
-from query.definitions import Role
+from query.catalog.catalog_reader import CatalogReader
+from query.catalog.definitions import Role
+from query.catalog.privileges import may
 from query.errors import SqlError
 from query.execution.connection import Connection
 from query.execution.locks import RowLocks
@@ -22,7 +23,6 @@ from query.execution.short_reads import ShortReads
 from query.execution.turns import Turns
 from query.limits import Limit
 from query.pgwire.limits import DEFAULT_LIMITS, WireLimits
-from query.privileges import may
 from query.session.roles import is_superuser
 from query.session.session import BARRIER_S, SqlSession
 from query.session.standstill import writers

@@ -1,0 +1,1 @@
+"""Statement trees after name and type resolution."""

@@ -1,0 +1,1 @@
+"""Schemas, tables, roles and privileges."""

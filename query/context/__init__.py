@@ -1,0 +1,1 @@
+"""Settings and per-statement state that functions and cursors use."""

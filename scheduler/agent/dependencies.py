@@ -13,6 +13,7 @@ import os
 import re
 import secrets
 import shutil
+import stat
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -202,8 +203,8 @@ def prune_venvs(folder: Path, in_use: frozenset[str] = frozenset(), kept: int = 
 
 
 def _is_ready(venv: Path) -> bool:
-    """Whether it was made to its end; if so, it counts as new again."""
-    if not (venv / MARK).exists():
+    """Check that an environment is complete and readable by apps' users; if so, mark it as recently used."""
+    if not (venv / MARK).exists() or not venv.stat().st_mode & stat.S_IROTH:  # as after `chmod -R go-rw`
         return False
     os.utime(venv)
     return True
@@ -228,4 +229,5 @@ def _finish(venv: Path) -> None:
             for name in (*folders, *files):
                 os.chown(Path(place) / name, uid, gid, follow_symlinks=False)
         os.chown(venv, uid, gid)
+    venv.chmod(0o755)
     (venv / MARK).touch()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import stat
 import zipfile
 from pathlib import Path
 
@@ -93,6 +94,21 @@ async def test_what_an_app_makes_of_its_requirements_is_installed_for_nobody(
         assert (venv / MARK).exists()
         assert not list(venv.rglob("greeting.py"))
         await node.runner.stop_all(deadline=trio.current_time() + 30)
+
+
+async def test_an_environment_that_apps_cannot_read_is_rebuilt(tmp_path: Path, sources: Sources) -> None:
+    sources.bundles["plain"] = {"app.py": SERVER, "requirements.txt": "# none\n"}
+    ledger = LocalLedger()
+    async with Node(tmp_path, ledger, sources).running() as node:
+        ledger.deploy(MANIFEST + "install: requirements.txt\n", "plain")
+        ledger.assign("web", 1)
+        await node.until_healthy("web-1")
+        [venv] = (tmp_path / "venvs").iterdir()
+        await trio.run_process(["chmod", "-R", "go-rw", venv])
+        ledger.assign("web", 1)
+        await node.until_healthy("web-2")
+        await node.runner.stop_all(deadline=trio.current_time() + 30)
+    assert (venv / "pyvenv.cfg").stat().st_mode & stat.S_IROTH
 
 
 async def test_a_failed_installation_is_a_reason_and_its_words_are_in_the_log(tmp_path: Path, sources: Sources) -> None:

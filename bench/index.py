@@ -42,7 +42,7 @@ MEMORY_MIB = 32
 """What the index in memory may take, with a tenth of the objects."""
 
 BLOCKED_S = 0.05
-"""So long a call may keep a node's loop from all else (fault P3)."""
+"""So long a call may keep a node's loop from all else."""
 
 ME, BUCKET = NodeId("me"), "photos"
 PEER = "plain SQLite"

@@ -1,4 +1,4 @@
-"""Claim: a daemon that is gone for 60 s leaves nothing of its apps: no process, no shim, no control group (rule A2).
+"""Claim: a daemon that is gone for 60 s leaves nothing of its apps: no process, no shim, no control group.
 
 The real time, where `tests/acceptance/test_outlive.py` shortens it. Until then they must live: that is what a restart
 of the daemon needs. There is no peer: the target is 60 s, 10 s of grace for the app, and what it takes to look.

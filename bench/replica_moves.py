@@ -2,7 +2,7 @@
 of 10).
 
 Five nodes, whereami with three replicas; each node is a victim once, the leader among them, then there is a fresh
-mesh: one that dies again within five minutes is waited for twice as long, by intent (rule C5). There is no peer of
+mesh: one that dies again within five minutes is waited for twice as long, by intent. There is no peer of
 this shape in Debian: the figure stands beside its target.
 """
 

@@ -112,7 +112,7 @@ def measure(run: Run) -> None:
 
 
 def _url(ours: Cluster, *, leads: bool) -> str:
-    """Asked for each figure: a leader whose loop is late beside all these clients hands over (rule S6)."""
+    """Asked for each figure: a leader whose loop is late beside all these clients hands over."""
     leader = leader_of(ours)
     return next(node for node in ours.nodes if (node is leader) == leads).run("db", "url").out.strip()
 

@@ -4,7 +4,7 @@ Three daemons, and a pgbench through each; three more clients move money between
 statements, scripts, and transactions of several rounds, and keep books. The leader's daemon and a follower's are killed
 by turns, with -9 at a random moment, and started again; now and then a process with sessions is killed besides. In the
 end each node has to have what was answered: every transaction that was committed, once; none that was refused with
-anything but 08007; balances that are what the transfers say; and the digest of the others (rule C7). `--count` is the
+anything but 08007; balances that are what the transfers say; and the digest of the others. `--count` is the
 number of daemons killed. There is no peer: promises are counted.
 """
 

@@ -25,7 +25,7 @@ TOKEN_BYTES_MAX = 4096
 def main(arguments: Sequence[str]) -> int:
     """Run the daemon until it is told to stop; returns the exit status."""
     ready: int | None = None
-    # The keys that it holds in clear are for no other file than their own (rule T7).
+    # The keys that it holds in clear are for no other file than their own.
     resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
     try:
         flags = _flags(arguments)

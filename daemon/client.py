@@ -1,7 +1,7 @@
 """How the command talks to a daemon: over its unix socket, or over TLS to a node elsewhere.
 
 Plain `http.client`, because a command makes one call and must start in a moment; nothing of the daemon is imported.
-A remote node is authenticated by the pin that its API token carries, never by a name or an authority (rule H2).
+A remote node is authenticated by the pin that its API token carries, never by a name or an authority.
 """
 
 from __future__ import annotations

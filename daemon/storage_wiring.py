@@ -200,7 +200,7 @@ class Filing:
             self.chunks.close()
 
     def _part_diverged(self, part: StoredPart, why: str) -> None:
-        """Other nodes are right: this one begins anew with a copy of theirs (rule C7)."""
+        """Other nodes are right: this one begins anew with a copy of theirs."""
         self._note("ledger.diverged", f"the part {part.name} is not what it should be: {why}")
         part.discard(DamagedError(f"the part {part.name} was another one here", why=why, code="damaged.state"))
 

@@ -1,4 +1,4 @@
-"""The program's version and the feature level it announces (rule T6)."""
+"""The program's version and the feature level it announces."""
 
 VERSION = "0.1.0"
 

@@ -1,4 +1,4 @@
-"""Push-pull: two nodes compare what they know by digests, and exchange whole facts where they differ (rule G3).
+"""Push-pull: two nodes compare what they know by digests, and exchange whole facts where they differ.
 
 The asking side runs a `Conversation`, one request and one reply at a time; the answering side keeps no state. The
 usual conversation is one call with 16 bytes. Facts a side lacks because its ledger lacks the member are not sent:

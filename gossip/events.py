@@ -58,14 +58,14 @@ class RecordChanged:
 
 @dataclass(frozen=True, slots=True)
 class OwnClaimContested:
-    """Somebody with this node's key made a claim that this start never made: a clone, or a life it forgot (T3)."""
+    """Somebody with this node's key made a claim that this start never made: a clone, or a life it forgot."""
 
     incarnation: int
 
 
 @dataclass(frozen=True, slots=True)
 class StoodStill:
-    """This node itself did nothing for that long: stopped, suspended, or starved of its processor (fault P3)."""
+    """This node itself did nothing for that long: stopped, suspended, or starved of its processor."""
 
     seconds: float
 

@@ -1,6 +1,6 @@
 """The members as this node sees them: what was stated about each, which statement wins, whom to probe next.
 
-The precedence, in one table (pitfall 34). Of two statements about a member the one with the higher rank holds,
+The precedence, in one table. Of two statements about a member the one with the higher rank holds,
 rank = (incarnation, severity, the claim's signature):
 
     statement      severity   made by
@@ -229,7 +229,7 @@ class Members:
     def sample(
         self, count: int, *, states: frozenset[MemberState], without: NodeId | None = None
     ) -> tuple[Member, ...]:
-        """Up to so many different members in these states, at random: shuffle and walk (pitfall 36)."""
+        """Up to so many different members in these states, at random: shuffle and walk."""
         found = [member for member in self if member.state in states and member.node_id != without]
         return tuple(self.rng.sample(found, min(count, len(found))))
 

@@ -2,7 +2,7 @@
 
 Two kinds of statement travel. A *claim* is made by a node about itself and signed by it: one claim per incarnation,
 and only the owner makes the next one. An *accusation* (Suspect, Dead) is made by others and carries the very claim
-that it is about, so that an accusation at an incarnation its subject never signed cannot be made (pitfall 33).
+that it is about, so that an accusation at an incarnation its subject never signed cannot be made.
 
 Source: SWIM (DSN'02) §4.2; refutation and nacks: Lifeguard (DSN'18) §III.
 """
@@ -31,7 +31,7 @@ BOOT_SHIFT = 24
 
 
 def first_incarnation(boot_counter: int) -> int:
-    """Where a start begins to count, so that the death of the one before cannot kill it (pitfall 33)."""
+    """Where a start begins to count, so that the death of the one before cannot kill it."""
     return boot_counter << BOOT_SHIFT
 
 
@@ -39,7 +39,7 @@ class Standing(Enum):
     """What a node says of its own presence."""
 
     HERE = 1
-    AWAY = 2  # planned absence for a time: no alarm, no copy storm (rule G4)
+    AWAY = 2  # planned absence for a time: no alarm, no copy storm
     LEFT = 3  # stopped on purpose
 
 
@@ -136,7 +136,7 @@ Update = Claim | Suspect | Dead | RecordAdvert
 @dataclass(frozen=True, slots=True)
 class Ping:
     sequence: int
-    target: NodeId  # another node that was given the address stays silent (fault N10)
+    target: NodeId  # another node that was given the address stays silent
     known_incarnation: int  # of the target, as the pinger knows it; if older, the answer brings the newer claim
 
 
@@ -204,7 +204,7 @@ def decode_packet(payload: bytes) -> Packet:
     """The packet in an opened datagram.
 
     Updates of a kind newer than this program are left out: a mesh is upgraded node by node, and liveness must be told
-    meanwhile (rule T6 is about what is applied and agreed).
+    meanwhile (feature levels concern only what is applied and agreed).
 
     Raises:
         ProtocolError: It is no packet.
@@ -232,7 +232,7 @@ def signed_bytes(body: ClaimBody) -> bytes:
     return GOSSIP.encode(_Signed(body))
 
 
-# Push-pull: digests first, then whole facts (rule G3). Every call is one request and one reply on the control lane.
+# Push-pull: digests first, then whole facts. Every call is one request and one reply on the control lane.
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""What this node claims of itself: the one place where its incarnation is raised (pitfall 33)."""
+"""What this node claims of itself: the one place where its incarnation is raised."""
 
 from __future__ import annotations
 

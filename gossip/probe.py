@@ -70,7 +70,7 @@ class Probe:
         self._helpers = frozenset(helpers)
 
     def send_failed(self, now: float) -> None:
-        """The ping never left: do not wait for its ack (pitfall 37)."""
+        """The ping never left: do not wait for its ack."""
         self._direct_until = min(self._direct_until, now)
 
     def accepts_ack(self, sender: NodeId) -> bool:

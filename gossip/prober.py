@@ -100,7 +100,7 @@ class Prober:
     # Answers.
 
     def answer_ping(self, member: Member, ping: Ping, source: str, *, incarnation: int) -> None:
-        """Somebody probes this node, or whoever had its address before (fault N10)."""
+        """Somebody probes this node, or whoever had its address before."""
         if ping.target == self._members.me:
             self._postman.send(
                 member, Ack(ping.sequence), source=source, introduce=ping.known_incarnation < incarnation
@@ -138,7 +138,7 @@ class Prober:
             self._probe_at = max(now, min(self._probe_at, probe.started + interval_s))
 
     def _note_way(self, now: float, target: Member, probe: Probe, sender: NodeId) -> None:
-        """A cut between two that others bridge is no death, and has to be told all the same (fault N3)."""
+        """A cut between two that others bridge is no death, and has to be told all the same."""
         if sender == target.node_id:
             return
         told = target.is_indirect

@@ -41,11 +41,11 @@ class Profile:
     gossip_interval_s: float  # while there is news, a rumour goes out this often; no news, no timer
     gossip_fanout: int
     push_pull_interval_s: float  # whole comparison with one random member; the safety net, not the road
-    lost_probe_interval_s: float  # one random dead or unknown member is pinged this often, for ever (pitfall 38)
+    lost_probe_interval_s: float  # one random dead or unknown member is pinged this often, for ever
     unknown_down_s: float  # a member never heard in this time is shown as down, by us alone
     slow_facts_s: float  # least time between two records that differ in load and the like only
-    awareness_start: int  # a newcomer doubts itself first (pitfall 35); falls by one with each ack
-    lag_s: float = 0.5 + PATIENCE_S  # a timer later than this means that *we* stood still (fault P3)
+    awareness_start: int  # a newcomer doubts itself first; falls by one with each ack
+    lag_s: float = 0.5 + PATIENCE_S  # a timer later than this means that *we* stood still
 
 
 LAN = Profile(

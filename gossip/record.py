@@ -1,4 +1,4 @@
-"""What a node says of itself: its record, signed by it, spread by everyone (rule G3).
+"""What a node says of itself: its record, signed by it, spread by everyone.
 
 The record is whole each time; what travels is whichever whole record is newer than the one a peer has, so that a
 record never mixes two versions (users' lesson from whole-object updates). It is at most 4 KiB sealed, and what

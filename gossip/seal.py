@@ -122,7 +122,7 @@ class SealStatistics:
     refused_tag: int
     refused_replay: int
     refused_sender: int
-    twins: int  # datagrams of another live start with the same counter (rule T3)
+    twins: int  # datagrams of another live start with the same counter
 
 
 class Seal:

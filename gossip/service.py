@@ -1,7 +1,7 @@
 """Gossip: the trio shell around `Swim`. Feeds it datagrams, links and time, and carries out what it says.
 
 The loop is `mesh.loop.driver`; there is no decision in this file. Probes over links and push-pull conversations are
-tasks, so that a slow peer never holds up a probe (pitfall 37).
+tasks, so that a slow peer never holds up a probe.
 """
 
 from __future__ import annotations

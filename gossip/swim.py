@@ -275,7 +275,7 @@ class Swim:
         self._prober.stream_result(sequence, alive=alive)
 
     def send_failed(self, now: float, to: NodeId) -> None:
-        """A datagram never left this machine: whoever waits for its answer waits in vain (pitfall 37)."""
+        """A datagram never left this machine: whoever waits for its answer waits in vain."""
         self._advance(now)
         self._prober.send_failed(now, to)
 
@@ -370,7 +370,7 @@ class Swim:
         """Take note of the time. A timer that is much too late means that this node stood still, not the others.
 
         Answers may lie unread meanwhile, so rounds and suspicions get their time back, and this node trusts itself
-        less (fault P3).
+        less.
         """
         passed_s = now - self._now
         if passed_s > self._profile.lag_s and self._runs:

@@ -6,8 +6,8 @@
     ├── MissingError          missing    no such thing
     ├── RefusedError          refused    understood, and not allowed
     │   ├── InviteRefused                  the token: expired, used up, voided, foreign, damaged
-    │   ├── FencedError                    this replica's memory is not the one the mesh knows (T3)
-    │   └── UpgradeNeeded                  said by something newer than this program (T6)
+    │   ├── FencedError                    this replica's memory is not the one the mesh knows
+    │   └── UpgradeNeeded                  said by something newer than this program
     ├── UnavailableError      unavailable  not now; nothing changed
     │   ├── NoQuorumError                  the voters needed for a decision cannot be reached
     │   ├── UnreachableError               the peer cannot be reached

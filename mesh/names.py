@@ -1,6 +1,6 @@
 """The names everything is called by: nodes, meshes, members' roles.
 
-A node's id is a hash of its public key (rule T1): it can be computed by anyone who has the key and chosen by no one.
+A node's id is a hash of its public key: it can be computed by anyone who has the key and chosen by no one.
 """
 
 from __future__ import annotations

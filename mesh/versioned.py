@@ -1,4 +1,4 @@
-"""How frozen dataclasses are written on a wire or a disk: msgpack with a kind and a version (rule T6).
+"""How frozen dataclasses are written on a wire or a disk: msgpack with a kind and a version.
 
 A message is `[kind, version, [field, …]]`; its fields are positional, typed by the dataclass and checked on the way
 in, so that nothing of a wrong type or size ever reaches a machine. A field added later has a default and raises the

@@ -1,7 +1,7 @@
 """The scheduler's part on the node that leads: look, reconcile, propose; at every change, and when a plan asked for it.
 
 Whatever is refused was planned from a view that is past: the next look makes a new plan. A leader that was deposed in
-the middle does no harm, for each entry names what it expects (fault O2).
+the middle does no harm, for each entry names what it expects.
 """
 
 from __future__ import annotations

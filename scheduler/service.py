@@ -1,6 +1,6 @@
 """Deploy, scale, roll back, remove, plan and explain: what a user asks, turned into entries; any node takes it.
 
-A source lies on two nodes before the release that names it is proposed (rule A1). Where there is only one node, or no
+A source lies on two nodes before the release that names it is proposed. Where there is only one node, or no
 other takes it in time, that is a debt: told at once, shown as long as it lasts, and paid by `settle_debts`.
 """
 

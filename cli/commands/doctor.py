@@ -45,7 +45,7 @@ LACKS = {
     "landlock": "apps run as your user, kept from your files: they see your processes",
     "none": "nothing keeps apps from this machine; it takes none unless started with --unsandboxed",
 }
-"""What each rung of the ladder does not do (rule A3)."""
+"""What each rung of the ladder does not do."""
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:

@@ -1,4 +1,4 @@
-"""`freecloud recover`: a survivor goes on after the majority was lost for good (rule T5). Never automatic."""
+"""`freecloud recover`: a survivor goes on after the majority was lost for good. Never automatic."""
 
 from __future__ import annotations
 

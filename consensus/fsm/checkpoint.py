@@ -4,7 +4,7 @@ Writers never wait for the disk (`synchronous=OFF`): that alone would be safe, f
 if a crash just took some of the end away. But a part of SQLite's write-ahead log (`-wal`) may already be copied into
 the file when the disk loses, or garbles, that very part. SQLite takes the first frame that is no good for the end of
 the log. What opens then is no state that ever was: new pages from the file, and over them old ones from what is left of
-the log. Each of them is sealed as it should be, and `integrity_check` says ok (fault D11; seen in 1 of 300 flipped
+the log. Each of them is sealed as it should be, and `integrity_check` says ok (seen in 1 of 300 flipped
 bits).
 
 So before the log is copied it is made durable, and a *mark* beside the file notes durably which part of it is needed

@@ -1,4 +1,4 @@
-"""Whether all nodes have the same in the files of stored parts (rule C7).
+"""Whether all nodes have the same in the files of stored parts.
 
 The log makes them equal; a bug, a disk, or somebody's hand in a file may make them different, and no checksum tells. So
 now and then the leader has an entry written that means nothing but "look": each node takes the digest of its state as

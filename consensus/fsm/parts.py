@@ -1,7 +1,7 @@
 """State machines beside the ledger's own, in the same log: what they agree on has one order with all the rest.
 
 A part has its own entries, which the ledger carries and does not read, and its own piece of each snapshot. It keeps the
-ledger's rules: applying is deterministic, a refusal is a result, an entry of a newer program stops the node (rule T6).
+ledger's rules: applying is deterministic, a refusal is a result, an entry of a newer program stops the node.
 
 A small part lies in memory, and whole in each snapshot. A *stored* one has a file, and a snapshot holds a mark of it
 alone. The file is another clock than the ledger's snapshots:

@@ -1,8 +1,8 @@
 """SQLite files in which every page is sealed and checked, and what their errors mean here.
 
 The cipher is AEGIS-256 with a fresh nonce for each written page, in the write-ahead log as well: a page that was
-altered is never read as something else (fault D4). A page cannot be told from an older one of its own; whoever relies
-on that compares digests (rule C7).
+altered is never read as something else. A page cannot be told from an older one of its own; whoever relies
+on that compares digests.
 
 Whoever reads what another process has written since opens its pages anew. With ChaCha20-Poly1305, which older programs
 took, that is 18 µs a page, and most of what a short statement takes; with AEGIS it is 2.

@@ -440,5 +440,5 @@ class _View:
 
 
 def _other_history(index: int) -> DamagedError:
-    """Of an epoch that was given up (rule T5), perhaps."""
+    """Of an epoch that was given up, perhaps."""
     return DamagedError(f"the file of a part has another history at entry {index}", code="damaged.state")

@@ -1,7 +1,7 @@
 """The state of one group on the disk: tables in a sealed file of SQLite, and how far the log is applied in them.
 
 The log is the truth, and durable before anything is applied. So the file may lag behind it, and no transaction waits
-for the disk: a crash leaves the state of an earlier index, never half of one, and its head says which (rule C3). From
+for the disk: a crash leaves the state of an earlier index, never half of one, and its head says which. From
 there the log is applied again. What the log may forget is told by `durable` alone, which only `settle` moves. Why that
 is safe is told in `state_settling`.
 
@@ -324,7 +324,7 @@ class SqliteState:
                 self._log_pages_max = max(LOG_PAGES_MAX, 2 * self._log_pages)
 
     def rest(self) -> None:
-        """Close the file. Whatever needs it opens it again, in some milliseconds (rule C4)."""
+        """Close the file. Whatever needs it opens it again, in some milliseconds."""
         assert not self._is_changing, "a transaction is under way"
         if self._is_deferred:
             self.flush()

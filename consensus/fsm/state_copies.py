@@ -42,7 +42,7 @@ _STREAM_HEAD = struct.Struct(f"<8sH{KEY_BYTES}s")
 
 @dataclass(frozen=True, slots=True)
 class StateDigest:
-    """To be compared only where the first two are equal (rule C7)."""
+    """To be compared only where the first two are equal."""
 
     applied: int
     tables: int  # their version: another program may have other tables for the same state

@@ -1,6 +1,6 @@
 """The one row in which a state file says what it is: how far the log is applied in it, and which tables it has.
 
-It is written in the same transaction as the tables that it speaks of (rule C3; pitfall 23), so it is true after any
+It is written in the same transaction as the tables that it speaks of, so it is true after any
 crash.
 """
 

@@ -1,4 +1,4 @@
-"""The Raft groups beside the ledger (rule C4): founded in it, placed by the ring, asleep while nobody needs them.
+"""The Raft groups beside the ledger: founded in it, placed by the ring, asleep while nobody needs them.
 
 Machines: `directory` (which there are), `state` (what a log amounts to), `sleeping` (a group without timers),
 `liveness` (who lives, by node and not by group), `placement` (who should vote) and `steward` (the leader's way there).

@@ -21,7 +21,7 @@ from mesh.versioned import Codec
 PART = "groups"
 
 GROUPS_LEVEL = 9
-"""Of a mesh whose nodes all know what this is (rule T6)."""
+"""Of a mesh whose nodes all know what this is."""
 
 SLOTS = range(1, 17)
 """The groups that there can be; the ledger is 0."""
@@ -31,7 +31,7 @@ SLOT_BITS = 8
 DIRECTORY = Codec()
 
 Stores = tuple[tuple[NodeId, bytes], ...]
-"""Nodes, each with the id of its log (rule T3); sorted."""
+"""Nodes, each with the id of its log; sorted."""
 
 
 @DIRECTORY.message("groups.found")
@@ -46,7 +46,7 @@ class FoundGroup:
 @DIRECTORY.message("groups.note-epoch")
 @dataclass(frozen=True, slots=True)
 class NoteEpoch:
-    """The group goes on without a lost majority (rule T5): who returns from an older epoch only copies."""
+    """The group goes on without a lost majority: who returns from an older epoch only copies."""
 
     slot: int
     epoch: int

@@ -107,7 +107,7 @@ class HostedGroup:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether this copy is known to be of an epoch that was given up (rule T5)."""
+        """Whether this copy is known to be of an epoch that was given up."""
         return self.group.epoch < max(self.group.noted_epoch, self.calls.newest_epoch)
 
     def quorum(self) -> Quorum:

@@ -1,4 +1,4 @@
-"""Who lives is kept for each pair of nodes, not for each group (rule C4): one timer for all that sleep.
+"""Who lives is kept for each pair of nodes, not for each group: one timer for all that sleep.
 
 A node tells each follower of its sleeping groups once a second, in one notice, which those are. A follower that is
 level with one sleeps, too; one that is not has the leader woken. When the notices of a node cease, all groups that

@@ -1,4 +1,4 @@
-"""Who should vote in a group: those whom the layout names at its place on the ring (rule C6). Pure.
+"""Who should vote in a group: those whom the layout names at its place on the ring. Pure.
 
 This is the wish, and a group's own configuration the fact. A group has as many voters as the ledger, so that it
 outlives as much: the three who hold its partition, then those of the following ones, in as many zones as there are.

@@ -1,4 +1,4 @@
-"""`freecloud recover` for the groups beside the ledger: each goes on from its own best survivor (rule T5).
+"""`freecloud recover` for the groups beside the ledger: each goes on from its own best survivor.
 
 A group has other voters than the ledger, so either may have lost its majority while the other has not. One counts as
 lost only if those of its voters who answer, and remember what they promised, are no quorum: then no leader can arise
@@ -102,7 +102,7 @@ class GroupRecovery:
         ledger: Told of new epochs.
         peers: How survivors are asked.
         server: Where the methods are registered.
-        is_copy: Whether this home is a copy that the mesh has not taken back (rule T3).
+        is_copy: Whether this home is a copy that the mesh has not taken back.
     """
 
     def __init__(

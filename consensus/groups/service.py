@@ -166,7 +166,7 @@ class Groups:
         return failures
 
     async def retire_keys(self, hosted: HostedGroup, *, deadline: float) -> int:
-        """Have it refuse what the ledger here would (rule T7); returns the oldest generation that it takes then.
+        """Have it refuse what the ledger here would; returns the oldest generation that it takes then.
 
         Its leader does that unasked, but nobody knows when. Raises as `Ledger.propose`.
         """

@@ -90,8 +90,8 @@ class SleepingGroup(Group):
     def admit(self, now: float, *, is_admitted: bool) -> bool:
         """Whether this node may be a replica; returns whether that is news.
 
-        It may when the ledger has named this start, which it does for no old copy of a home (rule T3), and knows of no
-        later epoch of this group (rule T5). Until then it copies, and promises nothing.
+        It may when the ledger has named this start, which it does for no old copy of a home, and knows of no
+        later epoch of this group. Until then it copies, and promises nothing.
         """
         if is_admitted == self._is_admitted:
             return False

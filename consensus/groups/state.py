@@ -1,7 +1,7 @@
 """What the log of a group beside the ledger amounts to: one stored part, and what it takes to keep that right.
 
 A group cannot look into the ledger while it applies, for the two logs have no common order. So what it has to know of
-the mesh, its leader writes into its own log: whose memory counts (rule T3), and which keys are too old (rule T7).
+the mesh, its leader writes into its own log: whose memory counts, and which keys are too old.
 """
 
 from __future__ import annotations

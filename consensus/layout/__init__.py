@@ -1,4 +1,4 @@
-"""Which nodes hold which part of the data (rule C6): key → partition → nodes.
+"""Which nodes hold which part of the data: key → partition → nodes.
 
 `table.partition_of` finds a key's partition, `table.Layout` says who holds it and who will, and `change.next_layout`
 computes the next table from the previous one and the members.

@@ -1,4 +1,4 @@
-"""The next table of partitions, from the previous one and the members (rule C6).
+"""The next table of partitions, from the previous one and the members.
 
 The previous table is an input because a pure function of the members cannot be both balanced and steady: measured side
 by side in `bench/ring.py`.

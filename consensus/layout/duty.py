@@ -1,4 +1,4 @@
-"""What the leader owes the layout: the next table when the members, or what they offer, have become others (rule C6).
+"""What the leader owes the layout: the next table when the members, or what they offer, have become others.
 
 A machine, a part of `consensus.ledger.leader_duties`. It proposes nothing but what follows from the ledger and from how
 long things have been so: who is down keeps its partitions for ten minutes, who was removed loses them at once.
@@ -17,7 +17,7 @@ from consensus.ledger.records import MemberStatus
 from mesh.names import NodeId
 
 MOVED_AFTER_S = 600.0
-"""Down for so long, and its copies are made anew elsewhere (rule C5): most machines are back before."""
+"""Down for so long, and its copies are made anew elsewhere: most machines are back before."""
 
 DRAINED_AFTER_S = 30.0
 """Whoever drains a node and leaves it running for so long wants to take it away. `freecloud down` drains one as well,

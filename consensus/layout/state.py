@@ -21,7 +21,7 @@ from mesh.versioned import Codec
 PART = "layout"
 
 FEATURE_LEVEL = 3
-"""Of a mesh whose nodes all know what this is; an older one would stop at the first entry about it (rule T6)."""
+"""Of a mesh whose nodes all know what this is; an older one would stop at the first entry about it."""
 
 LAYOUT = Codec()
 """Of entries and snapshots alike: the whole table is some 8 KiB."""

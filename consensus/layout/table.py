@@ -31,7 +31,7 @@ PARTITIONS = 1 << PARTITION_BITS
 """So many that twenty nodes balance to a percent, and so few that the whole table is one small record."""
 
 COPIES = 3
-"""Of each partition, in as many zones as there are (rule F3)."""
+"""Of each partition, in as many zones as there are."""
 
 Indexes = tuple[int, ...]
 """Places in `Layout.nodes`, ascending."""

@@ -1,4 +1,4 @@
-"""Applying entries about apps, their releases and where their replicas belong (rule A1)."""
+"""Applying entries about apps, their releases and where their replicas belong."""
 
 from __future__ import annotations
 

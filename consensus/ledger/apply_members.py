@@ -1,4 +1,4 @@
-"""Applying entries about the mesh, its members, invites and keys (rules T1 to T6).
+"""Applying entries about the mesh, its members, invites and keys.
 
 Each function takes the facts, the entry and its context, checks, changes and answers in one step: what is checked
 here cannot be raced (attack 1). Nothing is changed when the answer is a refusal.
@@ -203,7 +203,7 @@ def change_member(facts: Facts, entry: ChangeMember, context: Context) -> Result
 
 
 def register_boot(facts: Facts, entry: RegisterBoot, context: Context) -> Result:
-    """Tell a fresh start from a clone, an old copy and a lost disk (rule T3)."""
+    """Tell a fresh start from a clone, an old copy and a lost disk."""
     member = facts.members.get(entry.node_id)
     if member is None or member.status is MemberStatus.REMOVED:
         return refused("fenced.removed", "this node is not a member of the mesh (any more)")

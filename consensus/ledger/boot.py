@@ -1,4 +1,4 @@
-"""Which start of a node this is, and whose memory a replica's messages come from (rule T3).
+"""Which start of a node this is, and whose memory a replica's messages come from.
 
 A node's memory may be lost, copied or rolled back behind its owner's back. These facts tell the cases apart:
 `store_id`, born with the log; the counter of starts, durable before anything is sent; a random nonce of this start; the
@@ -133,7 +133,7 @@ def peer_facts(machine: StateMachine) -> PeerFacts:
 
 
 class Doubt:
-    """This node's own doubt about its memory: a copied home has not what its original promised since (rule T3).
+    """This node's own doubt about its memory: a copied home has not what its original promised since.
 
     As long as there is any, it takes no part in the group: it copies, and promises nothing. Either the mesh has it
     begin anew, or its owner opens an epoch from it.

@@ -73,7 +73,7 @@ class DutyLoop:
                 await trio.sleep(RETRY_S)
 
     def _epoch_untold(self) -> tuple[Entry, ...]:
-        """What the ledger is still to hear of an epoch: who opened it may have ended before it could say so (T5)."""
+        """What the ledger is still to hear of an epoch: who opened it may have ended before it could say so."""
         mesh, epoch = self._ledger.state.mesh, self._ledger.status().epoch
         return (OpenEpoch(epoch, MAJORITY_LOST),) if mesh is not None and mesh.epoch < epoch else ()
 

@@ -1,11 +1,11 @@
-"""What the leader owes the mesh: voters, first sights, down-too-long, reaping, keys, layout (rules T2, C5, C6, G1).
+"""What the leader owes the mesh: voters, first sights, down-too-long, reaping, keys, layout.
 
 `Duties` is a machine: fed with what is agreed and what is observed, it says which entries to propose and which
 configuration to change to. It lives as long as one leadership; what it remembers (how often a node flapped) may be lost
 with it, for it only makes the leader more patient.
 
 Only here does an observation become an entry. Gossip says *down*; the leader says *out*, after three seconds, doubled
-with each time that the node went down within five minutes, so that a flapping node moves nothing (fault N4).
+with each time that the node went down within five minutes, so that a flapping node moves nothing.
 """
 
 from __future__ import annotations
@@ -188,7 +188,7 @@ class Duties:
                 else:
                     again.append(due)
             elif one.sight is Sight.LEFT:
-                # Away is not out: who announced it comes back, and gossip calls it down once it is overdue (rule G4).
+                # Away is not out: who announced it comes back, and gossip calls it down once it is overdue.
                 yield MarkOut(node, "it left")
 
     def _reap(self, now: float, members: Mapping[NodeId, Member], seen: Mapping[NodeId, Seen]) -> Iterable[Entry]:
@@ -230,7 +230,7 @@ class Duties:
     ) -> Iterable[Entry]:
         """Once it is out of the configuration, what a lost log had promised binds nobody: it may start anew.
 
-        Nor are promises owed by a node that leads as the only voter: it has opened an epoch (rule T5).
+        Nor are promises owed by a node that leads as the only voter: it has opened an epoch.
         """
         for node, member in sorted(members.items()):
             outside = node not in group.voters and node not in group.learners

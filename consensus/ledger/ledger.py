@@ -305,7 +305,7 @@ class Ledger:
         return await self._recovery.survivors(deadline=deadline)
 
     async def recover(self, number: int, *, deadline: float) -> NodeId:
-        """Go on without the lost majority: the best survivor opens the next epoch. An operator's decision alone (T5).
+        """Go on without the lost majority: the best survivor opens the next epoch. An operator's decision alone.
 
         Args:
             number: Of the epoch that follows on the survivors'; the new one's is higher if that was announced before.

@@ -1,8 +1,8 @@
 """Every kind of entry the ledger can hold, and the results of applying one.
 
 A proposal is an entry with the proposer's session and sequence and the leader's time. Applying never raises for what
-an entry *says*: a refusal is a result, equal on every replica (fault P2). An entry of an unknown kind stops the node
-with "upgrade" (rule T6).
+an entry *says*: a refusal is a result, equal on every replica. An entry of an unknown kind stops the node
+with "upgrade".
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class CreateMesh:
 @LEDGER.message("ledger.add-invite", version=2, upgrades={1: lambda fields: [*fields, 0]})
 @dataclass(frozen=True, slots=True)
 class AddInvite:
-    """An invite that is good for so long from the leader's time on: the issuer's clock may be wrong (rule T2)."""
+    """An invite that is good for so long from the leader's time on: the issuer's clock may be wrong."""
 
     invite: Invite
     life_ms: int  # 0, of an older program: until the invite's own `expires_ms`
@@ -114,7 +114,7 @@ class ChangeMember:
 @LEDGER.message("ledger.register-boot", version=2, upgrades={1: lambda fields: [*fields, [], False]})
 @dataclass(frozen=True, slots=True)
 class RegisterBoot:
-    """A node's start. Refused (`fenced.old`, `fenced.store`, `fenced.clone`) when the ledger knows better (rule T3)."""
+    """A node's start. Refused (`fenced.old`, `fenced.store`, `fenced.clone`) when the ledger knows better."""
 
     node_id: NodeId
     boot: BootMark
@@ -178,7 +178,7 @@ class RaiseFeatureLevel:
 @LEDGER.message("ledger.open-epoch")
 @dataclass(frozen=True, slots=True)
 class OpenEpoch:
-    """`freecloud recover`: the survivors go on under a new epoch (rule T5)."""
+    """`freecloud recover`: the survivors go on under a new epoch."""
 
     epoch: int
     reason: str
@@ -202,7 +202,7 @@ class SetApp:
     """Roll back, mark a release stable or failed. The number of replicas stays the ledger's (see `ScaleApp`).
 
     Args of apply: `expected_current` must be the app's current release or the entry is refused as `conflict`,
-    so that an old plan never lands on a newer deploy (fault O2).
+    so that an old plan never lands on a newer deploy.
     """
 
     expected_current: int
@@ -230,7 +230,7 @@ class Assign:
     """Put one new replica of a release on a node.
 
     `number` becomes part of its id, and must be the app's next one: of two plans made from one view only the first
-    lands, so a deposed leader's late plan never adds a second replica (fault O2).
+    lands, so a deposed leader's late plan never adds a second replica.
     """
 
     app: str
@@ -290,7 +290,7 @@ class ForPart:
     """An entry of a state machine of its own (`consensus.fsm.parts`), which alone can read it.
 
     Refused as `key.old` if what it tells of was sealed while the mesh's data key was another one, or if that key has to
-    go: a member that was removed may know all that was ever sealed under it (rule T7).
+    go: a member that was removed may know all that was ever sealed under it.
     """
 
     part: str
@@ -332,7 +332,7 @@ Entry = (
 )
 
 ABOUT_MEMBERS = frozenset({CreateMesh, Admit, RemoveMember, ChangeMember, RegisterBoot, MarkRelearned, OpenEpoch})
-"""What changes whom a node trusts, and hence whose links it keeps: that is acted on at once (rule T2)."""
+"""What changes whom a node trusts, and hence whose links it keeps: that is acted on at once."""
 
 
 @LEDGER.message("ledger.proposal")

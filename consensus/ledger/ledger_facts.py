@@ -179,7 +179,7 @@ class Context:
     """What an apply function may know besides the facts: all of it stands in the log, none of it is this node's."""
 
     index: int
-    term: int  # with the index it names an entry for ever; the index alone does not (rule T5)
+    term: int  # with the index it names an entry for ever; the index alone does not
     time_ms: int  # the leader's, from the proposal
     proposer: NodeId
     feature_level: int = 0  # the mesh's, told to the ledger's stored parts alone

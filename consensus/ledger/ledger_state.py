@@ -1,8 +1,8 @@
 """What an applied log means: the ledger's state machine.
 
-`apply` is deterministic: no clock, no chance, no environment, nothing of this node (pitfall 28). For what an entry
-says it never raises: a refusal is a result, the same on every replica (fault P2). What raises is an entry that this
-program cannot read: that stops the node, which never skips (rule T6).
+`apply` is deterministic: no clock, no chance, no environment, nothing of this node. For what an entry
+says it never raises: a refusal is a result, the same on every replica. What raises is an entry that this
+program cannot read: that stops the node, which never skips.
 """
 
 from __future__ import annotations
@@ -234,7 +234,7 @@ class LedgerState:
         return any(part.applied or part.wanted for part in self.stored_parts.values())
 
     def go_without(self, term: int) -> None:
-        """What is wanted for a part is nowhere any more (rule T5); see `StoredPart`."""
+        """What is wanted for a part is nowhere any more; see `StoredPart`."""
         for part in self.stored_parts.values():
             if part.wanted is not None:
                 part.go_without(term)
@@ -354,7 +354,7 @@ class LedgerState:
         return message, held
 
     def digest(self) -> bytes:
-        """32 bytes that are equal on every replica at the same index (rule C7)."""
+        """32 bytes that are equal on every replica at the same index."""
         return hashlib.blake2b(self.snapshot(), digest_size=32).digest()
 
     @property

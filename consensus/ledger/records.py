@@ -19,12 +19,12 @@ Labels = tuple[tuple[str, str], ...]
 class MemberStatus(Enum):
     ACTIVE = "active"
     DRAINING = "draining"  # a member in full, but nothing new is placed on it, and its apps and files move away
-    REMOVED = "removed"  # a tombstone: its key is refused for ever (rule T1, attack 6)
+    REMOVED = "removed"  # a tombstone: its key is refused for ever (attack 6)
 
 
 @dataclass(frozen=True, slots=True)
 class BootMark:
-    """Which memory and which start of a node the ledger knows (rule T3)."""
+    """Which memory and which start of a node the ledger knows."""
 
     store_id: bytes  # 16 random bytes, born with the log
     counter: int  # fsynced, plus one with every start
@@ -39,7 +39,7 @@ class Member:
     certificate: bytes  # DER, self-signed; exactly this one is accepted on a link
     trusted: bool
     may_invite: bool
-    may_vote: bool  # trusted, durable disk, neither metered nor sleeping (rule C5)
+    may_vote: bool  # trusted, durable disk, neither metered nor sleeping
     zone: str
     provider: str
     labels: Labels
@@ -47,10 +47,10 @@ class Member:
     status: MemberStatus
     boot: BootMark
     joined_ms: int
-    seen_alive: bool  # ever; one that never was is reaped after ten minutes (rule T2)
+    seen_alive: bool  # ever; one that never was is reaped after ten minutes
     feature_level: int
-    away_until_ms: int  # 0: not away; planned absence (rule G4)
-    relearn: bool  # its log is new since it was last a voter: learner first, and its votes do not count (rule T3)
+    away_until_ms: int  # 0: not away; planned absence
+    relearn: bool  # its log is new since it was last a voter: learner first, and its votes do not count
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +144,7 @@ class App:
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """One replica of one release on one node. Its `index` fences what acts in its name (rule A1, fault O2)."""
+    """One replica of one release on one node. Its `index` fences what acts in its name."""
 
     replica_id: str  # "web-7"
     app: str
@@ -174,7 +174,7 @@ class Memory:
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """One proposer's last answered request, so that a retry is answered and never run twice (pitfall 27)."""
+    """One proposer's last answered request, so that a retry is answered and never run twice."""
 
     session_id: bytes  # index and term of the OpenSession that made it, 8 bytes each: never given twice
     node_id: NodeId
@@ -188,6 +188,6 @@ class MeshRecord:
     """The mesh itself."""
 
     mesh_id: MeshId
-    epoch: int  # raised by `freecloud recover` alone (rule T5)
+    epoch: int  # raised by `freecloud recover` alone
     feature_level: int
     created_ms: int

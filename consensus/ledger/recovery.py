@@ -1,4 +1,4 @@
-"""`freecloud recover`: going on without a lost majority, by an operator's decision alone (rule T5).
+"""`freecloud recover`: going on without a lost majority, by an operator's decision alone.
 
 Every survivor says how far its log reaches. They note that an epoch is about to be
 opened, so that its number is never used again. The one with the best log opens it: it writes, with itself as

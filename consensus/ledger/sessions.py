@@ -1,4 +1,4 @@
-"""A request runs at most once: its session remembers the last sequence and its result (pitfall 27; thesis §6.3)."""
+"""A request runs at most once: its session remembers the last sequence and its result (thesis §6.3)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who should vote on the ledger: how many, who, and the one next step towards it (rule C5).
+"""Who should vote on the ledger: how many, who, and the one next step towards it.
 
 At most five voters (1, 2, 3, 5); eligible are trusted members with a durable disk that neither are metered nor sleep.
 A majority never stands in one zone if that can be avoided. A voter that was down for ten seconds is replaced, if

@@ -1,7 +1,7 @@
 """The seam between what must be durable and the disk it lies on.
 
 `Disk` is one flat folder of files, synchronous: the daemon calls it from its writer thread, the simulator from its
-event heap. What a failed call means is part of the contract, because guessing it is what loses data (faults D2, D7):
+event heap. What a failed call means is part of the contract, because guessing it is what loses data:
 
 - `DiskError`: a write, a sync or a change of the folder failed. What the medium holds is unknown, and a later success
   proves nothing (the kernel marks pages clean after it reported their loss), so the process ends and reads anew.
@@ -101,7 +101,7 @@ class Disk(Protocol):
         """The names of all files, sorted."""
 
     def sync_folder(self) -> None:
-        """Return when all names made, changed and removed are durable (fault D10)."""
+        """Return when all names made, changed and removed are durable."""
 
     def free_bytes(self) -> int:
         """What may still be written here."""
@@ -262,7 +262,7 @@ class RealDisk:
 def replace_file(disk: Disk, name: str, payload: bytes) -> None:
     """Put these bytes under this name: all of them or what was there before, whatever happens meanwhile.
 
-    Temporary file, fsync, rename, fsync of the folder: the one helper for it (fault D10).
+    Temporary file, fsync, rename, fsync of the folder: the one helper for it.
     """
     temporary = name + ".new"
     write_file(disk, temporary, payload)

@@ -1,4 +1,4 @@
-"""A failed write or sync is the end of a log store, whatever later calls would say (fault D2)."""
+"""A failed write or sync is the end of a log store, whatever later calls would say."""
 
 from __future__ import annotations
 

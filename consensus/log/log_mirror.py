@@ -88,11 +88,11 @@ class LogMirror:
 
     @property
     def acting(self) -> Configuration:
-        """The newest configuration, committed or not (pitfall 14)."""
+        """The newest configuration, committed or not."""
         return self._configurations[-1][1]
 
     def configuration_at(self, index: int) -> Configuration:
-        """What a snapshot at this index has to carry (pitfall 16)."""
+        """What a snapshot at this index has to carry."""
         return next(members for at, members in reversed(self._configurations) if at <= index)
 
     # --- what became durable ----------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 """The log of all groups of a node: one writer, one fsync a batch.
 
     log/0000000000000001.log   segments, numbered without gaps; only the last one is written
-    log/ballast                space that is given back when the disk is full (fault D7)
+    log/ballast                space that is given back when the disk is full
 
 All groups' records stand mixed in one chain of segments; opening the store reads them once, and `recovered` hands
 each group's part over. From then on the store keeps no entry in memory, only which segment each group still needs.
@@ -117,7 +117,7 @@ class LogStore:
         random_bytes: Callable[[int], bytes],
         options: LogOptions = DEFAULT_OPTIONS,
     ) -> LogStore:
-        """The store in this folder; an empty folder becomes a new store with a new `store_id` (rule T3).
+        """The store in this folder; an empty folder becomes a new store with a new `store_id`.
 
         Args:
             disk: The folder of the log, and of nothing else.
@@ -192,7 +192,7 @@ class LogStore:
     def compact(self, group: int, index: int) -> None:
         """Note that the group needs nothing up to `index` any more, and remove segments that nobody needs.
 
-        Call it only when the snapshot that covers those entries is durable (pitfall 22). Raises as `open`.
+        Call it only when the snapshot that covers those entries is durable. Raises as `open`.
         """
         log = self._groups[group]
         if index <= log.base:
@@ -434,7 +434,7 @@ class LogStore:
         """Make durable what was read, and zero what an interrupted write left behind it.
 
         The last unit may stand in the page cache alone: the process was killed before its fsync, or the fsync failed
-        and the kernel holds the pages for clean (D2). It is written anew, so that nothing is ever built on it that a
+        and the kernel holds the pages for clean. It is written anew, so that nothing is ever built on it that a
         power cut takes away; every unit before it was synced, or it would be the last. So were names, but for the last.
         """
         assert self._file is not None

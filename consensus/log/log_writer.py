@@ -1,8 +1,8 @@
 """The writer of a node's log: the writes of all groups that are ready when the disk is, together, with one fsync.
 
 A write begins and ends without a turn of the loop; the task sees to what is out of the ordinary. A failed write or sync
-raises `DiskError` out of `run`: the process ends and reads its disk anew (fault D2). A full disk does not: proposals
-are refused, leadership is handed over, the write is tried again (fault D7).
+raises `DiskError` out of `run`: the process ends and reads its disk anew. A full disk does not: proposals
+are refused, leadership is handed over, the write is tried again.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ A segment is a preallocated, zeroed file: a header page, then records, then zero
     magic 4 | body length 4 | unit start 4 | previous crc 4 | kind 1 | version 1 | 0 2 | group 4 | index 8 | term 8 |
     nonce 12 | crc 4 | body: AES-256-GCM ciphertext and tag, padded to 8
 
-- The *crc* covers the record and where it stands (segment number, offset), so a misdirected write is found (D9).
+- The *crc* covers the record and where it stands (segment number, offset), so a misdirected write is found.
   Each record also holds the crc of the one before it: that is the chain, and it runs on through the next header.
 - The *seal* binds store, segment, offset, group, index, term and kind. Every segment has a key of its own (master
   key, store id, random salt), and a nonce is eight random bytes of this opening of the log and a counter: a record
@@ -14,7 +14,7 @@ A segment is a preallocated, zeroed file: a header page, then records, then zero
   what tells torn from rotten. Imagine a torn page somewhere, and valid records behind it. If they belong to the unit
   that the hole is in, they were simply written before the power went, in whatever order the disk liked: nobody was
   ever told that they exist, and the tail is cut. If they start a later unit, then the unit with the hole had been
-  synced, somebody may have been told, and cutting it would lose an acknowledged entry: `DamagedError` (D3, D4).
+  synced, somebody may have been told, and cutting it would lose an acknowledged entry: `DamagedError`.
 - After the fsync a *mark* is written behind the unit, not synced, to be overwritten by the next unit. Where the kernel
   had time to write it, it shows that the last unit too was complete once. Units with entries have none: the note that
   they are committed comes half a second later. The header of the next segment does the same for a segment's last unit:
@@ -72,7 +72,7 @@ class RecordKind(IntEnum):
     COMPACT = 5  # entries up to `index` are not needed: a snapshot stands for them
     RESET = 6  # the log starts anew behind `index`: a snapshot was installed
     COMMIT = 7  # everything up to `index` is known to be committed
-    EPOCH = 8  # `index` is the epoch, `term` the highest number of one that was announced (rule T5)
+    EPOCH = 8  # `index` is the epoch, `term` the highest number of one that was announced
     MARK = 9  # the unit before it was synced
     NOOP_ENTRY = 10
     ENTRIES = 11  # several that follow each other, the first at `index`

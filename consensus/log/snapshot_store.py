@@ -6,10 +6,10 @@
     configuration (sealed), then the payload in sealed pieces of 1 MiB
 
 Each file has a key of its own (master key, random salt); a piece's nonce is its number, and header, number and "this
-is the last" are bound to it, so that pieces cannot be dropped, swapped or moved to another file (D4, D9).
+is the last" are bound to it, so that pieces cannot be dropped, swapped or moved to another file.
 
 A snapshot exists when its name does: temporary file, fsync, rename, fsync of the folder. One that does not open is
-told as damaged; it never leads to a log being cut (pitfall 22).
+told as damaged; it never leads to a log being cut.
 """
 
 from __future__ import annotations

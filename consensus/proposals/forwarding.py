@@ -1,4 +1,4 @@
-"""By whom a proposal gets to a leader that its own node does not reach (fault N3). No I/O.
+"""By whom a proposal gets to a leader that its own node does not reach. No I/O.
 
 At most two nodes stand between: among five voters whoever is connected with a leader at all is no further from it. The
 session sees to it that a request which arrives by two ways is applied once.

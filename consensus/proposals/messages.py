@@ -96,7 +96,7 @@ class ProposeAnswers:
 
 
 def proposal_of(proposer: NodeId, request: ProposeRequest, time_ms: int) -> tuple[bytes, Proposal]:
-    """What the leader appends for a request, and what each replica will read in it; the time is its own (pitfall 28).
+    """What the leader appends for a request, and what each replica will read in it; the time is its own.
 
     The entry goes in as it was written. Whoever appended one that no replica can read would stop them all.
 

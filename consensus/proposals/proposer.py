@@ -6,7 +6,7 @@ If then any copy may have arrived, the honest end is "unknown"; if certainly non
 whose last request ended unknown is never used again, since nobody knows which number comes next.
 
 A session carries one request at a time; there are as many as requests in flight, up to a bound, and each is opened by
-an entry of its own (rule C5; thesis §6.3).
+an entry of its own (thesis §6.3).
 
 A machine: attempts go out, answers come in, time is an argument.
 """

@@ -1,4 +1,4 @@
-"""Linearizable reads from any node: up to where a copy must be applied to be as new as any finished write (rule C5)."""
+"""Linearizable reads from any node: up to where a copy must be applied to be as new as any finished write."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ class ReadIndexes:
         return None
 
     def _whom_to_ask(self) -> Sequence[NodeId]:
-        """The leader; where nothing passes between it and this node, those whose Raft may know (fault N3)."""
+        """The leader; where nothing passes between it and this node, those whose Raft may know."""
         leader = self._group.leader
         others = [each for each in self._sources() if each != leader]
         if self._group.mode is Mode.OBSERVER:  # its links may all be with others that have no Raft to ask

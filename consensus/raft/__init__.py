@@ -1,4 +1,4 @@
-"""The Raft core: one replica of one group, as a machine without I/O (rule C1).
+"""The Raft core: one replica of one group, as a machine without I/O.
 
 `raft.Raft` is the entry: inputs change its state, `take_output()` says what to persist, send, apply and tell.
 `messages` is all that travels, `outputs` all that comes out, `config.RaftConfig` the constants with their reasons.

@@ -74,5 +74,5 @@ class RaftConfig:
 
     @property
     def disk_stall_s(self) -> float:
-        """Two average election timeouts: a leader whose disk was silent that long gives up (fault D8)."""
+        """Two average election timeouts: a leader whose disk was silent that long gives up."""
         return self.election_min_s + self.election_max_s

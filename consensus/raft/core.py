@@ -131,7 +131,7 @@ class Core:
         self.to_send.append(Outgoing(to, envelope))
 
     def send_after_persist(self, to: NodeId, body: Body) -> None:
-        """Say something that is true once the present term, vote and log are durable (pitfalls 1 and 2)."""
+        """Say something that is true once the present term, vote and log are durable."""
         assert len(self.after_persist) < SEND_MAX, "the driver does not take the output"
         self.after_persist.append(Outgoing(to, self.envelope(body)))
 
@@ -148,7 +148,7 @@ class Core:
     # --- the term and the log ---------------------------------------------------------------------------------
 
     def enter_term(self, term: int, vote: NodeId | None) -> None:
-        """Move to a later term: the only place where a vote is forgotten (pitfall 1).
+        """Move to a later term: the only place where a vote is forgotten.
 
         What was to be said in the old term after a write goes unsaid: nobody there is listening any more, and an
         acknowledgement must not outlive the log that it speaks of.
@@ -167,13 +167,13 @@ class Core:
         return entries
 
     def append(self, entries: Sequence[LogEntry]) -> None:
-        """Append to the log; a CONFIG entry acts from here on (pitfall 14)."""
+        """Append to the log; a CONFIG entry acts from here on."""
         self.log.append(entries)
         if self.members.note_appended(entries):
             self._tell_configuration()
 
     def truncate_from(self, index: int) -> None:
-        """Truncate the log; configurations above the cut never were (pitfall 14)."""
+        """Truncate the log; configurations above the cut never were."""
         self.log.truncate_from(index)
         if self.members.note_truncated(index):
             self._tell_configuration()

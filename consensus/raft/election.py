@@ -8,7 +8,7 @@ Who has answered the leader's round of reads has promised more: for a while he h
 whatever he sees (`reads`). A replica that was just started keeps the promise that it may have given and forgotten.
 
 Source: thesis §3.4, §3.6, §9.6; Howard & Abraham, "Raft does not guarantee liveness in the face of network faults"
-(2020), for why pre-vote and CheckQuorum are only right together (pitfall 6).
+(2020), for why pre-vote and CheckQuorum are only right together.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Election:
     Args:
         core: The replica's shared state.
         may_vote: False for a replica whose store is new: it has forgotten its votes, so it casts none and does not
-            stand until it is re-admitted (rule T3, fault D5).
+            stand until it is re-admitted.
     """
 
     def __init__(self, core: Core, *, may_vote: bool) -> None:
@@ -57,7 +57,7 @@ class Election:
         self.shortcut_at = inf
 
     def hear_leader(self) -> None:
-        """A message of the present term's leader came. A granted pre-vote is none (pitfall 6)."""
+        """A message of the present term's leader came. A granted pre-vote is none."""
         self._leader_heard_at = self._core.now
         self._leader_link_closed = False
         self.reset_timer()
@@ -73,7 +73,7 @@ class Election:
         return self._core.now < self.bound_until
 
     def leader_link_closed(self) -> None:
-        """The kernel of the leader's machine closed its link to us: it is gone, or so it seems from here (C1).
+        """The kernel of the leader's machine closed its link to us: it is gone, or so it seems from here.
 
         The short random wait lets one follower be first, or several would split the vote and wait a whole timeout.
         """
@@ -97,7 +97,7 @@ class Election:
         return self.may_vote and self._core.members.may_campaign(self._core.me)
 
     def start_pre_vote(self) -> VoteResult:
-        """Ask whether an election could be won. The leader is forgotten (pitfall 6); term and vote stay."""
+        """Ask whether an election could be won. The leader is forgotten; term and vote stay."""
         core = self._core
         core.role = RaftRole.PRE_CANDIDATE
         core.leader = None
@@ -110,7 +110,7 @@ class Election:
         return quorum.vote_result(core.members.current, self._votes)
 
     def start_vote(self, *, transfer: bool) -> None:
-        """Raise the term and ask for votes. Requests and the own vote wait for the disk (pitfall 1)."""
+        """Raise the term and ask for votes. Requests and the own vote wait for the disk."""
         core = self._core
         core.role = RaftRole.CANDIDATE
         core.leader = None
@@ -141,7 +141,7 @@ class Election:
     # --- voting -----------------------------------------------------------------------------------------------
 
     def answer_pre_vote(self, sender: NodeId, request: PreVoteRequest) -> None:
-        """Neither term, vote nor timer change. Learners answer, too: they may be voters and not know it (pitfall 11).
+        """Neither term, vote nor timer change. Learners answer, too: they may be voters and not know it.
 
         Silence while a leader is shielded; a refusal otherwise, whose envelope tells a candidate that is behind.
         """

@@ -1,4 +1,4 @@
-"""Whose messages are heard: those of the epoch, the memory and the start that are known (rules T3, T5).
+"""Whose messages are heard: those of the epoch, the memory and the start that are known.
 
 A replica that lost its log, or runs on an old copy of it, has forgotten what it promised. What it says of its log and
 its vote must not be counted beside promises that it does not remember. What it says as a *leader* may be heard: a
@@ -47,7 +47,7 @@ class Fences:
         sender = envelope.sender
         is_reply = isinstance(envelope.body, REPLIES)
         if is_reply and not self._core.members.current.includes(sender.node_id):
-            return False  # of a replica that was removed, perhaps: it counts nowhere (pitfall 15)
+            return False  # of a replica that was removed, perhaps: it counts nowhere
         if is_reply and self.is_foreign(sender):
             why: str | None = "its store is not the one that the ledger knows"
         else:

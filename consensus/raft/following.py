@@ -14,7 +14,7 @@ def receive_append(core: Core, leader: NodeId, append: Append) -> None:
     """Append what fits and acknowledge it after the disk has it.
 
     The log is cut only at the first entry that *conflicts*. An Append that is short, late or a duplicate cuts
-    nothing, and nothing committed is ever cut (pitfall 19).
+    nothing, and nothing committed is ever cut.
     """
     log = core.log
     if append.prev_index < log.commit:
@@ -34,7 +34,7 @@ def receive_append(core: Core, leader: NodeId, append: Append) -> None:
         break
     verified = append.prev_index + len(append.entries)
     # Only what this very message verified may be committed: behind it may stand what the leader never sent
-    # (pitfall 20).
+    # .
     core.verified = max(core.verified, verified)
     log.commit_to(min(append.commit, verified))
     core.acknowledge(leader, verified)

@@ -33,7 +33,7 @@ from mesh.names import NodeId
 
 
 class Leadership:
-    """From the no-op on: nothing is read, changed or told before it is committed (thesis §6.4, pitfall 4)."""
+    """From the no-op on: nothing is read, changed or told before it is committed (thesis §6.4)."""
 
     def __init__(self, core: Core, reads: Reads) -> None:
         self._core = core
@@ -100,7 +100,7 @@ class Leadership:
         return entries[0].index, core.term
 
     def change_membership(self, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
-        """One change at a time, and none before this term has committed something (pitfalls 4 and 15)."""
+        """One change at a time, and none before this term has committed something."""
         core = self._core
         if not self.ready:
             return Busy(core.me, "this leader's term has nothing committed yet")
@@ -132,7 +132,7 @@ class Leadership:
         return entry.index
 
     def leave_joint(self) -> bool:
-        """Once the joint configuration is applied, by whichever leader sees that (thesis §4.3, pitfall 13).
+        """Once the joint configuration is applied, by whichever leader sees that (thesis §4.3).
 
         Returns:
             Whether it was time to.

@@ -4,9 +4,9 @@
               └ base = first - 1
 
 `stable` is how far the log *in memory* is also the log *on disk*. A truncation lowers it even while a write is under
-way: what that write makes durable above the cut is no longer this log, and its completion must not count (pitfall 26).
+way: what that write makes durable above the cut is no longer this log, and its completion must not count.
 
-The term of a compacted index is unknown, which is not 0: 0 would match the beginning of a log (pitfall 21).
+The term of a compacted index is unknown, which is not 0: 0 would match the beginning of a log.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ class LogView:
         self.last_index += len(entries)
 
     def truncate_from(self, index: int) -> None:
-        """Forget this entry and all after it; never a committed one (pitfall 19)."""
+        """Forget this entry and all after it; never a committed one."""
         assert index > self.commit, f"entry {index} is committed ({self.commit}) and was to be truncated"
         if index <= max(self.stable, self._persisting_to):
             self._truncate_wanted = index if self._truncate_wanted is None else min(index, self._truncate_wanted)
@@ -124,7 +124,7 @@ class LogView:
         self._persisting_to = min(self._persisting_to, index - 1)
 
     def commit_to(self, index: int) -> bool:
-        """Raise the commit index; it never falls (pitfall 20)."""
+        """Raise the commit index; it never falls."""
         assert index <= self.last_index, f"commit {index} is beyond the log's end ({self.last_index})"
         if index <= self.commit:
             return False
@@ -196,8 +196,8 @@ class LogView:
 
     def restore(self, snapshot: SnapshotMeta) -> None:
         """A snapshot from the leader takes the log's place. One that the log agrees with is never installed: it only
-        tells how far the log is committed (thesis §5.1, pitfall 22)."""
-        assert snapshot.index > self.commit, "a snapshot of what is committed here is not installed (pitfall 22)"
+        tells how far the log is committed (thesis §5.1)."""
+        assert snapshot.index > self.commit, "a snapshot of what is committed here is not installed"
         assert self.term_at(snapshot.index) != snapshot.term, "the log holds all of that snapshot"
         self._entries = []
         self._base = self.last_index = self.stable = self._persisting_to = snapshot.index

@@ -1,8 +1,8 @@
 """Which configuration acts, at which index, and what may follow it.
 
 A configuration acts from the moment its entry is in the log, committed or not, and reverts if the entry is truncated
-(thesis §4.1, pitfall 14). A change of voters goes through a joint configuration, in which every decision needs both
-majorities; the leader leaves it by a second entry, proposed once the first is applied (thesis §4.3, pitfall 13).
+(thesis §4.1). A change of voters goes through a joint configuration, in which every decision needs both
+majorities; the leader leaves it by a second entry, proposed once the first is applied (thesis §4.3).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from consensus.raft.messages import RAFT, Configuration, EntryKind, LogEntry, Sn
 from mesh.names import NodeId
 
 CATCH_UP_ENTRIES_MAX = 64
-"""A learner this near to the end of the leader's log, one batch, is caught up (pitfall 12)."""
+"""A learner this near to the end of the leader's log, one batch, is caught up."""
 
 
 class Membership:
@@ -28,7 +28,7 @@ class Membership:
         self.current_index = self._history[-1][0]
         self.everyone: tuple[NodeId, ...] = ()
         # The whole tail is looked at before any timer can fire, so that a replay never shows a smaller group for a
-        # moment (pitfall 16).
+        # moment.
         entries = log.entries(log.first_index, log.last_index) if log.last_index >= log.first_index else ()
         self.note_appended(entry for entry in entries if entry.index > log.snapshot.index)
         self._refresh()
@@ -42,7 +42,7 @@ class Membership:
         return self.at(self._log.commit)
 
     def at(self, index: int) -> Configuration:
-        """The configuration of the log up to `index`; what a snapshot at that index has to carry (pitfall 16)."""
+        """The configuration of the log up to `index`; what a snapshot at that index has to carry."""
         return next(configuration for position, configuration in reversed(self._history) if position <= index)
 
     def was_promoted_after(self, node_id: NodeId, index: int) -> bool:
@@ -124,7 +124,7 @@ def next_configuration(
     if wanted == current:
         return "nothing would change"
     for node_id in sorted(voters - current.voters):
-        # Promotion is an operation of its own on a learner, never a side effect (pitfall 12).
+        # Promotion is an operation of its own on a learner, never a side effect.
         if node_id not in current.learners:
             return f"{node_id} has to be a learner first"
         if not is_alive(node_id) or not is_caught_up(node_id):

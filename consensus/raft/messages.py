@@ -61,7 +61,7 @@ def tail_within(entries: Sequence[LogEntry], bytes_max: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class HardState:
-    """What must be on the disk before anything that rests on it is said (pitfall 1)."""
+    """What must be on the disk before anything that rests on it is said."""
 
     term: int
     vote: NodeId | None  # whom this replica voted for in this term
@@ -107,7 +107,7 @@ def configuration_of(voters: frozenset[NodeId], learners: frozenset[NodeId] = fr
 class SnapshotMeta:
     """What a snapshot stands for: all entries up to `index`, the last of them of `term`.
 
-    `configuration` is the last *committed* one at that index (pitfall 16). Index 0 is the beginning of the group;
+    `configuration` is the last *committed* one at that index. Index 0 is the beginning of the group;
     its configuration is the one the group was made with.
     """
 
@@ -118,7 +118,7 @@ class SnapshotMeta:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaMark:
-    """Which memory and which start of a node speaks (rule T3)."""
+    """Which memory and which start of a node speaks."""
 
     node_id: NodeId
     store_id: bytes  # born with the log
@@ -156,7 +156,7 @@ class PreVoteRequest:
 @RAFT.message("raft.pre-vote-reply")
 @dataclass(frozen=True, slots=True)
 class PreVoteReply:
-    """Names the term that was asked about (pitfall 5): the answer of a node behind in terms counts as well."""
+    """Names the term that was asked about: the answer of a node behind in terms counts as well."""
 
     for_term: int
     granted: bool
@@ -165,7 +165,7 @@ class PreVoteReply:
 @RAFT.message("raft.vote-request")
 @dataclass(frozen=True, slots=True)
 class VoteRequest:
-    """In the envelope's term. `transfer`: the leader itself asked for this election (thesis §3.10, pitfall 8)."""
+    """In the envelope's term. `transfer`: the leader itself asked for this election (thesis §3.10)."""
 
     last_index: int
     last_term: int
@@ -187,13 +187,13 @@ class TimeoutNow:
 @RAFT.message("raft.term-over")
 @dataclass(frozen=True, slots=True)
 class TermOver:
-    """Answers a leader of an older term, which steps down on seeing the envelope's (pitfall 7: silence deadlocks)."""
+    """Answers a leader of an older term, which steps down on seeing the envelope's (silence deadlocks)."""
 
 
 @RAFT.message("raft.epoch-over")
 @dataclass(frozen=True, slots=True)
 class EpochOver:
-    """Answers anything of an older epoch: the mesh was recovered without the sender (rule T5)."""
+    """Answers anything of an older epoch: the mesh was recovered without the sender."""
 
 
 # --- the log --------------------------------------------------------------------------------------------------
@@ -214,7 +214,7 @@ class Appended:
     """The sender's log is the leader's up to `match`, and durable.
 
     It is negated by one who is held: that log goes on from a state which it still has to fetch, and is no copy of
-    anything by itself. A leader of an older program passes over that as over a late answer (rule T6).
+    anything by itself. A leader of an older program passes over that as over a late answer.
     """
 
     match: int
@@ -308,7 +308,7 @@ FROM_LEADER = (Append, Heartbeat, SnapshotChunk, TimeoutNow)
 """What only the leader of the envelope's term can say."""
 
 REPLIES = (PreVoteReply, VoteReply, Appended, AppendRefused, HeartbeatReply, SnapshotReply, TermOver)
-"""What counts only if the sender is in the receiver's configuration (pitfall 15)."""
+"""What counts only if the sender is in the receiver's configuration."""
 
 
 def _sender_without_thread(fields: list[Any]) -> list[Any]:

@@ -21,7 +21,7 @@ class RaftRole(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PersistTicket:
-    """Goes to `Raft.persisted` when the write is durable; anything but the newest is stale (pitfall 26)."""
+    """Goes to `Raft.persisted` when the write is durable; anything but the newest is stale."""
 
     number: int
     term: int
@@ -84,7 +84,7 @@ class ReceivedChunk:
 class InstallSnapshot:
     """All bytes are there: check them, write, fsync, rename, restore the state machine, then `snapshot_installed`.
 
-    If they turn out to be damaged: `snapshot_failed`; the log is left as it was (pitfall 22).
+    If they turn out to be damaged: `snapshot_failed`; the log is left as it was.
     """
 
     meta: SnapshotMeta
@@ -132,7 +132,7 @@ class NotAllowed(Refusal):
 
 @dataclass(frozen=True, slots=True)
 class BecameLeader:
-    """Elected. Not yet to be told to anyone: see `LeaderReady` (pitfall 4)."""
+    """Elected. Not yet to be told to anyone: see `LeaderReady`."""
 
     term: int
 
@@ -159,7 +159,7 @@ class SteppedDown:
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationChanged:
-    """Acts from now on, committed or not; reverts if its entry is truncated (pitfall 14)."""
+    """Acts from now on, committed or not; reverts if its entry is truncated."""
 
     index: int
     configuration: Configuration
@@ -167,7 +167,7 @@ class ConfigurationChanged:
 
 @dataclass(frozen=True, slots=True)
 class NewerEpochSeen:
-    """The mesh was recovered without this replica: it has to save its tail and become a learner (rule T5)."""
+    """The mesh was recovered without this replica: it has to save its tail and become a learner."""
 
     epoch: int
     sender: NodeId
@@ -175,7 +175,7 @@ class NewerEpochSeen:
 
 @dataclass(frozen=True, slots=True)
 class MessageFenced:
-    """A message was dropped because its sender's memory or start is not the one that is known (rule T3)."""
+    """A message was dropped because its sender's memory or start is not the one that is known."""
 
     sender: NodeId
     why: str

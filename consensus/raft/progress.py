@@ -23,7 +23,7 @@ class ProgressState(Enum):
 
 
 class Window:
-    """What is in flight to one follower, bounded by messages and bytes; empty when all is acknowledged (pitfall 25)."""
+    """What is in flight to one follower, bounded by messages and bytes; empty when all is acknowledged."""
 
     def __init__(self, *, messages_max: int, bytes_max: int) -> None:
         self._messages_max = messages_max
@@ -122,7 +122,7 @@ class Progress:
         self.probe()
 
     def forget(self) -> None:
-        """The follower's log is another one now: nothing that it acknowledged is there (rule T3)."""
+        """The follower's log is another one now: nothing that it acknowledged is there."""
         self.store_id = None
         self.match = self.counted = self.commit_sent = 0
         self.probe()
@@ -146,7 +146,7 @@ class Progress:
 
         Returns:
             Whether this was news. Answers to older Appends are not: what is matched stays matched. But a disk may have
-            lost what it had called durable (faults D3, D4): then a new start is sent it again, and not left behind.
+            lost what it had called durable: then a new start is sent it again, and not left behind.
         """
         if not self.is_proven and rejected <= self.match:
             self.match = self.counted = self.commit_sent = 0

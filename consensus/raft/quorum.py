@@ -1,8 +1,8 @@
 """The arithmetic of majorities, single and joint; pure functions over a configuration.
 
-In a joint configuration every decision needs a majority of each half (thesis §4.3, pitfall 13). An empty half asks
+In a joint configuration every decision needs a majority of each half (thesis §4.3). An empty half asks
 for nothing. Who is not a voter is never looked at: an acknowledgement or vote of a learner or of a removed replica
-cannot count, because nothing here asks for it (pitfall 15).
+cannot count, because nothing here asks for it.
 
 Source: etcd-io/raft `quorum/`, for the three outcomes of a vote.
 """

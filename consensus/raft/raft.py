@@ -55,7 +55,7 @@ class Raft:
         config: The constants.
         me: This replica's node, store and start.
         group: Which group it is a replica of.
-        epoch: The mesh's; messages of an older one are refused (rule T5).
+        epoch: The mesh's; messages of an older one are refused.
         hard_state: As last persisted; `HardState(0, None)` for a new one.
         snapshot: The newest durable one. For a new group: index 0, term 0 and the group's first configuration; for a
             replica that shall be told everything: an empty configuration.
@@ -63,7 +63,7 @@ class Raft:
         applied: How far the state machine got.
         rng: For election timeouts.
         now: The time.
-        may_vote: False if the store is new and the ledger has not re-admitted it (rule T3); see `allow_votes`.
+        may_vote: False if the store is new and the ledger has not re-admitted it; see `allow_votes`.
         reached: Added to whenever a limit holds something back, by its setting; it may outlive this replica.
     """
 
@@ -186,7 +186,7 @@ class Raft:
     # --- what the driver tells --------------------------------------------------------------------------------
 
     def persisted(self, now: float, ticket: PersistTicket) -> bool:
-        """This write, the one that was handed out last, is durable (pitfall 26).
+        """This write, the one that was handed out last, is durable.
 
         Returns:
             Whether there may be something to take now.
@@ -210,7 +210,7 @@ class Raft:
         return is_news
 
     def snapshot_meta(self, index: int) -> SnapshotMeta:
-        """What a snapshot of the state machine at this applied index has to carry (pitfall 16)."""
+        """What a snapshot of the state machine at this applied index has to carry."""
         log = self._core.log
         term = log.term_at(index)
         assert term is not None and index <= log.applied, f"no snapshot can be taken at {index}"
@@ -257,7 +257,7 @@ class Raft:
             core.acknowledge(core.leader, meta.index)
 
     def snapshot_failed(self, now: float, meta: SnapshotMeta) -> None:
-        """Its bytes were damaged: the leader begins anew; the log is untouched (pitfall 22)."""
+        """Its bytes were damaged: the leader begins anew; the log is untouched."""
         self._at(now)
         assert self._receiver.installing == meta, "another snapshot was to be installed"
         self._receiver.finish()
@@ -265,7 +265,7 @@ class Raft:
             self._core.send(self._core.leader, SnapshotReply(meta.index, 0))
 
     def disk_failed(self, now: float) -> None:
-        """A durable write failed: nothing may be said any more that rests on this disk (fault D2)."""
+        """A durable write failed: nothing may be said any more that rests on this disk."""
         self.step_down(now, "a durable write failed")
         self._writes.fail()
 
@@ -276,7 +276,7 @@ class Raft:
             self._roles.leadership.replication.hurry(node_id)
 
     def peer_link_closed(self, now: float, node_id: NodeId) -> None:
-        """The link to this node was closed by the kernel of its machine (FIN or RST): the process is gone (C1).
+        """The link to this node was closed by the kernel of its machine (FIN or RST): the process is gone.
 
         That matters of a leader, and of a candidate that has our vote and has not been heard leading yet.
         """
@@ -287,7 +287,7 @@ class Raft:
             self._roles.election.leader_link_closed()
 
     def set_known_marks(self, known: Mapping[NodeId, ReplicaMark]) -> None:
-        """The stores and starts that the ledger knows, as of the applied index; replies of others do not count (T3)."""
+        """The stores and starts that the ledger knows, as of the applied index; replies of others do not count."""
         self._pulse = None
         self._is_flushed = False
         self._roles.fences.set_known(known)
@@ -309,7 +309,7 @@ class Raft:
         self._core.is_held = is_held
 
     def set_round_trip(self, round_trip_s: float) -> None:
-        """The measured round trip to the farthest voter: slow links ask for wider timeouts (C1)."""
+        """The measured round trip to the farthest voter: slow links ask for wider timeouts."""
         wanted = ROUND_TRIPS_PER_ELECTION * round_trip_s / self._core.config.election_min_s
         self._core.set_pace(max(1.0, wanted))
 

@@ -8,8 +8,8 @@ Who forwards a read says with it that he takes us for the leader: where the two 
 that read needs no round.
 
 Rounds have their own numbers, which only grow; a caller's token or a forwarder's number is never compared with what
-followers acknowledge. Else a late acknowledgement of an earlier question would answer a repeated one (pitfall 10,
-etcd-io/raft PR 397).
+followers acknowledge. Else a late acknowledgement of an earlier question would answer a repeated one (etcd-io/raft PR
+397).
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ class Reads:
     # --- leading ----------------------------------------------------------------------------------------------
 
     def start_round(self, *, ready: bool) -> bool:
-        """Begin a round for all that wait, if none is under way and this term's no-op is committed (pitfall 4).
+        """Begin a round for all that wait, if none is under way and this term's no-op is committed.
 
         Returns:
             Whether heartbeats with the new number have to go out.
@@ -154,7 +154,7 @@ class Reads:
 
     def check_round(self) -> None:
         """Finish the round if a quorum has heard it. Also called when the configuration changes, which may make the
-        answers that are there enough (pitfall 10)."""
+        answers that are there enough."""
         if not self._in_round:
             return
         heard = [node_id for node_id, number in self._acknowledged.items() if number >= self.round]

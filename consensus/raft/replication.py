@@ -244,7 +244,7 @@ class Replication:
     # --- answers ----------------------------------------------------------------------------------------------
 
     def hear(self, sender: ReplicaMark) -> Progress:
-        """A reply of this term came from this follower; `Fences` lets no others pass (pitfall 15)."""
+        """A reply of this term came from this follower; `Fences` lets no others pass."""
         peer = self.peers[sender.node_id]
         if peer.store_id not in (None, sender.store_id):
             peer.forget()
@@ -275,7 +275,7 @@ class Replication:
         if peer.state is ProgressState.PROBE and (is_news or is_all):
             peer.replicate()
         elif peer.state is ProgressState.SNAPSHOT and peer.match + 1 >= self._core.log.first_index:
-            # Whatever snapshot brought it here, it can be fed from the log again (pitfall 24).
+            # Whatever snapshot brought it here, it can be fed from the log again.
             peer.replicate()
         elif is_news and peer.transfer is not None and peer.transfer.index <= peer.match:
             # It has installed that one, and meanwhile the log was compacted beyond it: another one.
@@ -327,14 +327,14 @@ class Replication:
 
     def match_of(self, node_id: NodeId) -> int:
         """How far this replica's log is durably ours. The leader's own counts like any other's: when its disk has
-        it, and no sooner (pitfall 2)."""
+        it, and no sooner."""
         if node_id == self._core.me:
             return self._core.log.stable
         peer = self.peers.get(node_id)
         return peer.counted if peer else 0
 
     def advance_commit(self) -> bool:
-        """Commit what a quorum has, if it is of this term; all before it is then committed, too (pitfall 3)."""
+        """Commit what a quorum has, if it is of this term; all before it is then committed, too."""
         core = self._core
         index = quorum.committed_index(core.members.current, self.match_of)
         before = core.log.commit
@@ -364,7 +364,7 @@ class Replication:
         return node_id == self._core.me or (peer is not None and peer.boot_nonce is not None and self.is_alive(node_id))
 
     def has_live_quorum(self) -> bool:
-        """CheckQuorum: whether both majorities were heard within an election timeout (thesis §6.2, pitfall 13)."""
+        """CheckQuorum: whether both majorities were heard within an election timeout (thesis §6.2)."""
         since = quorum.quorum_time(self._core.members.current, self.heard_at)
         return max(since, self.woken_at) > self._core.now - self._core.silence_s_max
 

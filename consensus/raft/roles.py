@@ -119,14 +119,14 @@ class Roles:
         self._dispatch(sender, body)
 
     def _answer_old_term(self, sender: NodeId, body: Body) -> None:
-        """Tell who lives in an older term, so that it gives up (pitfall 7). Replies of an older term are just late."""
+        """Tell who lives in an older term, so that it gives up. Replies of an older term are just late."""
         if isinstance(body, VoteRequest):
             self._core.send(sender, VoteReply(granted=False))
         elif isinstance(body, FROM_LEADER):
             self._core.send(sender, TermOver())
 
     def _receive_pre_vote_reply(self, envelope: Envelope, reply: PreVoteReply) -> None:
-        """Counts by the term that it is about: who grants may be in an older one itself (pitfall 5)."""
+        """Counts by the term that it is about: who grants may be in an older one itself."""
         if envelope.term > self._core.term:
             self._become_follower(envelope.term, None)
         else:
@@ -174,7 +174,7 @@ class Roles:
 
     def _may_stand(self) -> bool:
         """Nobody campaigns with a snapshot pending, a state that is held, a silent disk, or a store that is not the one
-        that the ledger knows (pitfall 17)."""
+        that the ledger knows."""
         return (
             self.election.may_stand()
             and self.receiver.installing is None
@@ -245,7 +245,7 @@ class Roles:
             self.end_leadership(self.leadership.over)
 
     def end_leadership(self, why: str) -> None:
-        """Give up in the present term; the vote in it stays (pitfall 1)."""
+        """Give up in the present term; the vote in it stays."""
         core = self._core
         assert self.leadership is not None, "only a leader gives up"
         self.leadership.hand_over()

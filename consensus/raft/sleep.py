@@ -1,4 +1,4 @@
-"""When a replica may do without its timers, and how it takes them up again (rule C4).
+"""When a replica may do without its timers, and how it takes them up again.
 
 Nothing that is agreed rests on a timer, and a lease has run out long before its leader sleeps. So whoever drives a
 replica may stop to `tick` it, as long as he sees to it by other means that a dead leader is noticed.

@@ -28,7 +28,7 @@ class SnapshotSender:
     def ask(self, peers: Iterable[Progress], *, is_alive_after: float) -> None:
         """Ask the driver for the chunks that are due.
 
-        None for followers that are not there (pitfall 24); nor do those keep the few places from the others.
+        None for followers that are not there; nor do those keep the few places from the others.
         """
         waiting = [peer for peer in peers if peer.transfer is not None and peer.heard_at > is_alive_after]
         active = sum(1 for peer in waiting if peer.transfer is not None and peer.transfer.is_active)
@@ -79,7 +79,7 @@ class SnapshotSender:
 
 
 class SnapshotReceiver:
-    """The follower's side. While an installation is pending nothing is applied and nobody campaigns (pitfall 17, 22).
+    """The follower's side. While an installation is pending nothing is applied and nobody campaigns.
 
     Chunks are gathered only from one sender and for one snapshot; another one's begin anew, as equal snapshots of
     two nodes need not have equal bytes.
@@ -93,7 +93,7 @@ class SnapshotReceiver:
         self._install_told = False
 
     def receive_chunk(self, sender: NodeId, boot_nonce: bytes, chunk: SnapshotChunk) -> None:
-        """Take the next bytes. What is committed here already needs no snapshot (pitfall 22)."""
+        """Take the next bytes. What is committed here already needs no snapshot."""
         core = self._core
         log = core.log
         meta = chunk.meta

@@ -2,7 +2,7 @@
 
 While it lasts the leader takes no proposals, so that the target can catch up (hashicorp/raft #581); after one
 election timeout it goes on as before. The target's election skips the pre-vote and CheckQuorum's refusal (thesis
-§3.10, pitfall 8).
+§3.10).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The one durable write under way: what it holds, what waits for it, and what its end means (pitfalls 1, 2, 26)."""
+"""The one durable write under way: what it holds, what waits for it, and what its end means."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Writes:
 
     @property
     def is_stalled(self) -> bool:
-        """Whether the disk has been silent for so long that this replica must not lead (fault D8)."""
+        """Whether the disk has been silent for so long that this replica must not lead."""
         limit = self._core.config.disk_stall_s * self._core.pace
         return self.since is not None and self._core.now - self.since > limit
 
@@ -53,6 +53,6 @@ class Writes:
         self._core.log.stabilized()
 
     def fail(self) -> None:
-        """A durable write failed: nothing that rests on this disk is said any more (fault D2)."""
+        """A durable write failed: nothing that rests on this disk is said any more."""
         self.failed = True
         self._core.after_persist.clear()

@@ -1,4 +1,4 @@
-"""How a group's history begins: at its founder, and again at the best survivor of a lost majority (rule T5)."""
+"""How a group's history begins: at its founder, and again at the best survivor of a lost majority."""
 
 from __future__ import annotations
 

@@ -171,7 +171,7 @@ class Group:
             self._replica.raft.step_down(now, why)
 
     def set_read_only(self, now: float, why: str) -> None:
-        """Refuse proposals from now on, and hand over; "" ends it. A full disk says so again and again (fault D7)."""
+        """Refuse proposals from now on, and hand over; "" ends it. A full disk says so again and again."""
         self._core.now = now
         if self._core.hands_over(why):
             self.step_down(now, why)
@@ -186,7 +186,7 @@ class Group:
         return self._core.log.announce(number)
 
     def recover(self, now: float, number: int) -> int | Refusal:
-        """Open the epoch after this node's, with it as the only voter; an operator's decision alone (rule T5)."""
+        """Open the epoch after this node's, with it as the only voter; an operator's decision alone."""
         core = self._core
         core.now = now
         if number != epoch_number(core.log.epoch) + 1:
@@ -219,7 +219,7 @@ class Group:
             self._replica.raft.hold(now, is_held=False)
 
     def peer_link_closed(self, now: float, node_id: NodeId) -> None:
-        """The link to this node was closed by its machine's kernel: its process is gone (C1)."""
+        """The link to this node was closed by its machine's kernel: its process is gone."""
         self._core.now = now
         if self._replica is not None:
             self._replica.raft.peer_link_closed(now, node_id)
@@ -292,7 +292,7 @@ class Group:
         return is_news or core.log.is_writing or bool(core.send) or not core.is_leader
 
     def disk_failed(self, now: float) -> None:
-        """A durable write failed: this replica says nothing any more; the process ends (fault D2)."""
+        """A durable write failed: this replica says nothing any more; the process ends."""
         self._core.now = now
         if self._replica is not None:
             self._replica.raft.disk_failed(now)
@@ -328,7 +328,7 @@ class Group:
 
     @property
     def is_leader(self) -> bool:
-        """Leads, and its own no-op is committed (pitfall 4)."""
+        """Leads, and its own no-op is committed."""
         return self._core.is_leader
 
     @property
@@ -412,7 +412,7 @@ class Group:
             self._newest_epoch = max([self._newest_epoch, *[e.epoch for e in events if isinstance(e, NewerEpochSeen)]])
             follows = core.leader is not None and any(isinstance(e, BecameFollower | LeaderReady) for e in events)
         if self._newest_epoch > core.log.epoch:
-            # The mesh was recovered without this replica, whatever leader it may still hear (rule T5).
+            # The mesh was recovered without this replica, whatever leader it may still hear.
             self._observer.puller.start(core.now, patient=False)
         elif (follows or core.heard_at > self._lost_since) and not core.is_stranger():
             self._lost_since = ASLEEP

@@ -134,7 +134,7 @@ class GroupCore:
     def apply(self, entries: Sequence[LogEntry]) -> list[tuple[LogEntry, bytes]]:
         """Apply committed, durable entries in order. Returns the NORMAL ones with their results.
 
-        On a full disk some may be left, because of an entry whose effect finds no room (fault D7). They are applied
+        On a full disk some may be left, because of an entry whose effect finds no room. They are applied
         with the next ones, or by themselves at `retry_at`. So is one that takes long, and all behind it.
         """
         was_full = bool(self._left) and not self._is_under_way
@@ -168,7 +168,7 @@ class GroupCore:
         machine, normal = self.machine, EntryKind.NORMAL
         for place, entry in enumerate(entries):
             if entry.index <= machine.applied:
-                continue  # a snapshot holds it (pitfall 23)
+                continue  # a snapshot holds it
             try:
                 if entry.kind is normal:
                     results.append((entry, machine.apply(entry.index, entry.term, entry.payload)))
@@ -185,7 +185,7 @@ class GroupCore:
         return results
 
     def note_applied(self) -> None:
-        """The state is another: note how far, and whether it still knows this node's memory (rule T3)."""
+        """The state is another: note how far, and whether it still knows this node's memory."""
         self.log.note_commit(self.machine.applied, self.now)
         mine = self.facts(self.me)
         if mine is None:
@@ -203,7 +203,7 @@ class GroupCore:
     def is_stranger(self) -> bool:
         """Whether a leader does not hear this replica: the state is empty, or names another memory of this node.
 
-        Such a one can be in the configuration and still has to copy, for nobody will send it anything (fault D5).
+        Such a one can be in the configuration and still has to copy, for nobody will send it anything.
         """
         mine = self.facts(self.me)
         return self.machine.applied == 0 if mine is None else mine.store_id != self.mark.store_id
@@ -212,7 +212,7 @@ class GroupCore:
         """Whether this memory is not the one that the mesh knows: a copy, or one that is new.
 
         It takes no part in the group, for all that it acknowledged would be gone with it, and nobody would know: its
-        original, or itself after it has learnt anew, would be taken for one that remembers (rule T3).
+        original, or itself after it has learnt anew, would be taken for one that remembers.
         """
         mine = self.facts(self.me)
         return mine is not None and mine.store_id != self.mark.store_id and not self.has_opened_epoch()
@@ -318,7 +318,7 @@ class GroupCore:
         return 0.0 if self.is_leader else now - max(self.heard_at, self._told_at)
 
     def hear_tell(self, leader: NodeId | None, heard_s_ago: float) -> None:
-        """A peer that this replica asked, because it hears no leader itself, says who leads (fault N3).
+        """A peer that this replica asked, because it hears no leader itself, says who leads.
 
         Kept apart from what Raft knows: with this nobody is elected and nobody shielded. But a node that the leader
         alone cannot reach is no minority: it reads, writes and runs its apps by way of the others.

@@ -62,7 +62,7 @@ class StateMachine(Protocol):
         """What is applied within is written to files together."""
 
     def apply(self, index: int, term: int, payload: bytes) -> bytes:
-        """Apply a NORMAL entry; returns its result. Raises `Unfinished`, or what has to stop the node (rule T6)."""
+        """Apply a NORMAL entry; returns its result. Raises `Unfinished`, or what has to stop the node."""
 
     def advance(self, index: int) -> None:
         """The entry at this index was Raft's own."""
@@ -82,7 +82,7 @@ class StateMachine(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class PeerFact:
-    """What the agreed state says of a node's memory (rule T3)."""
+    """What the agreed state says of a node's memory."""
 
     mark: ReplicaMark  # its memory, and the newest start of it that was registered
     may_vote: bool  # False: its log is new, and it was not made a voter anew since
@@ -153,7 +153,7 @@ class Settled:
 
 @dataclass(frozen=True, slots=True)
 class Fenced:
-    """This replica has to stop: the group's agreed history is not the one that it has (rules T3, T5)."""
+    """This replica has to stop: the group's agreed history is not the one that it has."""
 
     why: str
     is_replaced: bool = False  # another copy of this node is known now; nothing here is to be begun anew

@@ -110,7 +110,7 @@ class GroupLog:
         """Somebody is about to open an epoch of this number: no other one may have it, whatever becomes of that.
 
         Else it would be used again if the only disk that holds the new epoch is lost before anybody hears of it; and
-        should that return after all, nobody could say which of the two was given up (rule T5).
+        should that return after all, nobody could say which of the two was given up.
 
         Returns:
             The highest number that was announced before.

@@ -69,7 +69,7 @@ class Observer:
         """Whether this makes a replica of it: a leader does, or who wants to be one.
 
         But not of one whose memory its copy of the ledger does not know: its answers would not be heard, and while it
-        hears a leader it would not copy (fault D5). It may learn that from a snapshot alone, which the heartbeats of a
+        hears a leader it would not copy. It may learn that from a snapshot alone, which the heartbeats of a
         leader that has never heard it would break off each time.
         """
         core = self._core
@@ -128,7 +128,7 @@ class Observer:
         # A survivor's tail was never committed, or its log would have been the best. To save it costs all groups here.
         has_survived = core.group != LEDGER_GROUP and core.log.announced >= epoch_number(newer_epoch)
         if newer_epoch and first <= log.last and not has_survived:
-            # Its log is moved aside as a whole: nothing of what the old epoch said is thrown away (rule T5).
+            # Its log is moved aside as a whole: nothing of what the old epoch said is thrown away.
             number = epoch_number(newer_epoch)
             core.events.append(Fenced(f"entries from {first} on were never agreed on in epoch {number}"))
             return

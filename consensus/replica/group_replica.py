@@ -280,7 +280,7 @@ class Replica:
         self._core.settled += [Settled(token, index, None) for index, (_, token) in self._pending.items()]
         self._pending.clear()
 
-    # --- whose memory is known (rule T3) ----------------------------------------------------------------------
+    # --- whose memory is known ----------------------------------------------------------------------
 
     def _tell_facts(self) -> bool:
         """Tell the Raft replica what the agreed state says of its peers' memories, if that is news; returns that."""
@@ -326,7 +326,7 @@ class Replica:
         """Whether this replica remembers what it promised. A founder is known to nobody yet.
 
         Nor does whoever opened an epoch owe anybody an older promise: else a survivor that once had lost its log could
-        never go on without the others (rule T5).
+        never go on without the others.
         """
         core = self._core
         mine = core.facts(core.me)

@@ -37,7 +37,7 @@ MESSAGE: Method[Envelope, None] = Method(
 )
 
 LAG_S_MAX = 0.5
-"""A loop that wakes so late would miss heartbeats: it gives up leadership (fault P3)."""
+"""A loop that wakes so late would miss heartbeats: it gives up leadership."""
 
 ROUND_TRIP_EVERY_S = 2.0
 
@@ -220,7 +220,7 @@ class Host:
         """What the loop would do, without a turn of it.
 
         What has to stop this node is the loop's to raise: the link that brought it would take it for a fault of its
-        peer, and the node would go on without the entry that it could not read or apply (rule T6).
+        peer, and the node would go on without the entry that it could not read or apply.
         """
         if self._failure is not None:
             return

@@ -1,4 +1,4 @@
-"""Copying the committed log from any peer: what observers live on (rule C5).
+"""Copying the committed log from any peer: what observers live on.
 
 An observer is in no Raft configuration, so the leader's work does not grow with their number. It asks one peer at a
 time for what follows on its own last entry; the peer answers at once if it has something, else when it has, or when

@@ -133,7 +133,7 @@ class Api:
         return 0.0 if ledger.leader is not None or ledger.state.mesh is None else ledger.age()
 
     def _tell_age(self, response: Response, age_s: float) -> None:
-        """Reads are local (rule C5): without a leader every answer says since when nothing new can have come."""
+        """Reads are local: without a leader every answer says since when nothing new can have come."""
         if age_s == inf:  # it has heard of none since its start, which is all that it can tell
             age_s = trio.current_time() - self._services.started_at
             if age_s < STARTING_S:

@@ -1,4 +1,4 @@
-"""Who is asking: the unix socket's peer, or the holder of an API token (rule H2).
+"""Who is asking: the unix socket's peer, or the holder of an API token.
 
 A token is `fct_ID_SECRET_PIN`: the ledger holds a hash of the secret, the pin lets a client elsewhere recognise this
 node. TCP always needs one, loopback included; browsers have no ambient right here, for nothing is a cookie.

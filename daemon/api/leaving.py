@@ -112,8 +112,7 @@ def _left_on(services: Services, member: Member) -> NodeLeaving:
 
 
 async def remove_node(call: Call) -> NodeRemoved:
-    """Remove another member; refused if that leaves no live quorum or too few copies, unless its id is typed
-    (fault O1)."""
+    """Remove another member; refused if that leaves no live quorum or too few copies, unless its id is typed."""
     services = call.services
     member = find_member(services, call.path("name"))
     if member.node_id == services.identity.node_id and len(services.ledger.state.active_members()) > 1:
@@ -199,7 +198,7 @@ def _leave_the_files(services: Services, member: Member, *, knows_all: bool = Tr
         knows_all: Every group has answered: if this node finds no files, there are none.
 
     Raises:
-        RefusedError: Files would be left in too few places (rule F3).
+        RefusedError: Files would be left in too few places.
     """
     table = services.ledger.state.layout.table
     is_empty = knows_all and not any(bucket.objects or bucket.old_versions for bucket in services.files.buckets())

@@ -46,7 +46,7 @@ async def show_node(call: Call) -> Node:
 
 
 async def why_node(call: Call) -> NodeStory:
-    """The story of a node's state: who accused it, by which probes, who confirmed, when (rule G4)."""
+    """The story of a node's state: who accused it, by which probes, who confirmed, when."""
     services = call.services
     member = find_member(services, call.path("name"))
     state = state_of(services, member)

@@ -1,6 +1,6 @@
 """Going on without a lost majority: who survives and how far each log reaches; then, when told so, the next epoch.
 
-Nothing here happens by itself (rule T5). Looking changes nothing; acting asks for the mesh's id and for the very epoch
+Nothing here happens by itself. Looking changes nothing; acting asks for the mesh's id and for the very epoch
 that was shown, so that two people who act at once open one epoch, not two.
 """
 

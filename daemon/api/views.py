@@ -1,6 +1,6 @@
 """What a node, an app and a replica look like to a caller: made from the ledger and from what gossip observed.
 
-Every observed fact has its age and its source (rule G3); agreed facts have the ledger's index beside them.
+Every observed fact has its age and its source; agreed facts have the ledger's index beside them.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 The ledger is the only authority (DESIGN idea 2), and a node that was removed is cut off from it: its peers' word is all
 that it can get. So it believes as many voters as, with itself, would have made a quorum: the removal was agreed on by
 at least so many others, and fewer could not have agreed on it. In a mesh of three that is one voter, which is trusted
-as every member is (T4: it may crash, not lie); of five voters it takes two. An epoch that this node knows to be over
-says nothing: what was removed in it was given up with it (T5).
+as every member is (it may crash, not lie); of five voters it takes two. An epoch that this node knows to be over
+says nothing: what was removed in it was given up with it.
 
 That another start of this node lives, one peer proves by having heard both. A start that the ledger has named goes by
 the ledger: it ends for such a word only if the peer has read further, and found the other one named.

@@ -1,6 +1,6 @@
 """Whether this very start of this node still counts: registering it, and noticing that another copy took its place.
 
-The ledger knows one memory and one start of each node (rule T3). Three things may go wrong, and each is told in words:
+The ledger knows one memory and one start of each node. Three things may go wrong, and each is told in words:
 the home is an old copy, the disk lost its log, or another copy of this home runs.
 """
 
@@ -41,7 +41,7 @@ class StartOver(Exception):
 
     Args:
         reason: Why, for a person.
-        is_given_up: It is the history of an epoch that the mesh has gone on without (rule T5).
+        is_given_up: It is the history of an epoch that the mesh has gone on without.
     """
 
     def __init__(self, reason: str, *, is_given_up: bool = False) -> None:
@@ -180,7 +180,7 @@ def _what_to_do(error: RefusedError, *, is_alone: bool) -> StartOver | FencedErr
 
 
 async def announce(ledger: Ledger, node_id: NodeId, portrait: SelfPortrait, pulse: Pulse) -> None:
-    """Tell the ledger what is new of this node (rules T1 and T6)."""
+    """Tell the ledger what is new of this node."""
     member = ledger.state.members.get(node_id)
     if member is not None and (change := news(member, portrait)) is not None:
         await _insist(ledger, change, pulse)

@@ -1,4 +1,4 @@
-"""A voter leaves the voters before its key is refused, where the others could not decide that without it (fault O1).
+"""A voter leaves the voters before its key is refused, where the others could not decide that without it.
 
 Of two voters both have to agree on the next configuration: whoever removed one at once would leave the other without a
 quorum for ever. Whoever leads cannot leave the voters, so it is asked to hand over first.

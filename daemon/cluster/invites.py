@@ -1,4 +1,4 @@
-"""Invites: making tokens for joiners (rule T2). `daemon.cluster.join_handler` admits who comes with one."""
+"""Invites: making tokens for joiners. `daemon.cluster.join_handler` admits who comes with one."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PINS_MAX = 3
 SECRET_BYTES = 16
 
 GUESTS_LEVEL = 5
-"""From this feature level on all members know that one may be no trusted one (rule T6)."""
+"""From this feature level on all members know that one may be no trusted one."""
 
 
 def check_invite(*, uses: int, life_ms: int) -> None:

@@ -1,4 +1,4 @@
-"""The desk where joiners are admitted (rule T2)."""
+"""The desk where joiners are admitted."""
 
 from __future__ import annotations
 

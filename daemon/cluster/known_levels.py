@@ -1,4 +1,4 @@
-"""A program does not follow a mesh beyond its own feature level (rule T6).
+"""A program does not follow a mesh beyond its own feature level.
 
 A level also changes what entries mean that an older program can read: it would apply them by its own rules, and have
 another ledger than everybody else, long before it met one that it cannot read.

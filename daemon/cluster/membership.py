@@ -58,7 +58,7 @@ class MeshFile:
 
     @property
     def is_guest(self) -> bool:
-        """Whether this home's node is a member that is not trusted (rule T4)."""
+        """Whether this home's node is a member that is not trusted."""
         return any(member.name == self.name and not member.trusted for member in self.members)
 
 

@@ -1,4 +1,4 @@
-"""What this node says of itself: built from what the parts report, published when it says something new (rule G3)."""
+"""What this node says of itself: built from what the parts report, published when it says something new."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from scheduler.bundles.bundles import BundleStore
 from scheduler.service import needed_bundles
 
 REFRESH_S = 10.0
-"""Load and free disk are looked at this often, and are coarse, so that bytes per node stay flat (rule G3)."""
+"""Load and free disk are looked at this often, and are coarse, so that bytes per node stay flat."""
 
 LOAD_STEP_PERCENT = 10
 LOAD_NEWS_PERCENT = 20

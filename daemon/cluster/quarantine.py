@@ -1,4 +1,4 @@
-"""A memory that is damaged: when it is moved aside and learnt anew, and when its owner has to decide (fault D4).
+"""A memory that is damaged: when it is moved aside and learnt anew, and when its owner has to decide.
 
 Nothing is cut and nothing deleted. So what bounds lost+found is that a start refuses to put more there.
 """
@@ -25,7 +25,7 @@ KEPT_MAX = 32
 
 
 def give_up(home: Home, passphrase: bytes, error: DamagedError, stamp: str) -> str:
-    """Move a damaged memory to lost+found; returns the story of it. The next life is that of an emptied disk (rule T3).
+    """Move a damaged memory to lost+found; returns the story of it. The next life is that of an emptied disk.
 
     Raises:
         DamagedError: It stays where it is; the hint says why, and what to do.

@@ -62,7 +62,7 @@ class Registration:
         self.is_unsure = self.start.copied
         """Whether another start of this id may live beside this one: in a copied home, or with a memory that is gone.
 
-        Then this one keeps still: it claims nothing in gossip and runs no app before the ledger has named it (T3).
+        Then this one keeps still: it claims nothing in gossip and runs no app before the ledger has named it.
         """
 
     @property

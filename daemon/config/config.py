@@ -74,7 +74,7 @@ class Config:
     limits: NodeLimits = field(default_factory=NodeLimits)
     ready_descriptor: int | None = None
     join_token: str = field(default="", repr=False)
-    passphrase: bytes = field(default=b"", repr=False)  # of the key file (rule T7)
+    passphrase: bytes = field(default=b"", repr=False)  # of the key file
 
 
 def default_home(environment: Mapping[str, str]) -> Path:

@@ -3,12 +3,12 @@
 HOME/
   freecloud.toml     what the owner set (optional)
   lock               held by the running daemon; names its pid
-  identity/          the node's key and certificate (0600; the one secret in clear, rule T7)
+  identity/          the node's key and certificate (0600; the one secret in clear)
   mesh               which mesh this home belongs to, and whom to call first
-  boot               the counter of starts (fsynced, rule T3)
-  place              never written again: its change time tells this home from a copy of it (rule T3)
+  boot               the counter of starts (fsynced)
+  place              never written again: its change time tells this home from a copy of it
   origin             that change time, recorded so that chmod, chown and touch do not make this home a copy
-  removed            there when the mesh removed this node: its key never comes back (rule T2)
+  removed            there when the mesh removed this node: its key never comes back
   log/ snapshots/    the sealed Raft log and the ledger's snapshots
   parts/             what the ledger keeps in files of its own: the index of all files
   rekey              buckets that are being sealed under their newest keys, by number
@@ -18,7 +18,7 @@ HOME/
   run/daemon.sock    the API for this machine's owner (0600, peer credentials)
   sql/               the SQL database's socket for this machine's owner, by the name that PostgreSQL's clients look for
   ports.json         the ports in use, kept across restarts
-  lost+found/        state that was moved aside and never deleted (rule T3, fault D4)
+  lost+found/        state that was moved aside and never deleted
 """
 
 from __future__ import annotations
@@ -257,7 +257,7 @@ def daemon_pid(home: Home) -> int | None:
 
 
 def write_atomically(path: Path, content: bytes, mode: int = 0o600) -> None:
-    """Replace a file's content so that after a power cut it is the old or the new one (fault D10).
+    """Replace a file's content so that after a power cut it is the old or the new one.
 
     Raises:
         NoSpace: The disk is full; the old content stays.

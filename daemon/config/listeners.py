@@ -31,7 +31,7 @@ ADVERTISED = "advertise"
 LINK_SEGMENT_BYTES = 1220
 """What one packet of a link carries, both ways: such a packet has 1,280 bytes, IPv6's least (RFC 8200 §5), which every
 path passes. Larger ones vanish without a word where a tunnel's refusals are filtered: the links would stand, gossip
-and heartbeats pass, and whatever is large never arrive (fault N8). Costs nothing on loopback, where it is not asked."""
+and heartbeats pass, and whatever is large never arrive. Costs nothing on loopback, where it is not asked."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class Listeners:
 
 @dataclass(frozen=True, slots=True)
 class GuestListeners:
-    """Of a node that is not trusted (rule T4): for links, and for this machine's owner."""
+    """Of a node that is not trusted: for links, and for this machine's owner."""
 
     mesh: socket.socket
     unix: socket.socket

@@ -1,4 +1,4 @@
-"""The API beyond loopback speaks TLS 1.3 with the node's own certificate; a token carries its pin (rule H2)."""
+"""The API beyond loopback speaks TLS 1.3 with the node's own certificate; a token carries its pin."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The keys of buckets: secrets of the mesh, beside those of apps, that no app can name and no API tells.
 
-So they are sealed under the mesh's data key, and anew when that is changed, as all secrets are (rule T7). A bucket gets
+So they are sealed under the mesh's data key, and anew when that is changed, as all secrets are. A bucket gets
 another key with that, for whoever was removed knows the one it had: the *generation* of a bucket's key is that of the
 data key it was made for. All of a bucket's keys lie in one secret,
 

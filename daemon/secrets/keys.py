@@ -1,4 +1,4 @@
-"""The mesh's keys, as far as the ledger shares them with this node (rules G1, T7).
+"""The mesh's keys, as far as the ledger shares them with this node.
 
 A generation is sealed to each trusted member in the ledger; here the shares are opened with the node's own key, and
 sealed for whoever joins. Nothing of them is ever written in clear.

@@ -114,7 +114,7 @@ class Headroom:
     # --- what the edges ask -----------------------------------------------------------------------------------
 
     def refusal(self) -> HttpRefused | None:
-        """Why no outsider's request is served now, if so (fault P4: shed at the edge)."""
+        """Why no outsider's request is served now, if so (shed at the edge)."""
         if not (why := self._memory_short()):
             return None
         return HttpRefused("this node is short of memory", status=503, why=why, code="limit.memory")
@@ -124,7 +124,7 @@ class Headroom:
         return self._memory_now() >= TIGHT * self.limits.memory_mib * MIB  # a second brings hundreds of MB
 
     def check_addition(self) -> None:
-        """Raises UnavailableError or ExhaustedError while nothing may be added through this node (fault D7)."""
+        """Raises UnavailableError or ExhaustedError while nothing may be added through this node."""
         if self._is_past(self.limits.disk_writes_percent):
             raise self._disk_full("this node takes no changes now", "disk_writes_percent")
         self.check_ledger()

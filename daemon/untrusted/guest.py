@@ -1,4 +1,4 @@
-"""One start of a guest, a node that is not trusted (rule T4): it holds sealed chunks for the others, and nothing else.
+"""One start of a guest, a node that is not trusted: it holds sealed chunks for the others, and nothing else.
 
 It has no ledger, no gossip, no keys of the mesh, no port but the one for links, and asks nobody for anything. Whoever
 takes over its machine finds ciphertext, and where the trusted members are.
@@ -52,7 +52,7 @@ SPONSORS = 2
 LOOK_EVERY_S = 2.0
 
 NO_STORE = b"\0" * 16
-"""It has no log whose memory could be told from another's (rule T3)."""
+"""It has no log whose memory could be told from another's."""
 
 
 class Guest:

@@ -1,4 +1,4 @@
-"""What a trusted node does for guests, the members that are not trusted (rule T4): tells them whom to let in, tells the
+"""What a trusted node does for guests, the members that are not trusted: tells them whom to let in, tells the
 ledger what it must know of them, and knows whether they answer.
 
 A guest reads no ledger and is in no gossip. So each node goes by its own link to it, which both sides see to.

@@ -1,4 +1,4 @@
-"""The HTTP/1.1 and WebSocket engine (rule H1): one parser to secure, used by the API, the ingress, the relay and S3.
+"""The HTTP/1.1 and WebSocket engine: one parser to secure, used by the API, the ingress, the relay and S3.
 
 Machines: `head` (request and response heads over llhttp, with stricter checks above it), `body` (length, chunked),
 `http1` (`RequestReader`, `ResponseReader`: bytes in, messages out) and `responses` (`ResponseWriter`).

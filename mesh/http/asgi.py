@@ -4,7 +4,7 @@ What the application reads it reads from the client at its own pace, and what it
 is queued in between. A small answer goes out as one write. Lifespan isn't spoken: the daemon wires its own life.
 
 Source: the ASGI 3.0 specification, HTTP and WebSocket 2.4; `extensions["freecloud.peer"]` is ours: pid, uid and gid
-of a unix socket's other end (rule H2).
+of a unix socket's other end.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Many connections in one edge-triggered epoll set, nested in trio: the reactor of DESIGN.md ("Running in Python").
+"""Many connections in one edge-triggered epoll set, nested in trio.
 
 Each connection still has its task, so that handlers, deadlines and cancellation are trio's own. What is saved is what
 trio spends on every wait: two system calls and two cancel scopes. While a task rests, a callback may deal with what

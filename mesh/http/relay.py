@@ -30,7 +30,7 @@ HINTS_MAX = 32
 """Informational answers (1xx) before the final one; Go's client took 5."""
 
 REPLAY_BYTES_MAX = 64 * 1024
-"""Never more of a body is kept to be sent again (rule A4)."""
+"""Never more of a body is kept to be sent again."""
 
 CLOSE_S = 2.0
 

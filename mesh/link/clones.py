@@ -1,4 +1,4 @@
-"""Two live starts of one node, seen by a peer that has a link to each: which of them may stay (rule T3).
+"""Two live starts of one node, seen by a peer that has a link to each: which of them may stay.
 
 A node that was started anew dials while its old link has not been noticed to be dead, and that is the usual case: so
 the older start is asked for a sign of life, and only one that answers after the other came is a twin. Of two that live,

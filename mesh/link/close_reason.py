@@ -1,4 +1,4 @@
-"""The last thing that a node says to a peer whose link it closes for good: why (rules T1, T3).
+"""The last thing that a node says to a peer whose link it closes for good: why.
 
 Whoever was removed while it was away, or whose links were closed before it read the entry, would never hear of it: no
 link is opened to it any more. So a node that shows the key of a removed member, which only its holder can, is told so,

@@ -1,4 +1,4 @@
-"""How many small frames a member may send that is not trusted (rule T4): a bucket that fills with time.
+"""How many small frames a member may send that is not trusted: a bucket that fills with time.
 
 A frame costs the same whatever its size, and windows count bytes alone: one read of empty frames would hold up the
 loop for a third of a heartbeat, and the next read again. A guest only answers, and never has more than some hundred

@@ -1,4 +1,4 @@
-"""The first thing that both ends of a link say: who, of which mesh and epoch, how far, in which life (T1, T3, T5).
+"""The first thing that both ends of a link say: who, of which mesh and epoch, how far, in which life.
 
 It is sent once the peer's certificate has been found in the trust store, so a stranger never sees one.
 """

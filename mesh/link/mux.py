@@ -5,7 +5,7 @@ is at most 16 KiB and the shell takes little at a time, so a heartbeat waits for
 lies behind it.
 
 Windows keep a slow reader's bytes with their sender. Each stream has one of 256 KiB, each lane one of 4 MiB for all
-its streams together, *per lane* so that unread bulk cannot hold up a control call (fault N6). Credit is returned when
+its streams together, *per lane* so that unread bulk cannot hold up a control call. Credit is returned when
 the reader has consumed. Notices have no window: they are handled as they arrive, so nothing of them is kept.
 
 What goes out leaves by `take_frames`, what came in by `take_events`: two tasks of the shell drain them at their own

@@ -48,7 +48,7 @@ class MuxConfig:
     keepalive_s: float = 1.75  # silence after which we ask, on the next beat (`mesh.machine`)
     measure_every_s: float = 10.0  # round trips are measured at least this often, busy or not
     silence_s: float = 6.0  # silence after which the link is dead: three times asked
-    overslept_s: float = 1.0  # woken this much too late, it was us who slept, and silence proves nothing (fault P3)
+    overslept_s: float = 1.0  # woken this much too late, it was us who slept, and silence proves nothing
 
 
 ANSWERING_S = 3.0

@@ -1,4 +1,4 @@
-"""The file descriptors of this process: outsiders' connections never take the last ones (fault P4).
+"""The file descriptors of this process: outsiders' connections never take the last ones.
 
 The mesh and the ledger go on opening files and links while the edge is flooded. A new descriptor is the lowest that is
 free (POSIX), so the number of a connection that was just taken tells whether the kept ones have been reached.

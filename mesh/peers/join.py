@@ -1,4 +1,4 @@
-"""Joining: how a node that nobody knows becomes a member, both sides of it (rule T2).
+"""Joining: how a node that nobody knows becomes a member, both sides of it.
 
 It runs on the mesh port under an ALPN of its own, where only the server is authenticated:
 

@@ -314,7 +314,7 @@ class Peers:
         return peer is not None and not peer.trusted
 
     def _check_asked(self, node_id: NodeId, method: Method[RequestT, ResponseT] | None = None) -> None:
-        """Raises RefusedError before a member that is not trusted is asked what others go by (rule T4)."""
+        """Raises RefusedError before a member that is not trusted is asked what others go by."""
         if (method is None or not method.for_guests) and self._is_guest(node_id):
             raise RefusedError(f"{node_id} is not trusted, and is not asked for that", code="member.untrusted")
 

@@ -6,7 +6,7 @@ Who is at the other end is proved by its certificate, as on any other way, and t
 open. It is asked for a member by its id, never for an address, so that it leads nowhere else (attack 15). One node
 stands between, never two: a helper uses straight links alone.
 
-Source: fault N3; Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial Network Partitioning" (OSDI
+Source: Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial Network Partitioning" (OSDI
 2020), for the layer where it is mended.
 """
 

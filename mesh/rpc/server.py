@@ -64,7 +64,7 @@ class RpcServer:
     Args:
         complete: Else whoever asks for what is not registered waits, as long as it cares to, until `complete`.
         keep_up: Awaited before a peer is answered, but for what is `Method.early`: until this node knows at least what
-            the peer knew when their link was opened (rule T1).
+            the peer knew when their link was opened.
     """
 
     def __init__(self, *, complete: bool = True, keep_up: Callable[[Caller], Awaitable[None]] | None = None) -> None:

@@ -1,9 +1,9 @@
-"""Who a node is: an Ed25519 key, the id hashed from it, and a self-signed certificate that carries it (rule T1).
+"""Who a node is: an Ed25519 key, the id hashed from it, and a self-signed certificate that carries it.
 
 The certificate's dates mean nothing and its name proves nothing: a link accepts exactly the certificates that the
 ledger's active members have, byte for byte. There is no root key, no CA, no expiry, no chain and no CRL.
 
-The key file is the one secret that a node keeps in clear (rule T7), because it has to start again unattended, unless
+The key file is the one secret that a node keeps in clear, because it has to start again unattended, unless
 its owner puts it under a passphrase; every other key at rest is derived from it or sealed to it.
 """
 
@@ -168,7 +168,7 @@ def seal_to(public_key: bytes, plaintext: bytes) -> bytes:
 def certificate_public_key(certificate: bytes) -> bytes:
     """The Ed25519 key inside a DER certificate, found by walking its structure (RFC 5280 section 4.1).
 
-    Only what leads to the key is read; signature, names and dates mean nothing to us (rule T1).
+    Only what leads to the key is read; signature, names and dates mean nothing to us.
 
     Raises:
         ProtocolError: It is no certificate of an Ed25519 key, or larger than `CERTIFICATE_BYTES_MAX`.
@@ -300,7 +300,7 @@ def _from_pem(text: str, path: Path) -> tuple[bytes, bytes]:
 
 
 def _write_secret(path: Path, text: str) -> None:
-    """Temp file with mode 0600, fsync, rename, fsync of the folder (fault D10): the whole file or none."""
+    """Temp file with mode 0600, fsync, rename, fsync of the folder: the whole file or none."""
     temporary = path.with_suffix(".new")
     temporary.unlink(missing_ok=True)
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)

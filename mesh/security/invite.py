@@ -1,4 +1,4 @@
-"""The token that `freecloud invite` prints: one line with all that a joiner needs to know (rule T2).
+"""The token that `freecloud invite` prints: one line with all that a joiner needs to know.
 
 It names the mesh and the invite, carries a 128-bit secret (the seed of a signing key whose public half is in the
 ledger) and pins the keys and addresses of up to three members. The secret never travels: the joiner signs with it.

@@ -1,4 +1,4 @@
-"""A node's key file under a passphrase (rule T7): what lies on the disk is sealed, what TLS reads lies in memory alone.
+"""A node's key file under a passphrase: what lies on the disk is sealed, what TLS reads lies in memory alone.
 
 A key without one stays as it is, in clear under mode 0600, because a node has to start again unattended. With one, the
 file is a salt, the cost of Argon2id, and the PEM text sealed by XSalsa20-Poly1305, in base64 under a heading.

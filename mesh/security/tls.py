@@ -2,7 +2,7 @@
 
 One call of `send_all` seals all its bytes and hands them over at once; trio's own SSLStream makes a write of each
 record (measured: 2.2 × fewer round trips a second). Both ends show a certificate; which ones are accepted is the
-trust store's business and comes down to equality of bytes (rule T1).
+trust store's business and comes down to equality of bytes.
 
 A session is never resumed: a resumed one would carry yesterday's answer of the trust store into today.
 """
@@ -27,7 +27,7 @@ ALPN_BULK = "freecloud-bulk/2"
 
 _RECORD_BYTES = 16 * 1024
 
-# X509_V_FLAG_NO_CHECK_TIME, which Python has no name for. A certificate's dates mean nothing (rule T1), so that a
+# X509_V_FLAG_NO_CHECK_TIME, which Python has no name for. A certificate's dates mean nothing, so that a
 # machine whose clock starts in 1970, or is set an hour off, keeps its links.
 _NO_CHECK_TIME = 0x200000
 
@@ -93,7 +93,7 @@ class TlsContexts:
         """Have this node's key and certificate shown; OpenSSL reads them from a file.
 
         Raises:
-            UnreachableError: There is no descriptor for it: the link fails, and not the node (fault P4).
+            UnreachableError: There is no descriptor for it: the link fails, and not the node.
         """
         try:
             context.load_cert_chain(self._identity.pem_path)

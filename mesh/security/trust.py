@@ -1,4 +1,4 @@
-"""Whom this node accepts on a link: the certificates of the active members in its copy of the ledger (rule T1).
+"""Whom this node accepts on a link: the certificates of the active members in its copy of the ledger.
 
 A certificate is matched byte for byte, never by a name inside it, so another certificate under a member's name is
 a stranger's. Whoever owns the ledger feeds `update`; every change raises `generation`, from which the TLS contexts

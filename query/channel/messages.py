@@ -51,7 +51,7 @@ class Propose:
     number: int
     seconds: float
     entry: bytes
-    level: int  # that the mesh has to have for it (rule T6)
+    level: int  # that the mesh has to have for it
     is_blind: bool = False  # see `Access.propose_soon`
 
 

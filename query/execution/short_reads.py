@@ -159,7 +159,7 @@ class ShortReads:
             return None
         if len(found) > ROWS_MAX:
             return None
-        # The catalog may be another one by now. Whoever stood still meanwhile has to ask the others (rule C3).
+        # The catalog may be another one by now. Whoever stood still meanwhile has to ask the others.
         is_known = sqlite.data_version("store") == self._looked_at or self._look_at(sqlite, read.stored)
         return found if is_known and (not read.tables or self._access.is_newest()) else None
 

@@ -12,7 +12,7 @@ PART = "sql"
 """The part's name in the ledger."""
 
 FEATURE_LEVEL = 7
-"""An older program stops at the first entry about these tables (rule T6)."""
+"""An older program stops at the first entry about these tables."""
 
 TOGETHER_LEVEL = 8
 """One that knows them stops at the first `Together`."""

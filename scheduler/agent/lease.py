@@ -1,4 +1,4 @@
-"""Since when a node may believe that an exclusive replica is still its own (rule A1). Pure.
+"""Since when a node may believe that an exclusive replica is still its own. Pure.
 
 A node that is cut off from the leader goes on renewing ordinary apps, but an exclusive one may be placed elsewhere
 15 s after the leader lost sight of it. So it is renewed *as of* the moment when the leader was last heard, and its

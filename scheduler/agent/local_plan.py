@@ -1,7 +1,7 @@
 """What this node has to start and to stop: its assignments in the ledger against what runs here. Pure.
 
 The ledger's copy may be old (no quorum, just started): an assignment that it never heard of is then newer than the
-copy, not gone, and is left alone (rule A1: every node goes on running what it runs).
+copy, not gone, and is left alone (every node goes on running what it runs).
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def assigned_to(
     """What this node shall run, by replica.
 
     The leader has given up a node that is out, and counts 15 s from that mark, whatever happens there: so a node that
-    reads this of itself runs nothing exclusive (rule A1). Nor does it run what was assigned to an earlier memory of it.
+    reads this of itself runs nothing exclusive. Nor does it run what was assigned to an earlier memory of it.
     """
     mine = [assignment for assignment in assignments if assignment.node == node_id]
     return {
@@ -64,7 +64,7 @@ def decide(assignments: Mapping[str, Assignment], running: Mapping[str, Running]
 
     Args:
         assignments: This node's, by replica id, as of ledger index `applied`.
-        running: What is here, by replica id. At most one life of a replica at a time (fault P5): one that is to be
+        running: What is here, by replica id. At most one life of a replica at a time: one that is to be
             replaced is stopped first and started when it is gone.
         applied: The ledger index that `assignments` reflects.
     """

@@ -164,7 +164,7 @@ def write_secrets(values: Mapping[str, str], owner: int | None) -> Path | None:
     """Each secret as a file (0400) in a folder of memory; the shim removes it when the run ends.
 
     Raises:
-        FailedError: This machine has no folder in memory, and a secret goes to no disk (rule T7).
+        FailedError: This machine has no folder in memory, and a secret goes to no disk.
     """
     if not values:
         return None

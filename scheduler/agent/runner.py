@@ -266,7 +266,7 @@ class Runner:
             self._word_wanted = trio.Event()
 
     async def _confirm(self, plan: ReplicaPlan) -> float:
-        """Ask the leader, now: an exclusive replica starts only on its word (rule A1).
+        """Ask the leader, now: an exclusive replica starts only on its word.
 
         Raises:
             ConflictError: By that word it belongs here no more: whoever took its place may run already.

@@ -1,6 +1,6 @@
 """Sources by content address: what is stored under a name is what hashes to it, checked on every read.
 
-A bundle is one file, named by the BLAKE3 of the archive and sealed under the node's own key (rule T7): 64 KiB pieces,
+A bundle is one file, named by the BLAKE3 of the archive and sealed under the node's own key: 64 KiB pieces,
 each AES-GCM with its number and whether it is the last in the AAD, so that none can be changed, moved or cut off.
 """
 
@@ -246,7 +246,7 @@ class _Sealer:
             del self._rest[:PIECE_BYTES]
 
     def finish(self, path: Path, temporary: Path) -> None:
-        """Seal the last piece, make it durable, and give it its name (fault D10)."""
+        """Seal the last piece, make it durable, and give it its name."""
         self._seal(bytes(self._rest), last=True)
         self._file.flush()
         os.fsync(self._file.fileno())

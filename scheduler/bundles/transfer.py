@@ -1,4 +1,4 @@
-"""Sources between nodes: fetched by whoever needs one, and handed to others before a release is proposed (rule A1)."""
+"""Sources between nodes: fetched by whoever needs one, and handed to others before a release is proposed."""
 
 from __future__ import annotations
 

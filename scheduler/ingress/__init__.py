@@ -1,4 +1,4 @@
-"""The way in (rule A4): HTTP for apps, on every node, by name, on a port of its own.
+"""The way in: HTTP for apps, on every node, by name, on a port of its own.
 
 `routes` derives who can answer from the ledger and from gossip, `balance` chooses among them; both are pure.
 `ingress.Ingress` serves: it chooses, relays (`mesh.http.relay`), retries within its budget and accounts for each

@@ -1,4 +1,4 @@
-"""The way round to a replica on a node that others alone reach: through one of them (fault N3).
+"""The way round to a replica on a node that others alone reach: through one of them.
 
 One hop and never two: whoever is asked opens an ordinary ingress tunnel, or fails. What arrives at the replica's node
 is checked there as if it had come straight; the helper carries bytes that it does not look at.

@@ -1,7 +1,7 @@
 """Where tunnels of other nodes' ingresses arrive: each leads to the one replica that its header names.
 
 The header holds a replica and its assignment's index, never an address, so that a member cannot reach anything else
-of this machine through it (attack 15); a replica that runs here under another assignment is somebody else's (A1).
+of this machine through it (attack 15); a replica that runs here under another assignment is somebody else's.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
 """Which replicas may answer for an app: derived anew from the ledger and gossip whenever either changes.
 
 A replica is ready when the ledger assigns it and its node reports *that assignment* as healthy: a report under an
-older assignment's index is about a process that has no business to serve (rule A1). Whatever is not ready any more
+older assignment's index is about a process that has no business to serve. Whatever is not ready any more
 (assignment gone, report STOPPING, node down) gets no new request; what it is answering it may finish.
-
-Source: DESIGN.md A4; the split of observed and agreed facts is its first idea.
 """
 
 from __future__ import annotations

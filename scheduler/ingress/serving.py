@@ -1,6 +1,6 @@
 """One request for an app: which replica, retry within the rules, how it ends.
 
-Retries (rule A4): any method as long as no byte was written to a replica, safe methods also when no byte of an answer
+Retries: any method as long as no byte was written to a replica, safe methods also when no byte of an answer
 came, one such retry a request and a fifth of all requests, never a body of more than 64 KiB. A connection that fails
 costs nothing, so all replicas may be walked within the deadline.
 """

@@ -1,7 +1,7 @@
 """Connections to replicas: a local one over loopback, one elsewhere through a tunnel of the mesh link.
 
 A tunnel names replica and assignment, never an address; the node at its end connects to its own replica only, and
-refuses one that runs under another assignment (attack 15, rule A1).
+refuses one that runs under another assignment (attack 15).
 """
 
 from __future__ import annotations

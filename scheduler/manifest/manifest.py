@@ -91,8 +91,8 @@ class Manifest:
     spread: Spread = Spread.ZONE
     rollout: Rollout = Rollout()
     restart: Restart = Restart()
-    exclusive: bool = False  # never runs twice, at the price of a pause whenever it moves (rule A1)
-    untrusted: bool = False  # may run on nodes that are not trusted (rule T4)
+    exclusive: bool = False  # never runs twice, at the price of a pause whenever it moves
+    untrusted: bool = False  # may run on nodes that are not trusted
 
     @property
     def has_database(self) -> bool:

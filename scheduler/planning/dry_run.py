@@ -1,4 +1,4 @@
-"""What a change would lead to, step by step: `--plan` (fault O2, users' feature 18). Pure.
+"""What a change would lead to, step by step: `--plan`. Pure.
 
 The reconciler's own plans are played on a copy of the view, every new replica taken to become healthy at once, until
 nothing is left to do. So it shows the very entries that the leader would propose, in their order; what no plan can

@@ -118,7 +118,7 @@ def memory(room: NodeRoom, wish: Wish) -> str | None:
 
 def disk(room: NodeRoom, wish: Wish) -> str | None:
     """What runs there may have taken its share of the free bytes already: counted twice, which only errs on the
-    safe side, because a full disk is every neighbour's failure (fault D5)."""
+    safe side, because a full disk is every neighbour's failure."""
     return _lack("disk", room.record.disk_free_bytes - room.disk_used_bytes, wish.manifest.resources.disk_bytes)
 
 

@@ -1,7 +1,7 @@
 """What the reconciler looks at and what it answers; all frozen, so that a plan can be made anywhere and replayed.
 
 A `ClusterView` is the ledger and the gossip records at one moment, with the clock of whoever looks. Times are
-seconds on that machine's monotonic clock: nothing here orders by wall time, which may step (fault C1).
+seconds on that machine's monotonic clock: nothing here orders by wall time, which may step.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from mesh.names import NodeId
 
 EXCLUSIVE_WAIT_S = 15.0
 """How long an exclusive replica may still run after its assignment ended: its shim kills it 8 s after the daemon's
-last renewal, and the daemon stops renewing when its ledger copy is 4 s old (rule A1). Three seconds are for drift."""
+last renewal, and the daemon stops renewing when its ledger copy is 4 s old. Three seconds are for drift."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +157,7 @@ _CONDITIONS = {
 
 
 def is_of_another_memory(assignment: Assignment, memories: Mapping[NodeId, Memory]) -> bool:
-    """Whether its node lost its memory since: a copy of its home may run this elsewhere, and nobody here knows (A1)."""
+    """Whether its node lost its memory since: a copy of its home may run this elsewhere, and nobody here knows."""
     memory = memories.get(assignment.node)
     return memory is not None and assignment.index < memory.index
 

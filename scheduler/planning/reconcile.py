@@ -2,10 +2,10 @@
 
 `reconcile` is pure: the same view gives the same plan, on the leader (which proposes it), for `--plan` (which shows
 it) and in tests. It acts in small steps and looks again: every entry of a plan is right by itself, so that a plan
-which ends half-way, or lands on a newer state and is refused there, leaves nothing to clean up (fault O2).
+which ends half-way, or lands on a newer state and is refused there, leaves nothing to clean up.
 
 What it never does: move anything because gossip calls a node down (only the ledger's out counts), start an exclusive
-replica while another may run (rule A1), take away a healthy replica that is needed.
+replica while another may run, take away a healthy replica that is needed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """What a leader remembers between two looks at the cluster: since when, by its own clock.
 
 The ledger says *what* is agreed; how long something has been so is measured here, on one monotonic clock, because the
-ledger's times are wall times and may step (fault C1). Nothing here is shared or stored: a new leader starts empty and
+ledger's times are wall times and may step. Nothing here is shared or stored: a new leader starts empty and
 so waits its full time again, which is the safe side of every rule that uses it.
 """
 

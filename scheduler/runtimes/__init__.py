@@ -1,4 +1,4 @@
-"""How one run of an app comes to life and ends, behind one seam (rules A2, A3, A5).
+"""How one run of an app comes to life and ends, behind one seam.
 
 Entry classes: `runtime.Runtime` (the seam), `process.ProcessRuntime` (a command under a shim in a sandbox).
 

@@ -1,4 +1,4 @@
-"""The last steps between a shim and an app: become less and less, then exec (rules A2, A3; attack 34).
+"""The last steps between a shim and an app: become less and less, then exec (attack 34).
 
 Run as `python -I -S confine.py OPTIONS COMMAND…`, with OPTIONS a JSON object; every key is optional. It runs once or
 twice on the way to an app: outside the sandbox (control groups, the daemon's own limits), then inside it (the app's

@@ -1,4 +1,4 @@
-"""The runtime `process`: a command on this machine, under a shim, within a sandbox (rules A2, A3).
+"""The runtime `process`: a command on this machine, under a shim, within a sandbox.
 
 The daemon's side of `shim.py`: starts it, speaks to its control socket, finds it again after a restart, and sweeps up
 when a shim itself was killed. A run is named by its folder and id; its processes by pid, start time and boot.
@@ -106,7 +106,7 @@ class ProcessRuntime:
         with trio.move_on_at(deadline), suppress(OSError, UnavailableError, FailedError):
             answer = await _ask(run_folder, run_id, {"op": "adopt", "entitled": entitled})
             return ProcessRun(run_folder, _facts(answer))
-        # Whoever is told None will start another: so nothing of this one may be left (fault P5).
+        # Whoever is told None will start another: so nothing of this one may be left.
         with trio.CancelScope(shield=True):
             await sweep(run_folder, run_id)
         return None

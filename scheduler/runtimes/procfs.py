@@ -1,6 +1,6 @@
 # ruff: noqa: PTH116, PTH123, PTH208
 # `pathlib` would double what a shim weighs.
-"""What the kernel says of processes: who is who, and since when (fault P5).
+"""What the kernel says of processes: who is who, and since when.
 
 A process is named by its pid *and* its start time, within one boot of the machine; a pid alone may be a stranger's.
 Imported by the shim: only `os` and `time`, and no `pathlib`.
@@ -13,7 +13,7 @@ import time
 
 
 def boottime() -> float:
-    """Seconds that go on counting while the machine sleeps; CLOCK_MONOTONIC stands still there (fault C4)."""
+    """Seconds that go on counting while the machine sleeps; CLOCK_MONOTONIC stands still there."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 

@@ -1,4 +1,4 @@
-"""The runtime of a node on which no sandbox works and whose owner did not say `--unsandboxed`: it runs nothing (A3)."""
+"""The runtime of a node on which no sandbox works and whose owner did not say `--unsandboxed`: it runs nothing."""
 
 from __future__ import annotations
 

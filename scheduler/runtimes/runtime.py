@@ -1,4 +1,4 @@
-"""The seam between a replica and what runs it: a process here, later a container or another scheduler (rule A5).
+"""The seam between a replica and what runs it: a process here, later a container or another scheduler.
 
 A `Runtime` starts a *run*: one life of one command, from start to exit. It never restarts anything: back-off, health
 and giving up belong to `scheduler/agent/replica.py`. A run outlives the daemon that started it and is found again by
@@ -16,7 +16,7 @@ from scheduler.runtimes.logs import LOG_FILE_BYTES_MAX, LOG_LINE_BYTES_MAX
 
 RENEWAL_LIMIT_S, RENEW_EVERY_S = 60.0, 10.0
 EXCLUSIVE_LIMIT_S, EXCLUSIVE_RENEW_EVERY_S = 8.0, 1.0
-"""How long a run goes on without a daemon, and how often that one shows itself (rules A1, A2). The leader waits 15 s
+"""How long a run goes on without a daemon, and how often that one shows itself. The leader waits 15 s
 before it places an exclusive replica elsewhere."""
 
 PIDS_MAX = 512

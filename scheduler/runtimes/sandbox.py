@@ -1,4 +1,4 @@
-"""What stands between an app and this machine: the ladder of rule A3 (attacks 34 and 35).
+"""What stands between an app and this machine: the sandbox levels in fallback order (attacks 34 and 35).
 
     bubblewrap   its own view of the file system, processes, IPC and host name; under root also its own uid
     uid          its own uid, under root alone, where namespaces are not to be had (most containers)

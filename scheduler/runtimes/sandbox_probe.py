@@ -1,4 +1,4 @@
-"""Which rung of the ladder this machine really has: each is run, not believed (rule A3).
+"""Which rung of the ladder this machine really has: each is run, not believed.
 
 A probe is a run like any app's, under a shim, of a small script that tries what an app must not: read a file of the
 daemon's, reach its sockets; and what an app must be able to: write its own folder, listen at its own port. The first

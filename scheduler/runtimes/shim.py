@@ -1,4 +1,4 @@
-"""One run of one replica: the small process between the daemon and the app (rule A2).
+"""One run of one replica: the small process between the daemon and the app.
 
 Intuition: the daemon is a landlord who may drop dead and be replaced at any moment; the shim is the janitor who
 lives in the house. He started the app, holds its output, knows how it ended, and turns everything off when no
@@ -24,7 +24,7 @@ The protocol, version 1: one JSON object a line, one answer a request, over `con
     {"v": 1, "op": "stop",   "run": ID, "grace": SECONDS}     SIGTERM, then SIGKILL; answered at once
     {"v": 1, "op": "watch",  "run": ID}                       answered now, and by one more line when the run has ended
 
-Source: the shim of containerd (`runtime/v2`), reduced to one run; faults P5, attacks 34, 37 and 39.
+Source: the shim of containerd (`runtime/v2`), reduced to one run; attacks 34, 37 and 39.
 """
 
 from __future__ import annotations

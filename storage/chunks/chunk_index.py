@@ -1,6 +1,6 @@
 """What a node knows of its chunks without opening their files: size, generation, place, when each was last checked.
 
-Nothing here is the truth: the folder of chunks is, and a scan of it makes the index anew (rule C3). So what the index
+Nothing here is the truth: the folder of chunks is, and a scan of it makes the index anew. So what the index
 doesn't know may still be there, and what it knows may be gone; who must be sure looks into the folder.
 """
 

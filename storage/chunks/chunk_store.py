@@ -5,7 +5,7 @@ is in it: temporary file, fsync of both, rename (`plain_chunks`); how small ones
 Every read compares the bytes with the name; what differs is set aside and told as damaged, so that a good copy is
 fetched from elsewhere. No key is needed for any of it: a node that isn't trusted does the same.
 
-A *generation* keeps a late deletion from removing what was stored anew meanwhile (rule F2): a chunk that is put with a
+A *generation* keeps a late deletion from removing what was stored anew meanwhile: a chunk that is put with a
 higher one has that from then on, and a deletion names the one that it means.
 
 Everything blocks, and is called from worker threads; changes of chunks whose names begin alike wait for each other,
@@ -311,7 +311,7 @@ class ChunkStore:
 
     @contextmanager
     def _changing(self, names: Sequence[bytes]) -> Iterator[None]:
-        """Nobody else changes these chunks. A failure in it ends the store (fault D2)."""
+        """Nobody else changes these chunks. A failure in it ends the store."""
         with ExitStack() as stack:
             for first in sorted({name[0] for name in names}):  # in order, so that no two wait for each other
                 stack.enter_context(self._locks[first])

@@ -1,4 +1,4 @@
-"""Chunks: what a file is cut into, and how a chunk is named, compressed and sealed (rule F1).
+"""Chunks: what a file is cut into, and how a chunk is named, compressed and sealed.
 
     plaintext ── keyed hash ──▶ tag ── keyed hash ──▶ chunk key
         └── zstd, if it shrinks ──▶ AES-256-GCM ──▶ ciphertext ── BLAKE3 ──▶ name

@@ -8,7 +8,7 @@ left, and so what it is good for at the next start:
   what they would be slow to tell;
 - left open while an old one was being read: that may be what ended the process, so nothing old is read.
 
-Each value carries a checksum that covers its key, because LMDB hands out a flipped bit as if it were right (fault D4).
+Each value carries a checksum that covers its key, because LMDB hands out a flipped bit as if it were right.
 Names, sizes and times lie in clear here as they do in the folder: the one tells nobody more than the other.
 """
 
@@ -37,7 +37,7 @@ MAP_BYTES_MIN = 16 * 1024 * 1024
 """Address space, not memory; holds some 100,000 chunks."""
 
 FULL = 0.8
-"""Of the map, when it is doubled: in a full one even a removal fails (pitfall 31)."""
+"""Of the map, when it is doubled: in a full one even a removal fails."""
 
 CHANGE_BYTES_MAX = 512
 """More than one entry can take, with its share of the tree above it and of the pages that a commit copies."""

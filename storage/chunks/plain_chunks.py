@@ -234,7 +234,7 @@ def _sync(disk: Disk, file: str) -> None:
 def _finish(disk: Disk, file: str) -> None:
     """Give what was being written the name that it was to have, if all of it is there."""
     final = file.removesuffix(TEMPORARY)
-    _sync(disk, file)  # first: it may be whole in the system's memory alone, also after a sync that failed (fault D2)
+    _sync(disk, file)  # first: it may be whole in the system's memory alone, also after a sync that failed
     try:
         is_whole = [name_of(read_file(disk, file))] == list(generations((final,)))
     except DiskError as error:

@@ -27,7 +27,7 @@ LIST_REFS = 8192
 
 WITHIN_BYTES_MAX = 8 * 1024
 """Of an object that lies in the index. Every trusted node has that, but one write does instead of two, one after the
-other; the next larger ones would take more of the ledger's time than they save (rule F1)."""
+other; the next larger ones would take more of the ledger's time than they save."""
 
 
 def pack_refs(refs: Sequence[ChunkRef]) -> bytes:

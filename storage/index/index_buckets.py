@@ -20,7 +20,7 @@ CREATE_SETTINGS = (
     "ALTER TABLE buckets ADD COLUMN old_versions INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE buckets ADD COLUMN settings BLOB NOT NULL DEFAULT x''",
 )
-"""Records stay as they are: what an older program wrote has to be the same on every node (rule C7)."""
+"""Records stay as they are: what an older program wrote has to be the same on every node."""
 
 _COLUMNS = "number, record, objects, size_bytes, weight, sealed, old_versions, settings"
 _FIND = f"SELECT {_COLUMNS} FROM buckets WHERE name = ?"  # noqa: S608  # a constant of this file

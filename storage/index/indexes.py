@@ -1,4 +1,4 @@
-"""Where a bucket's index lies: in one of sixteen groups, by its name (rule F2), so that all about it has one order.
+"""Where a bucket's index lies: in one of sixteen groups, by its name, so that all about it has one order.
 
 Buckets that were made before there were groups stay where they are, in the ledger's own log. No more come there, so a
 copy of the ledger that knows of groups knows all of those.
@@ -146,7 +146,7 @@ class Indexes:
         """Bring a bucket up to what was finished before this call. A ledger that has no leader is left as it is.
 
         Args:
-            or_old: So is a group that has lost its quorum (rule T5); for who only reads, and tells the age.
+            or_old: So is a group that has lost its quorum; for who only reads, and tells the age.
 
         Returns:
             0, or the age in seconds of the copy that was left; inf: it is of before this start.

@@ -4,7 +4,7 @@ Until 52c653e6 it lay whole in each snapshot of the ledger. Then it had tables, 
 and two entries more fields without a new number: so they are known by their shape.
 
 One replica finds a bucket in its snapshot, another in its tables, a third comes by the entry that made it. All have to
-end with the same rows (rule C7), so nothing here depends on where something was found.
+end with the same rows, so nothing here depends on where something was found.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Copies on guests, nodes that are not trusted: one of each chunk, beside those of trusted nodes (rule T4).
+"""Copies on guests, nodes that are not trusted: one of each chunk, beside those of trusted nodes.
 
 They count for nothing: no write waits for one, and no copy on a trusted node is spared for one. But whoever has lost
 all others finds them there. Which guest has a chunk is drawn by lot, the same on every node. Of those who hold a chunk

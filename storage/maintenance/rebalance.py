@@ -2,7 +2,7 @@
 
 The most endangered first: those with the fewest living holders. A few chunks at a time, from whoever gives them first;
 so a node that joins takes a little from each of the others, and none of them is held up. What is written meanwhile
-comes here by itself, for writers know the heirs (rule C6), and once a holder has said what it has it takes nothing more
+comes here by itself, for writers know the heirs, and once a holder has said what it has it takes nothing more
 from writers who do not.
 """
 

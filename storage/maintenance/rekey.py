@@ -1,4 +1,4 @@
-"""Sealing anew what lies under keys that a removed node knows, and forgetting keys that open nothing (rule T7).
+"""Sealing anew what lies under keys that a removed node knows, and forgetting keys that open nothing.
 
 Nothing is noted of how far this is: each object's record says which key opens it, so whoever goes on, here or on
 another node, goes on with what is left. An object that somebody changes meanwhile is his. Which buckets were asked for

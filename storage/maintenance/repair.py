@@ -3,7 +3,7 @@
 Every node looks after what it holds itself, so there is no list of debts that could be lost, and no leader: of those
 who hold a chunk the first in the table gives it to whom it is missing. Whole partitions are moved by those who are to
 have them (`storage.maintenance.rebalance`). What a node has and is not to hold, since its partition has moved on or it
-stood in for somebody, goes only when all who are to hold it know the same of its place (rule C6), and have just read
+stood in for somebody, goes only when all who are to hold it know the same of its place, and have just read
 theirs.
 """
 

@@ -1,4 +1,4 @@
-"""The keys of buckets as files need them: which one seals now, and which one opens what was sealed before (rule T7)."""
+"""The keys of buckets as files need them: which one seals now, and which one opens what was sealed before."""
 
 from __future__ import annotations
 

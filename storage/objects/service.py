@@ -1,7 +1,7 @@
 """Buckets and objects, as people use them through any node.
 
 Reads ask the leader first how new they have to be, so that what was just written elsewhere is found here; without a
-quorum they are answered from this node's copy, and the caller is told its age as with everything else (rule C5).
+quorum they are answered from this node's copy, and the caller is told its age as with everything else.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ from storage.objects.shares import is_proof, proof_of
 from storage.objects.uploads import UPLOAD_S_MAX, Uploads
 
 FEATURE_LEVEL = 3
-"""Of a mesh whose nodes all know what this is; an older one would stop at the first entry about files (rule T6), or not
+"""Of a mesh whose nodes all know what this is; an older one would stop at the first entry about files, or not
 understand who asks it to keep a copy."""
 
 VERSIONS_LEVEL = 4

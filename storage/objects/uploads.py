@@ -1,4 +1,4 @@
-"""Objects on their way: pieces that nothing refers to may be theirs, and are not thrown away meanwhile (rule F2).
+"""Objects on their way: pieces that nothing refers to may be theirs, and are not thrown away meanwhile.
 
 Whoever wants to throw something away asks every node since when it has had unfinished uploads. That costs one short
 call a node, where a reservation of each piece would cost one a piece. A node that does not answer may have one as old

@@ -1,4 +1,4 @@
-"""What this node has for files, as the ledger is told of it: the weight by which it is given partitions (rule C6).
+"""What this node has for files, as the ledger is told of it: the weight by which it is given partitions.
 
 Free space wavers all day, and each word of it could move partitions. So a node says something new only when that is a
 good deal off what the ledger knows, and has been for a while; that its disk is full it says at once.

@@ -1,6 +1,6 @@
 """What nodes ask of each other about chunks.
 
-Whoever gives a chunk or asks who holds what says by which version of the layout it does so (rule C6). Bytes are given
+Whoever gives a chunk or asks who holds what says by which version of the layout it does so. Bytes are given
 to anybody who asks for them, whatever table he goes by: they are what their name says.
 """
 

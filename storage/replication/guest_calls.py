@@ -1,4 +1,4 @@
-"""What trusted nodes ask of guests: members that are not trusted, and hold chunks for the others (rule T4).
+"""What trusted nodes ask of guests: members that are not trusted, and hold chunks for the others.
 
 A guest asks nothing itself. What it is given says nothing to it, and what it gives is compared with what it should be:
 a chunk with its name, a proof with a copy that somebody else holds.

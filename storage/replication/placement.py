@@ -2,7 +2,7 @@
 
 Nodes that are to hold a chunk may be away, or full. Another one *stands in* for such a one then: its copy counts, for
 whoever looks for a chunk finds it anywhere, and it goes to where it belongs later. So two nodes that die at once leave
-the others able to write, and who has written is as safe as ever (rule F3).
+the others able to write, and who has written is as safe as ever.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ class Places:
         return tuple(dict.fromkeys([*asked, *ranked(name, self.others)]))
 
     def accepts(self, name: bytes, version: int) -> bool:
-        """Whether somebody who goes by the table of this version knows where this chunk belongs now (rule C6)."""
+        """Whether somebody who goes by the table of this version knows where this chunk belongs now."""
         return self.table is None or self.table.accepts(partition_of_chunk(name), version)
 
     def _everybody(self, asked: Collection[NodeId | None]) -> set[NodeId]:

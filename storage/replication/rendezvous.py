@@ -1,7 +1,7 @@
 """In which order nodes are asked to hold a chunk that the layout has given to nobody: by lot, the same on every node.
 
 Each node has a lot for each chunk, by a hash of both; the best lots win, in zones apart as far as there are. That is
-enough to find somebody who stands in for a while. Who holds a chunk for good stands in the ledger's table (rule C6),
+enough to find somebody who stands in for a while. Who holds a chunk for good stands in the ledger's table,
 for lots are neither balanced nor steady: `python -m bench.ring` shows by how much.
 
 Source: Thaler and Ravishankar, "Using name-based mappings to increase hit rates" (1998).

@@ -1,4 +1,4 @@
-"""Done when, line 4: homes that lost their memory, were copied, or are old, with real daemons (rules T3 and T5).
+"""Done when, line 4: homes that lost their memory, were copied, or are old, with real daemons.
 
 Never two leaders in a term, nothing lost that was acknowledged and that a survivor holds, and each case is told in
 words. What the rules are, and why: docs/decisions/whose-memory.md.

@@ -43,8 +43,8 @@ UNLED_S = 9.5
 """After eight seconds without a leader the shim of an exclusive app would have ended it."""
 
 MOVES_S = 10.0 + OUT_AFTER_S + 2 * EXCLUSIVE_WAIT_S + 5.0
-"""Until what is exclusive runs elsewhere: its node is down after 10 s at most, then out (C5), then its shim has surely
-ended it (A1), and it starts. 27 s were seen; the wait stands there twice because another leader would begin it anew."""
+"""Until what is exclusive runs elsewhere: its node is down after 10 s at most, then out, then its shim has surely
+ended it, and it starts. 27 s were seen; the wait stands there twice because another leader would begin it anew."""
 
 EVERY_PATH_BYTES = 1280
 """What IPv6 asks of every path; the hole in the test swallows all that is larger."""

@@ -1,4 +1,4 @@
-"""A damaged log where the others cannot go on without its node, with real daemons (fault D4, rules T3 and T5).
+"""A damaged log where the others cannot go on without its node, with real daemons.
 
 Where they can: `test_disk.py`.
 """

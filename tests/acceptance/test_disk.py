@@ -1,4 +1,4 @@
-"""Done when, line 9: what a disk can do to a node, with real daemons (faults D1 to D10, P1).
+"""Done when, line 9: what a disk can do to a node, with real daemons.
 
 Nothing that was acknowledged is lost; a start is clean, mends itself from the others, or is refused with words that say
 what to do, and doing that helps.

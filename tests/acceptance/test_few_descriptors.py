@@ -1,4 +1,4 @@
-"""A node that runs out of descriptors before it runs out of connections serves on (fault P4)."""
+"""A node that runs out of descriptors before it runs out of connections serves on."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Floods of connections that no limit by address stops: from this very machine (fault P4), or from very many."""
+"""Floods of connections that no limit by address stops: from this very machine, or from very many."""
 
 from __future__ import annotations
 

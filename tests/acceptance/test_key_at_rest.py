@@ -1,4 +1,4 @@
-"""Rule T7 by the command: a key under a passphrase, from a file or from systemd, and no other way in."""
+"""The node key at rest: a key under a passphrase, from a file or from systemd, and no other way in."""
 
 from __future__ import annotations
 

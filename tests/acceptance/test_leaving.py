@@ -1,4 +1,4 @@
-"""Small meshes whose nodes leave and come back: those that stay decide (fault O1), and who comes back takes part."""
+"""Small meshes whose nodes leave and come back: those that stay decide, and who comes back takes part."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs of different age in one mesh, and the way from one to the next: node by node, while it is used (rule T6)."""
+"""Programs of different age in one mesh, and the way from one to the next: node by node, while it is used."""
 
 from __future__ import annotations
 

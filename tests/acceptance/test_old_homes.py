@@ -1,4 +1,4 @@
-"""Every form in which a node has ever kept something still opens (rule T6): homes as earlier programs left them.
+"""Every form in which a node has ever kept something still opens: homes as earlier programs left them.
 
 `tests.tools.homes` made them, and says what is in them. Much in a home is made anew when it cannot be read, and nobody
 would notice: so each part is opened by itself first, and then a daemon of today starts on all of it.
@@ -182,7 +182,7 @@ def test_a_daemon_starts_on_it_and_has_everything(node: Daemon, home: Home, fixt
 
 @pytest.mark.parametrize("fixture", FIRST_FORMS, ids=short)
 def test_a_converted_index_has_the_rows_that_its_entries_make(home: Home, fixture: Path, tmp_path: Path) -> None:
-    """Rule C7: another replica has its snapshot at another entry, or none, and comes by the entries."""
+    """Another replica has its snapshot at another entry, or none, and comes by the entries."""
     me = load_identity(home.identity)
     with closing(LogStore.open(RealDisk(home.log), me.derive_key("log"), random_bytes=os.urandom)) as log:
         entries, key = log.recovered(LEDGER_GROUP).entries, me.derive_key(f"part:{INDEX}:{log.store_id.hex()}")

@@ -1,4 +1,4 @@
-"""Done when, line 7: apps outlive their daemon, but not for long, and not their node's end (rules A1, A2; fault P5).
+"""Done when, line 7: apps outlive their daemon, but not for long, and not their node's end.
 
 The hostile app is in `test_hostile.py`; the full 60 s are in `bench/orphans.py`.
 """

@@ -1,4 +1,4 @@
-"""Secrets are where they are used and nowhere else: no argv, no log, no event, no answer, no file of a home (T7)."""
+"""Secrets are where they are used and nowhere else: no argv, no log, no event, no answer, no file of a home."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes that are not trusted: they hold sealed pieces of files for the others, and know nothing (rule T4)."""
+"""Nodes that are not trusted: they hold sealed pieces of files for the others, and know nothing."""
 
 from __future__ import annotations
 

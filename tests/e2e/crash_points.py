@@ -1,4 +1,4 @@
-"""Killing a real daemon at one system call, starting it again, and looking whether it kept what it had promised (P1).
+"""Killing a real daemon at one system call, starting it again, and looking whether it kept what it had promised.
 
 Each scenario is something that a daemon does. `points` lists the writing calls that it makes while it does it; `strike`
 does it again and kills the daemon at one of them; then it is started again, must serve, and must still have everything

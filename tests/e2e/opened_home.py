@@ -70,7 +70,7 @@ class OpenedHome:
         self.chunks.close()
 
     def sql_digest(self) -> bytes:
-        """What the node would tell others of its SQL tables (rule C7). That takes an entry: it may not start again."""
+        """What the node would tell others of its SQL tables. That takes an entry: it may not start again."""
         self._tables.run(CHECK, Context(self._state.applied + 1, 0, 0, self._me))
         view = self._tables.take_view()
         assert view is not None

@@ -1,4 +1,4 @@
-"""What goes wrong under a steady load, and what is to be said of it afterwards (line 6, rule A4).
+"""What goes wrong under a steady load, and what is to be said of it afterwards.
 
 One round: a rolling update, a scale-down, and the death of a whole node that has a replica, the leader where it has
 one. Requests go by nodes that survive; the one to be killed is left out just before, and stays out.

@@ -2,7 +2,7 @@
 
 Faults are set on the `DiskFaults` of the machine, not of the process: a full disk is full for the next process too.
 Every call that changes something is an *effect*; a fuse counts them down and ends the process there, half of a write
-done if it was one, which walks every crash point of recovery, append and compaction (fault P1).
+done if it was one, which walks every crash point of recovery, append and compaction.
 """
 
 from __future__ import annotations

@@ -50,7 +50,7 @@ class Process(Protocol):
         """Each set of voters of which this node thinks that a majority is needed."""
 
     def epoch(self) -> int:
-        """The epoch of the mesh that it lives in (rule T5)."""
+        """The epoch of the mesh that it lives in."""
 
 
 @dataclass(slots=True)

@@ -1,7 +1,7 @@
 """The simulated network: directed paths that lose, delay, repeat, reorder, clog and are cut.
 
 A message is an object that is handed over as it is (the machines' messages are frozen), or not at all. Paths have no
-order: links of the product have, but the cores claim to need none (fault N5), and the claim is what is tested.
+order: links of the product have, but the cores claim to need none, and the claim is what is tested.
 
 Whether a link's end is *told* that it is over is the kernel's doing: a killed process's peers get a FIN or RST where
 the path lets it through, those of a host without power do not. `close_links` says the former.

@@ -1,7 +1,7 @@
 """One whole node in one life: gossip, consensus, client and leader's duties, all of them the product's machines.
 
 The order of a start is the daemon's: disk first (log, then the counter of starts), then the group as the disk has it,
-then gossip with the members that the ledger names; then the start is registered in the ledger (rule T3).
+then gossip with the members that the ledger names; then the start is registered in the ledger.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class Node:
         self.gossip.changed = self._pulse.beat
         self._is_unsure = self.agreeing.start.copied or (self.agreeing.store.created and host.lives > 1)
         if self._is_unsure:
-            self.gossip.keep_still()  # another start of this node may live beside this one (rule T3)
+            self.gossip.keep_still()  # another start of this node may live beside this one
         self._in_step = InStep(self._me, self.gossip)
         self._own = OwnRecord(self._me, host.name, address_of(world, host.name), world.random(f"record:{self.life}"))
         if world.options.follow_apps:

@@ -1,6 +1,6 @@
 """The online checkers of one run together, and the traffic of nodes' observations to them.
 
-Each epoch of the mesh has a history of its own (rule T5): when a lost majority is given up, the new one begins with
+Each epoch of the mesh has a history of its own: when a lost majority is given up, the new one begins with
 what the best survivor holds, and whoever still lives in the old one is compared with the old one.
 """
 

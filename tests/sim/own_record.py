@@ -1,7 +1,7 @@
 """What a simulated node says of itself, as `daemon/cluster/own_record.py` builds it: most of it the same for long, some
 not.
 
-A few machines run more than a record can tell of: then the last one that fitted stands (rule G3).
+A few machines run more than a record can tell of: then the last one that fitted stands.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What `freecloud recover` does to open an epoch, of the ledger or of a group beside it; an operator's steps (rule T5).
+"""What `freecloud recover` does to open an epoch, of the ledger or of a group beside it; an operator's steps.
 
 Whoever calls sees all survivors at once, and calls again and again: a step that is lost is made anew.
 """

@@ -180,7 +180,7 @@ class Seated(ABC):
         self.perform()
 
     def wake(self) -> None:
-        """It is time, or was: a loop that stood still for long gives up leadership (fault P3)."""
+        """It is time, or was: a loop that stood still for long gives up leadership."""
         now = self.now()
         if now - max(self.group.next_deadline(), self._slept_at) > LAG_S_MAX:
             self.group.step_down(now, "this node's loop stood still")
@@ -244,7 +244,7 @@ class Seated(ABC):
         self.group.read(self.now(), self._tokens)
         self.perform()
 
-    # --- recovery (rule T5) -----------------------------------------------------------------------------------
+    # --- recovery -----------------------------------------------------------------------------------
 
     def rank(self) -> tuple[int, bool, int, int, str]:
         """How far its log reaches, as `consensus.ledger.recovery` compares survivors."""

@@ -1,4 +1,4 @@
-"""What a machine's shims run: apps that outlive the daemon and end without it (rules A1, A2).
+"""What a machine's shims run: apps that outlive the daemon and end without it.
 
 The simulated counterpart of `scheduler/runtimes/shim_run.py`, whose rules of the lease it keeps to the letter. How an
 app behaves stands in its environment, so that a release says it: START_S, BROKEN, CRASH_S, SICK_S.

@@ -71,7 +71,7 @@ class Report:
     settled_s: float = 0.0  # how long the core took to finish its work
     wgl_gave_up: int = 0
     undone: int = 0  # requests that were answered, and whose effects no survivor held
-    excused: str = ""  # a lost majority, which no bound can be asked of (rule T5)
+    excused: str = ""  # a lost majority, which no bound can be asked of
     story: Story = ((), ())
 
 

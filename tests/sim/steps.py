@@ -1,4 +1,4 @@
-"""What a transaction of SQL goes through, from its rows to its answer (rule S1)."""
+"""What a transaction of SQL goes through, from its rows to its answer."""
 
 from __future__ import annotations
 

@@ -186,7 +186,7 @@ class Stored:
         return take
 
     def _given_up(self, index: int) -> DamagedError:
-        """The file holds what another epoch had agreed on (rule T5)."""
+        """The file holds what another epoch had agreed on."""
         self._disk.remove(self.name)
         return DamagedError(f"the file of a part has another history at entry {index}", code=PART_DAMAGED)
 

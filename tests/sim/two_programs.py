@@ -1,4 +1,4 @@
-"""A world in which some hosts run the program from before files, and the others today's (rule T6).
+"""A world in which some hosts run the program from before files, and the others today's.
 
 An old node is that commit's own simulated node around that commit's machines, log and snapshots. The two programs have
 no class of the product in common: what one says to the other is encoded by the sender's codec and decoded by the

@@ -222,7 +222,7 @@ class World:
     def rollback_would_show(self, host: Host) -> bool:
         """True if all others run and know the host's present start, so that they can tell an older one from it.
 
-        Nobody can tell a home that went back to a state of its present start: that is beyond rule T3.
+        Nobody can tell a home that went back to a state of its present start: the boot counter cannot detect that.
         """
         if host.process is None:
             return False

@@ -25,7 +25,7 @@ class CommittedLog:
         self.last = 0
 
     def fork(self, kept: int) -> CommittedLog:
-        """A history that is this one up to an index, and another one behind it (rule T5)."""
+        """A history that is this one up to an index, and another one behind it."""
         other = CommittedLog()
         other.entries = {index: entry for index, entry in self.entries.items() if index <= kept}
         other.last = min(self.last, kept)

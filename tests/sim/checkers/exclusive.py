@@ -1,4 +1,4 @@
-"""An exclusive app never runs twice at the same true time, whatever happens to clocks, links and machines (rule A1)."""
+"""An exclusive app never runs twice at the same true time, whatever happens to clocks, links and machines."""
 
 from __future__ import annotations
 

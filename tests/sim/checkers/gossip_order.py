@@ -1,9 +1,9 @@
 """What one observer says of one member never goes back, and nobody is called dead before its time to object is over.
 
-Order (SWIM §4.2, pitfall 34): Alive(i) follows only what was said at an incarnation below i, Suspect(i) only what was
+Order (SWIM §4.2): Alive(i) follows only what was said at an incarnation below i, Suspect(i) only what was
 said below i or Alive(i), Dead anything. Time (Lifeguard §III.B): a suspicion that d *different* others confirmed ends
 not before `suspicion_timeout(d)`; one accuser who repeats itself is one. Who said beforehand that it goes is nobody's
-casualty (rule G4).
+casualty.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class GossipOrder:
         self._excused: dict[str, tuple[int, float]] = {}
 
     def excused(self, subject: str, incarnation: int, until: float) -> None:
-        """It said beforehand that it would be gone: no alarm until then (rule G4)."""
+        """It said beforehand that it would be gone: no alarm until then."""
         self._excused[subject] = (incarnation, until)
 
     def told(self, now: float, subject: str, incarnation: int, severity: int) -> None:

@@ -1,4 +1,4 @@
-"""A stale assignment is never applied after a newer one (planted bug 26, fault O2).
+"""A stale assignment is never applied after a newer one.
 
 Of an exclusive app the whole mesh runs one replica after another: whoever starts one that was assigned before the
 newest that ever ran has acted on a ledger of yesterday.
@@ -17,7 +17,7 @@ class Instances:
     """Told of every run that a node starts.
 
     Args:
-        is_given_up: Whether what this epoch agreed on at this index was lost with it (rule T5): then what is older is
+        is_given_up: Whether what this epoch agreed on at this index was lost with it: then what is older is
             in force again.
     """
 

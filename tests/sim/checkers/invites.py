@@ -1,4 +1,4 @@
-"""An invite admits as many joiners as it has uses, whatever the partition (rule T2, attack 1)."""
+"""An invite admits as many joiners as it has uses, whatever the partition (attack 1)."""
 
 from __future__ import annotations
 

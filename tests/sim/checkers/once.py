@@ -1,4 +1,4 @@
-"""Exactly once: an acknowledged request took effect one time, an unknown one at most one time (pitfall 27).
+"""Exactly once: an acknowledged request took effect one time, an unknown one at most one time.
 
 Each request of the workload leaves a mark of its own in the state (the reason of an assignment), and the ledger
 gives each effect a new number, so a request that ran twice has two effects with the same mark.

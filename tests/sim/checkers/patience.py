@@ -1,4 +1,4 @@
-"""Nothing is moved by "down" alone before the bound of rule C5: an app's replica waits 3 s."""
+"""Nothing is moved by "down" alone before the grace period ends: an app's replica waits 3 s."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A recovered mesh goes on with all that any survivor holds of what was agreed on (rule T5).
+"""A recovered mesh goes on with all that any survivor holds of what was agreed on.
 
 What a client was told and no survivor holds is lost with the disks that held it: that is what the operator was shown
 and said yes to. All else must be in the log that the new epoch goes on from.

@@ -14,7 +14,7 @@ class ReplicaState:
         self._commit: dict[str, int] = {}
         self._applied: dict[str, int] = {}
         self.unlike_to = 0.0
-        """Up to here states may differ: an operator went on without a part of it, which is in no log (rule T5)."""
+        """Up to here states may differ: an operator went on without a part of it, which is in no log."""
 
     def fork(self, kept: int) -> ReplicaState:
         """What is known of a history that is this one up to an index; the lives that go on are the same."""

@@ -1,7 +1,7 @@
 """D6: two machines run from one home: it was copied at some moment, while the node ran or when it was dead.
 
 The copy is started at any moment, beside its original or at the same instant; or the original is gone, and two copies
-of it are started at once. Which of them may stay is the business of the peers and the ledger (rule T3).
+of it are started at once. Which of them may stay is the business of the peers and the ledger.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """A disk that says "durable" and lies, until the power goes and all that it promised since is gone.
 
 The node is started anew while its disk lies, so that its counter of starts is among what is lost: that is how the
-others can tell (rule T3). Raft alone cannot bear a liar that nobody notices, not even one.
+others can tell. Raft alone cannot bear a liar that nobody notices, not even one.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from tests.sim.faults.chance import outage, running
 from tests.sim.world import World
 
 ALL_SHARE = 0.25
-"""How often the whole mesh goes dark together (fault P6: all start at once)."""
+"""How often the whole mesh goes dark together (all start at once)."""
 
 
 def strike(world: World, rng: random.Random) -> str | None:

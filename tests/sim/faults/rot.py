@@ -17,7 +17,7 @@ RECORD = b"\xf5rec"
 HEAD_BYTES = 60
 
 MISDIRECTED_SHARE = 0.2
-"""How often the newest segment is overwritten with what belongs to the oldest (D9)."""
+"""How often the newest segment is overwritten with what belongs to the oldest."""
 
 
 def strike(world: World, rng: random.Random) -> str | None:

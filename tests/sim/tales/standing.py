@@ -1,4 +1,4 @@
-"""Nodes that start again: with their memory, without it, with an older one, or in an older version (rule T3)."""
+"""Nodes that start again: with their memory, without it, with an older one, or in an older version."""
 
 from __future__ import annotations
 

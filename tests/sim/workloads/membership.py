@@ -23,7 +23,7 @@ from tests.sim.world import World
 
 ELIGIBLE_MIN = 3
 """Operators leave at least so many nodes that can be voters now: a group of two does not survive a lost disk, which is
-what lost majorities are for (rule T5), and not what is tested here."""
+what lost majorities are for, and not what is tested here."""
 
 PAUSES = 6
 """Operators think so much longer than other clients."""

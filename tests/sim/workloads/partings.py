@@ -1,6 +1,6 @@
 """People and their machines: stopped for good, restarted, put to sleep, carried elsewhere; each said beforehand.
 
-Who said that it goes is nobody's casualty (rule G4): the observers' own checkers see to that. Here every story that
+Who said that it goes is nobody's casualty: the observers' own checkers see to that. Here every story that
 `nodes why` tells is compared with what `nodes` shows.
 """
 

@@ -20,7 +20,7 @@ from tests.unit.consensus.test_ledger import mesh_of, soon, wall_ms
 
 
 async def test_an_epoch_that_was_opened_and_not_told_is_told_by_its_leader(tmp_path: Path) -> None:
-    """Rule T5: whoever recovers a mesh may be killed between the two."""
+    """Whoever recovers a mesh may be killed between the two."""
     async with mesh_of(tmp_path, 2, voters=2) as mesh:
         survivor, lost = mesh.members
         ledger = survivor.ledger

@@ -486,7 +486,7 @@ def test_the_best_survivor_goes_on_in_the_next_epoch_and_the_others_follow() -> 
 
 
 def test_who_was_far_behind_is_in_the_next_epoch_with_the_snapshot_of_it() -> None:
-    """Rule T5: no entry follows on that snapshot, and `recover` waits until all survivors live in the new epoch."""
+    """No entry follows on that snapshot, and `recover` waits until all survivors live in the new epoch."""
     cluster = founded("abc", "d", "e", config=SHORT)
     cluster.cut = {"e"}
     for lost in "abc":
@@ -588,7 +588,7 @@ def test_a_survivor_that_once_lost_its_log_can_go_on_alone() -> None:
 
 
 def test_a_survivor_leads_again_after_a_restart_before_its_new_log_was_registered() -> None:
-    """Faults D5 and T5: the ledger names its old log, and the entry that made it the only voter is applied by now."""
+    """The ledger names its old log, and the entry that made it the only voter is applied by now."""
     cluster = founded("a")
     cluster.propose(b"before")
     cluster.facts = lambda machine: lambda node_id: known_store(node_id, b"its old log's")
@@ -634,7 +634,7 @@ def test_a_replica_whose_log_is_new_does_not_vote_before_it_is_known() -> None:
 
 
 def test_a_replica_that_its_leader_does_not_hear_finds_out_why() -> None:
-    """Fault D6: while it was cut off a twin of it was registered, and is gone; the leader sends it heartbeats alone."""
+    """While it was cut off a twin of it was registered, and is gone; the leader sends it heartbeats alone."""
     cluster = founded("abc")
     stores = {node.name: node.store.store_id for node in cluster.nodes.values()}
 
@@ -671,7 +671,7 @@ def test_a_replica_that_its_leader_does_not_hear_finds_out_why() -> None:
 
 
 def test_a_copied_memory_acknowledges_nothing() -> None:
-    """Fault D6: what it acknowledged would be gone with it, and its original would be taken for one that has it."""
+    """What it acknowledged would be gone with it, and its original would be taken for one that has it."""
     cluster = founded("abc")
     cluster.propose(b"one")
     cluster.run(2)
@@ -711,7 +711,7 @@ def test_whoever_lost_its_log_grants_no_vote_even_to_those_who_do_not_know() -> 
 
 
 def test_a_number_that_is_announced_while_an_epoch_is_being_opened_does_not_take_that_back() -> None:
-    """Rule T5: two people at work at once, or one that asks again."""
+    """Two people at work at once, or one that asks again."""
     cluster = founded("a")
     cluster["a"].crash()
     cluster["a"].start()
@@ -725,7 +725,7 @@ def test_a_number_that_is_announced_while_an_epoch_is_being_opened_does_not_take
 
 
 def test_an_epoch_whose_only_disk_was_lost_is_never_opened_again() -> None:
-    """Rule T5. The first opener is gone before anybody hears of its epoch, and comes back to another one."""
+    """The first opener is gone before anybody hears of its epoch, and comes back to another one."""
     cluster = founded("abcde")
     cluster.propose(b"before")
     cluster.run(2)
@@ -763,7 +763,7 @@ def test_an_epoch_whose_only_disk_was_lost_is_never_opened_again() -> None:
 
 
 def test_two_epochs_of_one_number_are_told_apart() -> None:
-    """Rule T5: two people on two sides of a cut may both open the second one."""
+    """Two people on two sides of a cut may both open the second one."""
     one, other = (new_epoch(2, random.Random(seed)) for seed in (1, 2))
     assert one != other and epoch_number(one) == epoch_number(other) == 2
     assert epoch_number(1) == 1

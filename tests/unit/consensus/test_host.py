@@ -97,7 +97,7 @@ async def test_a_full_disk_refuses_writes_answers_reads_and_goes_on_when_there_i
 
 
 async def test_an_entry_that_a_follower_does_not_know_ends_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Rule T6: whoever went on without it would have another ledger than the rest, and not know."""
+    """Whoever went on without it would have another ledger than the rest, and not know."""
 
     def is_too_new(index: int, term: int, payload: bytes) -> bytes:
         raise UpgradeNeeded("an entry of a newer program")

@@ -142,7 +142,7 @@ def test_a_lost_log_is_forgiven_only_outside_the_configuration() -> None:
 
 
 def test_a_leader_alone_owes_nobody_what_its_lost_log_had_promised() -> None:
-    """It can only have got there by opening an epoch (rule T5)."""
+    """It can only have got there by opening an epoch."""
     state = ledger()
     state._facts.members[ME] = replace(state.members[ME], relearn=True)
     alone = GroupFacts(frozenset({ME}), frozenset(), frozenset(), changing=False)

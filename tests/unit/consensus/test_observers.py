@@ -37,7 +37,7 @@ async def test_an_observer_that_comes_back_to_a_quiet_mesh_need_not_wait_for_new
 
 
 async def test_an_observer_that_the_leader_alone_cannot_reach_reads_through_others(tmp_path: Path) -> None:
-    """Fault N3: nothing comes back from a black hole, so a dial takes as long as a read may."""
+    """Nothing comes back from a black hole, so a dial takes as long as a read may."""
     async with mesh_of(tmp_path, 5, voters=3) as mesh:
         observer, leader = mesh.members[3], await mesh.wait_leader()
         await link_with_all(observer, mesh)

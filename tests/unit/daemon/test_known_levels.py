@@ -1,4 +1,4 @@
-"""A program stops where its mesh goes beyond its feature level, not only at an entry that it cannot read (rule T6)."""
+"""A program stops where its mesh goes beyond its feature level, not only at an entry that it cannot read."""
 
 from __future__ import annotations
 

@@ -10,7 +10,10 @@ FOR_APPS = "scheduler.manifest.manifest_reader, scheduler.bundles.archive_entrie
 
 OF_NO_USE = {"difflib", "email.message", "http.client", "pyarrow", "scheduler.runtimes.shim_run", "zipfile"}
 
-TO_KEEP_TABLES = {"definitions", "errors", "limits", "pgwire", "pgwire.limits", "settings", "surroundings", "types"}
+TO_KEEP_TABLES = {
+    *("catalog", "catalog.definitions", "context", "context.settings", "context.function_context"),
+    *("errors", "limits", "pgwire", "pgwire.limits", "types"),
+}
 """Of `query`, beside its store and the channel to the sessions' process."""
 
 

@@ -43,7 +43,7 @@ class TakenByATwin:
 
 @pytest.mark.autojump
 async def test_an_emptied_home_registers_again_when_its_twin_was_named_and_is_gone(tmp_path: Path) -> None:
-    """Fault D6: both were taken as they came, and this node's copy of the ledger never showed it its own name."""
+    """Both were taken as they came, and this node's copy of the ledger never showed it its own name."""
     home = Home(tmp_path)
     home.prepare()
     log = cast(LogStore, SimpleNamespace(store_id=b"s" * 16, created=True))

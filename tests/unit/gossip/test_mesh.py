@@ -213,7 +213,7 @@ def test_a_member_never_heard_is_down_for_us_after_a_while() -> None:
 
 
 def test_two_that_lost_each_other_and_have_a_link_meet_again_though_no_datagram_arrives() -> None:
-    """Fault N10: one forgot everything while both moved; the link came up before it knew who else is a member."""
+    """One forgot everything while both moved; the link came up before it knew who else is a member."""
     network = Network("ab")
     network.datagrams = False
     network.run_until(lambda: network.all_see("b", MemberState.DOWN), within=60)

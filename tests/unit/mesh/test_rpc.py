@@ -509,7 +509,7 @@ async def test_a_lost_link_breaks_its_tunnels(tmp_path: Path) -> None:
 
 
 async def test_a_node_that_knows_less_than_its_caller_catches_up_before_it_answers(tmp_path: Path) -> None:
-    """Rule T1. What it needs for that is answered at once."""
+    """What it needs for that is answered at once."""
     first, second = make_nodes(tmp_path, 2)
     asked, caught_up = trio.Event(), trio.Event()
 

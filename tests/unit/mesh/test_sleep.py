@@ -13,7 +13,7 @@ from mesh.loop.sleep import Sleep, beat, next_beat
 
 @pytest.mark.autojump
 async def test_a_sleep_that_lasted_too_long_stays_so_when_its_end_is_moved() -> None:
-    """Fault P3: after standing still, whatever is read first must not hide it."""
+    """After standing still, whatever is read first must not hide it."""
     sleep = Sleep()
     clock = trio.lowlevel.current_clock()
     late: list[float] = []

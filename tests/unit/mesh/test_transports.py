@@ -119,7 +119,7 @@ async def test_a_server_context_follows_the_members(tmp_path: Path) -> None:
 
 
 def test_a_node_without_a_descriptor_to_spare_loses_a_link_and_not_its_life(tmp_path: Path) -> None:
-    """Fault P4. OpenSSL reads the key from its file for each dial."""
+    """OpenSSL reads the key from its file for each dial."""
     one = Node(create_identity(tmp_path))
     contexts = TlsContexts(one.identity, TrustStore([one.member()]))
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -1,4 +1,4 @@
-"""What one app may take of a machine: processes, memory; and that nothing of it is left (attack 39, fault P5)."""
+"""What one app may take of a machine: processes, memory; and that nothing of it is left (attack 39)."""
 
 from __future__ import annotations
 

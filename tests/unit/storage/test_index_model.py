@@ -157,7 +157,7 @@ def test_the_index_takes_no_more_than_it_may() -> None:
 
 @given(st.binary(max_size=200))
 def test_no_entry_about_files_stops_a_node(payload: bytes) -> None:
-    """Of this version; one of a newer program has to (rule T6)."""
+    """Of this version; one of a newer program has to."""
     state = IndexModel()
     assert isinstance(state.run(payload, Context(1, 1, 1, NOBODY)), Refused)
 

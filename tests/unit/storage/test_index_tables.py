@@ -321,7 +321,7 @@ def one_for_all(tmp_path_factory: pytest.TempPathFactory) -> Both:
 
 @given(payload=st.binary(max_size=200))
 def test_no_entry_about_files_stops_a_node(one_for_all: Both, payload: bytes) -> None:
-    """Of this version; one of a newer program has to (rule T6)."""
+    """Of this version; one of a newer program has to."""
     assert isinstance(one_for_all.run(payload), Refused)
 
 

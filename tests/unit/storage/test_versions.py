@@ -15,7 +15,7 @@ from tests.unit.storage.test_files import PLAIN, stream
 
 
 async def test_a_mesh_with_an_older_node_keeps_none(tmp_path: Path) -> None:
-    """That one would stop at the first entry about them (rule T6)."""
+    """That one would stop at the first entry about them."""
     files, ledger, _ = fake_files(tmp_path)
     versions = Versions(files)
     await files.make_bucket("photos", deadline=1)

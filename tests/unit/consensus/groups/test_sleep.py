@@ -1,4 +1,4 @@
-"""Idle groups have no timers, and yet nothing is missed: neither a death, nor a return, nor news (rule C4)."""
+"""Idle groups have no timers, and yet nothing is missed: neither a death, nor a return, nor news."""
 
 from __future__ import annotations
 

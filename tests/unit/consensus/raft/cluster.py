@@ -458,7 +458,7 @@ class Cluster:
             self.cuts.add((other, node_name(number)))
 
     def wipe(self, node: Node) -> None:
-        """Its disk is lost: it returns with a new store, which the ledger learns, and may not vote (fault D5)."""
+        """Its disk is lost: it returns with a new store, which the ledger learns, and may not vote."""
         node.crash()
         serial = int.from_bytes(node.stored.store_id, "big") + 1000
         node.stored = Stored(store_id=serial.to_bytes(16, "big"))
@@ -471,7 +471,7 @@ class Cluster:
                 other.raft.set_known_marks(self.known)
 
     def readmit(self) -> None:
-        """The leader's duty: whose store is new becomes a learner, then a voter; then it may vote again (rule T3)."""
+        """The leader's duty: whose store is new becomes a learner, then a voter; then it may vote again."""
         leader = self.ready_leader()
         for node in list(self.nodes.values()):
             if node.may_vote or node.raft is None or leader is None or leader.raft is None:
@@ -553,7 +553,7 @@ class Cluster:
                 raise OracleError(f"{node.node_id} holds another committed entry at {index}")
 
     def check_rest(self, away: NodeId | None = None) -> None:
-        """At rest every counter of flow control is back at zero (pitfall 25)."""
+        """At rest every counter of flow control is back at zero."""
         leader = self.ready_leader()
         if leader is None:
             raise OracleError("there is no leader at rest")

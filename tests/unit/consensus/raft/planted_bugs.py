@@ -1,7 +1,6 @@
 """Known mistakes of Raft implementations, planted one at a time: each must be noticed by an oracle of `cluster`.
 
-A patch is a function of a setter (`monkeypatch.setattr`); the product knows nothing of any of them. The numbers are
-those of the pitfalls in the page on faults.
+A patch is a function of a setter (`monkeypatch.setattr`); the product knows nothing of any of them.
 """
 
 from __future__ import annotations

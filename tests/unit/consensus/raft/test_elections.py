@@ -1,4 +1,4 @@
-"""Elections, as dialogues. The pitfalls are those of the page on faults, section 2."""
+"""Elections, as dialogues."""
 
 from __future__ import annotations
 
@@ -25,7 +25,6 @@ from tests.unit.consensus.raft.dialogue import Dialogue, entry, mark, name, name
 
 
 def test_a_vote_is_told_only_after_the_disk_has_it() -> None:
-    """Pitfall 1."""
     talk = Dialogue()
     talk.hear(2, VoteRequest(0, 0, transfer=False), term=5)
     talk.says_nothing_of(VoteReply)
@@ -35,7 +34,6 @@ def test_a_vote_is_told_only_after_the_disk_has_it() -> None:
 
 
 def test_votes_are_asked_for_and_the_own_one_counted_only_after_the_disk_has_them() -> None:
-    """Pitfall 1."""
     talk = Dialogue()
     talk.win_pre_vote()
     assert talk.said_to(2, VoteRequest) == []
@@ -46,7 +44,7 @@ def test_votes_are_asked_for_and_the_own_one_counted_only_after_the_disk_has_the
 
 
 def test_a_vote_is_never_given_twice_in_a_term() -> None:
-    """Pitfall 1: nor forgotten by a restart, a timeout or a pre-vote of its own."""
+    """Nor forgotten by a restart, a timeout or a pre-vote of its own."""
     talk = Dialogue(term=5, vote=2)
     talk.pass_time(1.01)
     assert talk.status.role is RaftRole.PRE_CANDIDATE
@@ -59,7 +57,6 @@ def test_a_vote_is_never_given_twice_in_a_term() -> None:
 
 
 def test_a_leader_that_gives_up_keeps_its_vote_for_that_term() -> None:
-    """Pitfall 1."""
     talk = Dialogue()
     term = talk.become_ready_leader()
     talk.raft.step_down(talk.now, "a test")
@@ -81,7 +78,7 @@ def test_a_log_that_is_behind_gets_no_vote() -> None:
 
 
 def test_a_pre_vote_changes_nothing_at_who_is_asked() -> None:
-    """Pitfall 6: neither term, vote nor timer: to grant one is not to hear a leader."""
+    """Neither term, vote nor timer: to grant one is not to hear a leader."""
     talk = Dialogue(term=3)
     before = talk.raft.next_deadline()
     talk.hear(2, PreVoteRequest(for_term=9, last_index=0, last_term=0), term=8)
@@ -90,7 +87,7 @@ def test_a_pre_vote_changes_nothing_at_who_is_asked() -> None:
 
 
 def test_a_pre_vote_is_answered_with_the_term_that_was_asked_about() -> None:
-    """Pitfall 5: a candidate counts the grant of a replica in an older term."""
+    """A candidate counts the grant of a replica in an older term."""
     talk = Dialogue(term=9)
     talk.pass_time(1.01)
     assert talk.status.role is RaftRole.PRE_CANDIDATE
@@ -113,7 +110,7 @@ def test_a_refused_pre_vote_tells_who_is_behind_the_term() -> None:
 
 
 def test_a_pre_candidate_forgets_its_leader() -> None:
-    """Pitfall 6: or it would refuse the others, who wait for it."""
+    """Or it would refuse the others, who wait for it."""
     talk = Dialogue()
     talk.hear(2, Heartbeat(0, 0), term=1)
     assert talk.status.leader == name(2)
@@ -139,7 +136,6 @@ def test_who_heard_the_leader_lately_helps_nobody_to_replace_it() -> None:
 
 
 def test_leadership_handed_over_by_the_leader_needs_no_pre_vote_and_no_silence() -> None:
-    """Pitfall 8."""
     talk = Dialogue()
     talk.hear(2, Heartbeat(0, 0), term=1)
     talk.hear(3, VoteRequest(0, 0, transfer=True), term=2)
@@ -199,7 +195,7 @@ def test_a_closed_link_to_another_follower_means_nothing() -> None:
 
 
 def test_a_leader_of_an_older_term_is_told() -> None:
-    """Pitfall 7: silence would deadlock, as nobody else may raise its term."""
+    """Silence would deadlock, as nobody else may raise its term."""
     talk = Dialogue(term=6)
     talk.hear(2, Heartbeat(0, 0), term=4)
     talk.says(2, TermOver())
@@ -212,7 +208,7 @@ def test_a_leader_of_an_older_term_is_told() -> None:
 
 @pytest.mark.parametrize("learners", [(), (1,)])
 def test_learners_answer_vote_requests(learners: tuple[int, ...]) -> None:
-    """Pitfall 11: it may have been promoted, or added, without knowing."""
+    """It may have been promoted, or added, without knowing."""
     talk = Dialogue((2, 3), learners=learners)
     talk.hear(2, PreVoteRequest(2, 0, 0), term=1)
     talk.says(2, PreVoteReply(2, granted=True))
@@ -223,7 +219,6 @@ def test_learners_answer_vote_requests(learners: tuple[int, ...]) -> None:
 
 @pytest.mark.parametrize("learners", [(), (1,)])
 def test_who_is_no_voter_never_campaigns(learners: tuple[int, ...]) -> None:
-    """Pitfall 17."""
     talk = Dialogue((2, 3), learners=learners)
     talk.pass_time(5)
     talk.hear(2, TimeoutNow(), term=1)
@@ -232,7 +227,6 @@ def test_who_is_no_voter_never_campaigns(learners: tuple[int, ...]) -> None:
 
 
 def test_nobody_campaigns_while_a_snapshot_is_pending() -> None:
-    """Pitfall 17."""
     talk = Dialogue()
     meta = SnapshotMeta(9, 1, configuration_of(names(1, 2, 3)))
     talk.hear(2, SnapshotChunk(meta, 0, b"all", done=True), term=1)
@@ -241,7 +235,7 @@ def test_nobody_campaigns_while_a_snapshot_is_pending() -> None:
 
 
 def test_nobody_says_anything_after_a_write_error() -> None:
-    """Pitfall 17, fault D2: not even that it is there."""
+    """Not even that it is there."""
     talk = Dialogue()
     talk.hear(2, VoteRequest(0, 0, transfer=False), term=5)
     talk.raft.disk_failed(talk.now)
@@ -262,7 +256,6 @@ def test_a_leader_with_a_failed_disk_is_none() -> None:
 
 
 def test_a_replica_with_a_new_store_neither_votes_nor_stands_until_it_is_allowed() -> None:
-    """Fault D5."""
     talk = Dialogue(may_vote=False)
     talk.hear(2, VoteRequest(9, 9, transfer=False), term=4)
     talk.wrote()
@@ -284,7 +277,7 @@ def test_a_replica_alone_elects_itself_at_once() -> None:
 
 
 def test_a_replay_never_shows_a_group_of_one() -> None:
-    """Pitfall 16: the group was made by n1 alone; the entry that brought the others is in its log."""
+    """The group was made by n1 alone; the entry that brought the others is in its log."""
     from consensus.raft.messages import RAFT, EntryKind, LogEntry
 
     grown = LogEntry(2, 1, EntryKind.CONFIG, RAFT.encode(configuration_of(names(1, 2, 3))))
@@ -295,7 +288,7 @@ def test_a_replay_never_shows_a_group_of_one() -> None:
 
 
 def test_a_leader_that_hears_no_quorum_steps_down() -> None:
-    """CheckQuorum is always on (pitfall 6)."""
+    """CheckQuorum is always on."""
     talk = Dialogue((1, 2, 3, 4, 5))
     talk.become_ready_leader()
     for _ in range(10):
@@ -315,7 +308,7 @@ def test_a_leader_that_hears_a_quorum_goes_on() -> None:
 
 
 def test_a_leader_that_slept_steps_down_before_it_speaks() -> None:
-    """Fault C3: whatever it missed, its first tick finds that it heard nobody."""
+    """Whatever it missed, its first tick finds that it heard nobody."""
     talk = Dialogue()
     talk.become_ready_leader()
     talk.now += 30
@@ -326,7 +319,7 @@ def test_a_leader_that_slept_steps_down_before_it_speaks() -> None:
 
 
 def test_a_leader_whose_disk_is_silent_for_two_election_timeouts_hands_over() -> None:
-    """Fault D8; and it does not stand again while the disk is silent."""
+    """It does not stand again while the disk is silent."""
     talk = Dialogue()
     talk.become_ready_leader()
     talk.propose(b"stuck")
@@ -345,7 +338,6 @@ def test_a_leader_whose_disk_is_silent_for_two_election_timeouts_hands_over() ->
 
 
 def test_another_epochs_messages_are_not_looked_at() -> None:
-    """Rule T5."""
     from consensus.raft.messages import Envelope, EpochOver
     from consensus.raft.outputs import NewerEpochSeen
     from tests.unit.consensus.raft.dialogue import EPOCH, GROUP

@@ -1,4 +1,4 @@
-"""Whose messages a replica hears: of which store, and of which start of it (rule T3)."""
+"""Whose messages a replica hears: of which store, and of which start of it."""
 
 from __future__ import annotations
 
@@ -47,7 +47,6 @@ def test_a_store_that_was_readmitted_after_the_ledgers_word_is_counted() -> None
 
 
 def test_an_older_start_and_a_twin_are_not_heard() -> None:
-    """Fault D6."""
     talk = Dialogue()
     talk.hear(2, Heartbeat(0, 0), term=1, sender=mark(2, boot=5))
     for other in (mark(2, boot=4), mark(2, boot=5, nonce=9)):
@@ -61,7 +60,7 @@ def test_an_older_start_and_a_twin_are_not_heard() -> None:
 
 
 def test_of_two_copies_the_one_that_the_ledger_registered_is_heard_whoever_spoke_first() -> None:
-    """Fault D6: both count the same start; which of them a replica heard first is chance."""
+    """Both count the same start; which of them a replica heard first is chance."""
     talk = Dialogue()
     talk.hear(2, Heartbeat(0, 0), term=1, sender=mark(2, boot=5, nonce=9))
     talk.raft.set_known_marks({name(2): mark(2, boot=5)})
@@ -95,7 +94,7 @@ def test_the_registered_start_is_not_heard_any_more_when_a_later_one_has_spoken(
 
 
 def test_a_start_that_does_not_go_on_from_the_registered_one_is_not_heard_however_high_it_counts() -> None:
-    """Fault D6: a snapshot of a home from before start 5 was started three times while nobody led."""
+    """A snapshot of a home from before start 5 was started three times while nobody led."""
     talk = Dialogue()
     talk.raft.set_known_marks({name(2): mark(2, boot=5)})
     old = replace(mark(2, boot=7, nonce=9), follows=((4, bytes([1])), (5, bytes([9])), (6, bytes([9]))))

@@ -1,4 +1,4 @@
-"""That there is a leader soon, under cuts that leave a way (faults N2, N3, N4), and that it is replaced soon (C1)."""
+"""That there is a leader soon, under cuts that leave a way, and that it is replaced soon."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consensus.raft import quorum
 from tests.unit.consensus.raft.cluster import Cluster, node_name, status
 
 ELECTION_TIMEOUTS = 10
-"""Within so many of the longest one there is a leader (fault N2)."""
+"""Within so many of the longest one there is a leader."""
 
 
 def has_a_centre(cluster: Cluster) -> bool:
@@ -53,7 +53,7 @@ def check_graph(cluster: Cluster) -> None:
 
 
 def test_a_leader_is_found_under_every_one_way_cut_of_three() -> None:
-    """Fault N2: all 64 graphs, each cut into a group that had a leader."""
+    """All 64 graphs, each cut into a group that had a leader."""
     pairs = [(one, other) for one in (1, 2, 3) for other in (1, 2, 3) if one != other]
     for mask in range(2 ** len(pairs)):
         cluster = Cluster(mask, 3)
@@ -63,7 +63,7 @@ def test_a_leader_is_found_under_every_one_way_cut_of_three() -> None:
 
 
 def test_a_leader_is_found_under_partial_cuts_of_five() -> None:
-    """Fault N3: a sample of the 1,024 graphs; the simulator walks them all."""
+    """A sample of the 1,024 graphs; the simulator walks them all."""
     pairs = list(combinations(range(1, 6), 2))
     rng = random.Random(3)
     for seed in range(60):
@@ -76,7 +76,7 @@ def test_a_leader_is_found_under_partial_cuts_of_five() -> None:
 
 
 def test_a_cut_off_follower_that_returns_unseats_nobody() -> None:
-    """Fault N4: flapping raises no term."""
+    """Flapping raises no term."""
     cluster = Cluster(5, 5)
     leader = cluster.elect()
     term = status(leader).term
@@ -90,7 +90,7 @@ def test_a_cut_off_follower_that_returns_unseats_nobody() -> None:
 
 
 def test_a_stale_replica_whose_vote_is_needed_gives_it() -> None:
-    """Pitfall 5: n1 slept through two terms; then the leader dies for good."""
+    """N1 slept through two terms; then the leader dies for good."""
     for seed in range(20):
         cluster = Cluster(seed, 3)
         leader = cluster.elect()
@@ -110,7 +110,7 @@ def test_a_stale_replica_whose_vote_is_needed_gives_it() -> None:
 
 
 def test_a_killed_leader_is_replaced_well_before_a_timeout() -> None:
-    """Rule C1: by the links that its kernel closes."""
+    """By the links that its kernel closes."""
     waits = []
     for seed in range(40):
         cluster = Cluster(seed, 5)
@@ -128,7 +128,7 @@ def test_a_killed_leader_is_replaced_well_before_a_timeout() -> None:
 
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_leader_with_a_silent_disk_is_replaced(size: int) -> None:
-    """Fault D8: a zombie leader answers heartbeats for ever."""
+    """A zombie leader answers heartbeats for ever."""
     cluster = Cluster(11, size)
     leader = cluster.elect()
     cluster.stalled.add(leader.node_id)

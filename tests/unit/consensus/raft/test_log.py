@@ -34,7 +34,6 @@ def log_of(*terms: int, snapshot: SnapshotMeta = START, first: int = 1, applied:
 def test_what_a_quorum_has_is_committed(
     voters: tuple[int, ...], outgoing: tuple[int, ...], match: dict[int, int], committed: int
 ) -> None:
-    """Pitfalls 13 and 15."""
     configuration = Configuration(names(*voters), names(*outgoing), names(4, 5) - names(*outgoing))
     found = quorum.committed_index(configuration, lambda node_id: match.get(int(node_id[1:]), 0))
     assert found == committed
@@ -61,13 +60,11 @@ def test_a_vote_needs_each_majority(
     refused: tuple[int, ...],
     result: VoteResult,
 ) -> None:
-    """Pitfall 13."""
     votes = {name(number): True for number in granted} | {name(number): False for number in refused}
     assert quorum.vote_result(Configuration(names(*voters), names(*outgoing), frozenset()), votes) is result
 
 
 def test_the_term_of_a_compacted_entry_is_unknown_and_not_zero() -> None:
-    """Pitfall 21."""
     log = log_of(4, 4, 5, snapshot=SnapshotMeta(7, 4, THREE), first=6)
     assert [log.term_at(index) for index in (0, 4, 5, 6, 7, 8, 9)] == [None, None, None, 4, 4, 5, None]
     assert log_of(1).term_at(0) == 0
@@ -86,7 +83,7 @@ def test_compaction_keeps_a_tail_bounded_by_entries_and_bytes() -> None:
 
 
 def test_a_write_that_was_overtaken_by_a_truncation_makes_nothing_stable() -> None:
-    """Pitfall 26: entry 2 of term 1 is being written when entry 2 of term 2 takes its place."""
+    """Entry 2 of term 1 is being written when entry 2 of term 2 takes its place."""
     log = log_of(1)
     log.append([entry(2, 1), entry(3, 1)])
     log.take_unstable()
@@ -100,7 +97,6 @@ def test_a_write_that_was_overtaken_by_a_truncation_makes_nothing_stable() -> No
 
 
 def test_a_committed_entry_is_never_cut() -> None:
-    """Pitfall 19."""
     log = log_of(1, 1, 1)
     log.commit_to(2)
     with pytest.raises(AssertionError, match="is committed"):
@@ -109,7 +105,6 @@ def test_a_committed_entry_is_never_cut() -> None:
 
 
 def test_the_commit_index_never_falls() -> None:
-    """Pitfall 20."""
     log = log_of(1, 1, 1)
     assert log.commit_to(2) and not log.commit_to(1)
     assert log.commit == 2
@@ -127,7 +122,7 @@ def test_what_is_committed_and_not_durable_here_is_not_applied() -> None:
 
 
 def test_a_recovered_log_that_a_snapshot_replaced_is_thrown_away() -> None:
-    """Pitfall 22: the crash came between the snapshot's rename and the log's reset."""
+    """The crash came between the snapshot's rename and the log's reset."""
     snapshot = SnapshotMeta(9, 3, THREE)
     for terms, first in [((1, 1, 1), 1), ((1, 1), 9)]:
         log = log_of(*terms, snapshot=snapshot, first=first)

@@ -45,14 +45,13 @@ def leader_with_learner() -> Dialogue:
 
 
 def test_nothing_is_changed_before_the_noop_is_committed() -> None:
-    """Pitfall 4: the single-server bug of raft-dev 2015 begins like this."""
+    """The single-server bug of raft-dev 2015 begins like this."""
     talk = Dialogue()
     talk.become_leader()
     assert isinstance(talk.change((1, 2, 3), learners=(4,)), Busy)
 
 
 def test_one_change_at_a_time() -> None:
-    """Pitfall 15."""
     talk = Dialogue()
     talk.become_ready_leader()
     assert talk.change((1, 2, 3), learners=(4,)) == 2
@@ -62,7 +61,6 @@ def test_one_change_at_a_time() -> None:
 
 
 def test_a_voter_has_to_be_a_learner_that_caught_up() -> None:
-    """Pitfall 12."""
     talk = Dialogue()
     talk.become_ready_leader()
     assert isinstance(talk.change((1, 2, 3, 4)), NotAllowed)
@@ -74,7 +72,6 @@ def test_a_voter_has_to_be_a_learner_that_caught_up() -> None:
 
 
 def test_a_learner_that_fell_silent_is_not_promoted() -> None:
-    """Pitfall 12."""
     talk = leader_with_learner()
     for _ in range(8):
         talk.pass_time(0.15)
@@ -84,7 +81,6 @@ def test_a_learner_that_fell_silent_is_not_promoted() -> None:
 
 
 def test_a_change_that_leaves_no_live_quorum_is_refused() -> None:
-    """Fault O1."""
     talk = Dialogue((1, 2, 3))
     talk.become_ready_leader()
     for _ in range(8):
@@ -95,7 +91,6 @@ def test_a_change_that_leaves_no_live_quorum_is_refused() -> None:
 
 
 def test_a_change_of_voters_is_joint_and_left_once_after_apply() -> None:
-    """Pitfall 13."""
     talk = leader_with_learner()
     index = talk.change((1, 2, 4))
     joint = Configuration(names(1, 2, 4), names(1, 2, 3), frozenset())
@@ -114,7 +109,6 @@ def test_a_change_of_voters_is_joint_and_left_once_after_apply() -> None:
 
 
 def test_a_joint_entry_needs_both_majorities() -> None:
-    """Pitfall 13."""
     talk = Dialogue((1, 2, 3), learners=(4, 5))
     talk.become_ready_leader()
     caught_up(talk, 2, 3, 4, 5)
@@ -129,7 +123,6 @@ def test_a_joint_entry_needs_both_majorities() -> None:
 
 
 def test_an_election_in_a_joint_configuration_needs_both_majorities() -> None:
-    """Pitfall 13."""
     talk = Dialogue(configuration=Configuration(names(1, 2, 3), names(1, 4, 5), frozenset()))
     talk.win_pre_vote()
     talk.wrote()
@@ -152,7 +145,7 @@ def test_a_leader_elected_in_a_joint_configuration_leaves_it() -> None:
 
 
 def test_a_configuration_acts_from_append_and_reverts_on_truncation() -> None:
-    """Pitfall 14: peers and quorum come from the same entry."""
+    """Peers and quorum come from the same entry."""
     old = configuration_of(names(1, 2, 3))
     new = Configuration(names(1, 2, 4), names(1, 2, 3), frozenset())
     talk = Dialogue((1, 2, 3))
@@ -164,7 +157,7 @@ def test_a_configuration_acts_from_append_and_reverts_on_truncation() -> None:
 
 
 def test_a_snapshots_configuration_is_the_committed_one_at_its_index() -> None:
-    """Pitfall 16: not the one that acts."""
+    """Not the one that acts."""
     old = configuration_of(names(1, 2, 3))
     talk = Dialogue((1, 2, 3))
     talk.become_ready_leader()
@@ -176,7 +169,7 @@ def test_a_snapshots_configuration_is_the_committed_one_at_its_index() -> None:
 
 
 def test_learners_do_not_count() -> None:
-    """Pitfall 9's rule for leases holds for every quorum here."""
+    """The rule for leases holds for every quorum here."""
     talk = Dialogue((1, 2, 3), learners=(4, 5, 6))
     talk.become_ready_leader()
     talk.propose(b"x")
@@ -187,7 +180,6 @@ def test_learners_do_not_count() -> None:
 
 
 def test_a_removed_voters_acknowledgement_does_not_count() -> None:
-    """Pitfall 15."""
     talk = Dialogue((1, 2, 3, 4, 5))
     talk.become_ready_leader()
     talk.change((1, 2, 3))
@@ -219,7 +211,8 @@ def test_a_leader_outside_the_new_configuration_leads_until_it_is_committed_and_
 
 
 def test_a_voter_to_be_may_stand_for_what_only_it_holds() -> None:
-    """Pitfall 17 forbids campaigning with a change about oneself under way; with joint changes that would deadlock.
+    """Some implementations forbid campaigning with a change about oneself under way; with joint changes that would
+    deadlock.
 
     The joint entry is committed, n4 and n5 do not know it, n1 is dead, and only n4 and n5 hold what came after.
     """

@@ -54,7 +54,7 @@ def test_reads_that_come_together_share_a_round_and_later_ones_take_the_next() -
 
 
 def test_a_late_answer_to_an_earlier_round_proves_nothing() -> None:
-    """Pitfall 10: the same token again, and the answers to its first round still on their way."""
+    """The same token again, and the answers to its first round still on their way."""
     talk = Dialogue()
     talk.become_ready_leader()
     ask(talk, 7)
@@ -74,7 +74,6 @@ def test_an_answer_to_a_round_that_was_never_begun_proves_nothing() -> None:
 
 
 def test_answers_of_learners_and_of_older_terms_prove_nothing() -> None:
-    """Pitfalls 9 and 10."""
     talk = Dialogue(learners=(4,))
     term = talk.become_ready_leader()
     ask(talk, 7)
@@ -84,7 +83,7 @@ def test_answers_of_learners_and_of_older_terms_prove_nothing() -> None:
 
 
 def test_no_read_is_answered_before_the_noop_is_committed() -> None:
-    """Pitfall 4: the commit index is an inherited one until then."""
+    """The commit index is an inherited one until then."""
     talk = Dialogue(log=[1, 1])
     talk.become_leader()
     ask(talk, 7)
@@ -140,7 +139,6 @@ def test_the_word_of_a_learner_or_of_one_that_has_forgotten_its_votes_proves_not
 
 
 def test_a_forwarded_read_waits_for_the_noop() -> None:
-    """Pitfall 4."""
     talk = Dialogue(log=[1, 1])
     talk.become_leader()
     talk.hear(3, ReadRequest(5))
@@ -160,7 +158,7 @@ def test_a_leader_that_ends_refuses_what_waits() -> None:
 
 
 def test_waiting_reads_are_looked_at_again_when_the_quorum_changes() -> None:
-    """Pitfall 10 (raft-rs #363): the change made the answers that are there enough."""
+    """As in raft-rs #363: the change made the answers that are there enough."""
     talk = Dialogue((1, 2, 3, 4), config=RaftConfig())
     talk.become_ready_leader()
     ask(talk, 7)
@@ -177,7 +175,6 @@ def test_waiting_reads_are_looked_at_again_when_the_quorum_changes() -> None:
 
 
 def test_a_followers_read_is_answered_by_the_leader() -> None:
-    """Pitfall 10."""
     talk = Dialogue(log=[1])
     talk.hear(2, Heartbeat(0, 0), term=1)
     talk.hear(2, ReadReply(asked(talk, 7), mark(1).boot_nonce, 1))

@@ -25,7 +25,6 @@ from tests.unit.consensus.raft.dialogue import EPOCH, GROUP, Dialogue, entry, ma
 
 
 def test_an_append_is_acknowledged_after_the_disk_has_it() -> None:
-    """Pitfall 2."""
     talk = Dialogue()
     talk.hear(2, Append(0, 0, 0, (entry(1, 1),)), term=1)
     talk.says_nothing_of(Appended)
@@ -34,7 +33,7 @@ def test_an_append_is_acknowledged_after_the_disk_has_it() -> None:
 
 
 def test_an_acknowledgement_waits_for_its_own_write_and_not_the_one_before() -> None:
-    """Pitfall 2: the second Append came while the first was being written."""
+    """The second Append came while the first was being written."""
     talk = Dialogue()
     talk.hear(2, Append(0, 0, 0, (entry(1, 1),)), term=1)
     talk.hear(2, Append(1, 1, 0, (entry(2, 1),)))
@@ -50,7 +49,7 @@ def test_an_acknowledgement_waits_for_its_own_write_and_not_the_one_before() -> 
 
 
 def test_only_the_write_under_way_can_become_durable() -> None:
-    """Pitfall 26: the completion of an older one says nothing of the present log."""
+    """The completion of an older one says nothing of the present log."""
     talk = Dialogue()
     talk.hear(2, Append(0, 0, 0, (entry(1, 1),)), term=1)
     old = talk.writing
@@ -70,7 +69,6 @@ def test_what_does_not_fit_is_refused_with_a_hint() -> None:
 
 
 def test_an_append_that_is_short_late_or_doubled_cuts_nothing() -> None:
-    """Pitfall 19."""
     talk = Dialogue(log=[1, 1, 1])
     talk.hear(2, Append(0, 0, 0, (entry(1, 1),)), term=1)
     talk.hear(2, Append(1, 1, 0, ()))
@@ -95,7 +93,7 @@ def test_an_append_before_the_commit_index_is_answered_with_it() -> None:
 
 
 def test_only_what_the_message_verified_is_committed() -> None:
-    """Pitfall 20: entry 2 may be one that the leader never had."""
+    """Entry 2 may be one that the leader never had."""
     talk = Dialogue(log=[1, 1])
     talk.hear(2, Append(1, 1, 2, ()), term=3)
     assert talk.status.commit == 1
@@ -159,7 +157,6 @@ def test_whoever_waits_for_an_entry_is_told_at_once_that_it_is_committed() -> No
 
 
 def test_a_new_leader_appends_a_noop_of_its_term() -> None:
-    """Pitfall 4."""
     talk = Dialogue(log=[1])
     term = talk.become_leader()
     noop = LogEntry(2, term, EntryKind.NOOP, b"")
@@ -171,7 +168,7 @@ def test_a_new_leader_appends_a_noop_of_its_term() -> None:
 
 
 def test_the_leader_counts_itself_only_after_its_own_disk() -> None:
-    """Pitfall 2: two of three have it, and one of the two is the leader's memory."""
+    """Two of three have it, and one of the two is the leader's memory."""
     talk = Dialogue()
     talk.become_ready_leader()
     talk.propose(b"x")
@@ -195,7 +192,7 @@ def test_followers_may_commit_what_the_leaders_disk_does_not_have_yet() -> None:
 
 
 def test_an_entry_of_an_older_term_is_not_committed_by_counting() -> None:
-    """Pitfall 3, thesis figure 3.7: entry 1 is everywhere and could still be replaced."""
+    """Thesis figure 3.7: entry 1 is everywhere and could still be replaced."""
     talk = Dialogue(log=[1])
     talk.become_leader()
     talk.hear(2, Appended(1))
@@ -206,7 +203,6 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting() -> None:
 
 
 def test_acknowledgements_of_strangers_and_the_removed_do_not_count() -> None:
-    """Pitfall 15."""
     talk = Dialogue((1, 2, 3, 4, 5), learners=(6,))
     talk.become_ready_leader()
     talk.propose(b"x")
@@ -234,7 +230,6 @@ def test_what_is_proposed_between_two_outputs_travels_together() -> None:
 
 
 def test_appends_are_pipelined_up_to_the_window_and_it_is_empty_at_rest() -> None:
-    """Pitfall 25."""
     talk = Dialogue(config=RaftConfig(batch_entries_max=1, inflight_messages_max=3))
     talk.become_ready_leader()
     talk.propose(*[b"x"] * 5)
@@ -263,7 +258,7 @@ def test_a_follower_that_lost_messages_is_found_by_its_next_heartbeat_reply() ->
 
 
 def test_a_follower_whose_disk_lost_what_it_had_acknowledged_is_sent_it_again() -> None:
-    """Faults D3 and D4: it started anew with a shorter log, and was left behind for ever."""
+    """It started anew with a shorter log, and was left behind for ever."""
     talk = Dialogue()
     talk.become_ready_leader()
     talk.propose(b"a", b"b")
@@ -304,7 +299,7 @@ def test_logs_that_differ_are_brought_together_from_where_they_agree() -> None:
 
 
 def test_a_follower_that_lost_its_log_is_fed_from_the_beginning() -> None:
-    """Rule T3: another store under the same name; what the old one acknowledged is not there."""
+    """Another store under the same name; what the old one acknowledged is not there."""
     talk = Dialogue()
     term = talk.become_ready_leader()
     talk.hear(2, HeartbeatReply(0), sender=mark(2, store=9))

@@ -52,7 +52,7 @@ def needs(talk: Dialogue) -> list[NeedSnapshot]:
 
 
 def test_a_snapshot_comes_in_chunks_and_is_acknowledged_when_installed_and_durable() -> None:
-    """Pitfall 22: installed before the log is cut, and both before a word is said."""
+    """Installed before the log is cut, and both before a word is said."""
     talk = Dialogue(log=[1, 1])
     talk.hear(2, SnapshotChunk(META, 0, b"abc", done=False), term=2)
     talk.says(2, SnapshotReply(5, 3))
@@ -92,7 +92,6 @@ def test_another_senders_chunks_begin_anew() -> None:
 
 
 def test_a_snapshot_of_what_is_committed_here_is_ignored() -> None:
-    """Pitfall 22."""
     talk = Dialogue(log=[1, 1, 1, 2, 2, 2], applied=6)
     talk.hear(2, SnapshotChunk(META, 0, b"abc", done=True), term=2)
     talk.wrote()
@@ -109,7 +108,7 @@ def test_a_snapshot_that_the_log_contains_only_raises_the_commit_index() -> None
 
 
 def test_nothing_is_applied_while_a_snapshot_is_pending() -> None:
-    """Pitfall 22 (etcd-io/raft 8349efa)."""
+    """Source: etcd-io/raft 8349efa."""
     talk = Dialogue(log=[1, 1])
     talk.hear(2, SnapshotChunk(META, 0, b"abc", done=True), term=2)
     talk.hear(2, Heartbeat(2, 0))
@@ -119,7 +118,7 @@ def test_nothing_is_applied_while_a_snapshot_is_pending() -> None:
 
 
 def test_a_damaged_snapshot_leaves_the_log_as_it_was() -> None:
-    """Pitfall 22 (NATS dca7a87)."""
+    """Source: NATS dca7a87."""
     talk = Dialogue(log=[1, 1])
     talk.hear(2, SnapshotChunk(META, 0, b"abc", done=True), term=2)
     talk.raft.snapshot_failed(talk.now, META)
@@ -132,7 +131,6 @@ def test_a_damaged_snapshot_leaves_the_log_as_it_was() -> None:
 
 
 def test_a_snapshot_brings_its_configuration() -> None:
-    """Pitfall 16."""
     grown = configuration_of(names(1, 2, 3, 4))
     talk = Dialogue(())
     meta = SnapshotMeta(5, 2, grown)
@@ -144,7 +142,7 @@ def test_a_snapshot_brings_its_configuration() -> None:
 
 
 def test_a_snapshot_takes_the_configurations_of_the_log_that_it_replaces_with_it() -> None:
-    """Pitfall 14: entry 7 was never committed, and is gone with all that the leader's log contradicts."""
+    """Entry 7 was never committed, and is gone with all that the leader's log contradicts."""
     changed = LogEntry(7, 1, EntryKind.CONFIG, RAFT.encode(configuration_of(names(1, 4, 5))))
     talk = Dialogue(entries=[*(entry(at, 1) for at in range(1, 7)), changed], term=1)
     talk.hear(2, SnapshotChunk(META, 0, b"abc", done=True), term=2)
@@ -203,7 +201,6 @@ def test_a_follower_whose_entries_are_gone_is_given_a_snapshot_and_then_the_log(
 
 
 def test_heartbeats_go_on_while_a_snapshot_is_sent() -> None:
-    """Pitfall 24."""
     talk = leader_with_a_compacted_log()
     talk.pass_time(0.2)
     assert talk.said_to(3, Heartbeat)
@@ -211,7 +208,7 @@ def test_heartbeats_go_on_while_a_snapshot_is_sent() -> None:
 
 
 def test_any_snapshot_that_reconnects_a_follower_is_good() -> None:
-    """Pitfall 24: it may have come from another leader meanwhile."""
+    """It may have come from another leader meanwhile."""
     talk = leader_with_a_compacted_log()
     talk.hear(3, Appended(3))
     talk.said.clear()
@@ -221,7 +218,6 @@ def test_any_snapshot_that_reconnects_a_follower_is_good() -> None:
 
 
 def test_nobody_who_is_away_is_sent_a_snapshot_or_keeps_the_place_of_another() -> None:
-    """Pitfall 24."""
     talk = Dialogue((1, 2, 3, 4, 5), config=RaftConfig(log_keep_entries=0, snapshots_at_once=1))
     talk.become_ready_leader(2, 3)
     talk.raft.snapshot_taken(talk.now, talk.raft.snapshot_meta(1))
@@ -249,7 +245,7 @@ def test_an_unanswered_chunk_is_asked_for_again() -> None:
 
 
 def test_appends_go_on_while_a_snapshot_is_taken() -> None:
-    """Pitfall 22: the snapshot is of index 1, and the log went on to 2."""
+    """The snapshot is of index 1, and the log went on to 2."""
     talk = Dialogue(config=RaftConfig(log_keep_entries=0))
     talk.become_ready_leader()
     meta = talk.raft.snapshot_meta(1)
@@ -267,7 +263,6 @@ def test_appends_go_on_while_a_snapshot_is_taken() -> None:
 
 
 def test_the_target_is_told_when_it_has_everything_and_proposals_wait() -> None:
-    """Pitfall 8."""
     talk = Dialogue()
     talk.become_ready_leader()
     talk.propose(b"x")
@@ -283,7 +278,6 @@ def test_the_target_is_told_when_it_has_everything_and_proposals_wait() -> None:
 
 
 def test_a_transfer_that_does_not_come_about_ends_after_an_election_timeout() -> None:
-    """Pitfall 8."""
     talk = Dialogue()
     talk.become_ready_leader()
     assert talk.raft.transfer(talk.now) == name(3)
@@ -320,7 +314,7 @@ def test_leadership_moves_within_a_few_round_trips() -> None:
 
 
 def test_a_transfer_without_progress_is_begun_anew_by_a_probe() -> None:
-    """Pitfall 24: the stall timeout."""
+    """The stall timeout."""
     talk = leader_with_a_compacted_log(RaftConfig(log_keep_entries=0, snapshot_stall_s=3))
     give(talk, 0, b"abc", done=False)
     talk.hear(3, SnapshotReply(3, 3))

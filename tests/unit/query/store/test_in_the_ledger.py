@@ -119,7 +119,7 @@ async def test_a_row_that_was_changed_behind_one_replicas_back_is_found(tmp_path
 
 
 async def test_a_mesh_with_an_older_node_has_no_tables(tmp_path: Path) -> None:
-    """That one would stop at the first entry about them (rule T6)."""
+    """That one would stop at the first entry about them."""
     async with mesh_of(tmp_path, 1, voters=1, state=with_store) as mesh:
         (alone,) = mesh.members
         entry = SQL.encode(Commit((), ()))

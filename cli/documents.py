@@ -1,4 +1,4 @@
-"""What commands print with `--json` that is no answer of the API; and which document each of them prints.
+"""JSON output of the CLI only; and the schema that each command prints.
 
 Only the page about them and the tests load this. A command that makes one of these says so in an annotation, which
 costs nothing when it starts.
@@ -13,103 +13,103 @@ from daemon.documents.nodes import Node
 
 
 class Version(TypedDict):
-    """Which program this is."""
+    """The CLI's version."""
 
-    version: str  # of the command; daemons tell theirs
-    python: str  # that it runs on
+    version: str  # of the CLI; a daemon may run another
+    python: str  # Python version
 
 
 class Completion(TypedDict):
-    """A script for a shell."""
+    """A shell completion script."""
 
-    shell: str  # that it is for
-    script: str  # to be evaluated by it
+    shell: str  # shell name
+    script: str  # script to evaluate
 
 
 class Finding(TypedDict):
-    """One thing that the doctor looked at."""
+    """The result of one check."""
 
-    ok: bool  # false: there is something to do about it
-    text: str  # what it is like
-    hint: str  # what to do; empty if it is well
+    ok: bool  # whether the check passed
+    text: str  # what was found
+    hint: str  # what to do; empty if the check passed
 
 
 class Findings(TypedDict):
-    """All that the doctor looked at."""
+    """The results of all checks."""
 
-    findings: list[Finding]  # those of this machine first
+    findings: list[Finding]  # local checks first
 
 
 class BucketExpiry(TypedDict):
-    """What goes by itself in a bucket."""
+    """A bucket's expiry rules."""
 
-    name: str  # of the bucket
-    expiry: list[files.Expiry]  # the rules in force; each for another prefix
+    name: str  # bucket name
+    expiry: list[files.Expiry]  # one rule per prefix
 
 
 class Downloaded(TypedDict):
-    """An object that was written to this machine."""
+    """A downloaded object."""
 
-    key: str  # of the object
-    path: str  # of the file
+    key: str  # object key
+    path: str  # local path
 
 
 class ObjectContent(TypedDict):
-    """An object with its bytes."""
+    """An object and its content."""
 
-    key: str  # of the object
-    content: str  # its bytes, in base64
+    key: str  # object key
+    content: str  # base64-encoded content
 
 
 Action = Literal["upload", "download", "replace", "remove"]
 
 
 class SyncStep(TypedDict):
-    """A file that differed here and in a bucket."""
+    """One change made by a sync."""
 
-    action: Action  # what makes them the same
-    key: str  # of the object
-    path: str  # of the file
-    size_bytes: int  # of what is sent, fetched or removed
-    done: bool  # false: it would be
+    action: Action  # the change
+    key: str  # object key
+    path: str  # local path
+    size_bytes: int  # size of the file or object
+    done: bool  # false in a dry run
 
 
 class Backup(TypedDict):
-    """A SQL database in a file."""
+    """A backup of the SQL database."""
 
-    path: str  # of the file
-    tables: int  # that it holds
-    rows: int  # of all of them
+    path: str  # local path
+    tables: int  # number of tables
+    rows: int  # total number of rows
 
 
 class MigrationStep(TypedDict):
-    """A file that changed the SQL database, once for all."""
+    """One migration file."""
 
-    name: str  # of the file
-    checksum: str  # SHA-256 of its text; another one is refused from then on
-    done: bool  # false: it would be
+    name: str  # file name
+    checksum: str  # SHA-256 of its text, which must not change once applied
+    done: bool  # false in a dry run
 
 
 class DemoNode(Node):
-    """A node of the demo at its end."""
+    """A node at the end of the demo."""
 
-    runs: list[str]  # ids of the replicas that are on it
-    answers: int  # how many requests these answered
+    runs: list[str]  # ids of its replicas
+    answers: int  # requests that those replicas served
 
 
 class Demo(TypedDict):
-    """How the demo went."""
+    """The result of the demo."""
 
-    killed: str  # name of the leader whose machine was lost
-    nodes: list[DemoNode]  # by name, the lost one included
-    new_leader_after_s: float  # since it was lost
-    replica_moved_after_s: float  # since it was lost
-    rows: int  # that went into the database before, and that every node counted alike
-    inserted: int  # rows that were acknowledged meanwhile: all are there, none twice
-    files: int  # that came back through another node, bit for bit the same
-    copies_made_after_s: float  # since it was lost: as many copies of files lie on the others as before
-    requests: int  # made meanwhile through the other nodes
-    failures: int  # how many of those were not answered
+    killed: str  # name of the leader that was killed
+    nodes: list[DemoNode]  # sorted by name, including the killed node
+    new_leader_after_s: float  # time from the kill to a new leader
+    replica_moved_after_s: float  # time from the kill to a replacement replica
+    rows: int  # rows loaded before the kill
+    inserted: int  # rows inserted during the failover, each found exactly once
+    files: int  # files downloaded intact through another node
+    copies_made_after_s: float  # time from the kill until the missing copies were recreated
+    requests: int  # app requests sent during the failover
+    failures: int  # how many of those failed
 
 
 PRINTED: dict[str, Any] = {

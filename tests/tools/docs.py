@@ -1,14 +1,10 @@
-"""Rewrites the generated parts of docs/: the code map (of the modules' first lines), what the API does and answers,
-what nodes ask of each other, what the SQL database can do.
+"""Generates the reference sections of docs/, and the index of SQL functions that the program reads.
 
-It writes the index of the SQL functions as well, which the program reads.
-
-`python -m tests.tools.docs` writes them; a test says when they are out of date.
+`make docs` runs it, and `tests/unit/test_docs.py` fails when a section is out of date.
 """
 
 from __future__ import annotations
 
-import ast
 import sys
 from pathlib import Path
 
@@ -20,77 +16,69 @@ BEGIN = "<!-- generated: {name} -->"
 END = "<!-- end: {name} -->"
 
 
-def code_map() -> str:
-    """One line a file: its path and the first sentence of its docstring."""
-    lines = []
-    for package in PACKAGES:
-        lines.append(f"\n**{package}/**\n")
-        for path in sorted((ROOT / package).rglob("*.py")):
-            text = path.read_text()
-            documentation = ast.get_docstring(ast.parse(text)) or ""
-            if path.name == "__init__.py" or not documentation:
-                continue
-            first = " ".join(documentation.split("\n\n")[0].split())
-            lines.append(f"- `{path.relative_to(ROOT).as_posix()}`: {first}")
-    return "\n".join(lines)
+def commands() -> str:
+    """List every command and its options."""
+    from tests.tools import cli_page
+
+    return cli_page.commands()
 
 
 def operations() -> str:
-    """Every operation of the API with the scope it asks."""
+    """List every API operation and the scope it requires."""
     from daemon.api.answers import LINES
     from daemon.api.app import OPERATIONS
 
-    rows = ["| method | path | scope | what | answer |", "|---|---|---|---|---|"]
+    rows = ["| Method | Path | Scope | Description | Response |", "|---|---|---|---|---|"]
     for op in OPERATIONS:
         query = "?" * bool(op.query["properties"]) + "&".join(op.query["properties"])
         answer = f"[{op.answer.__name__}](documents.md#{op.answer.__name__.lower()})"
-        lines = "lines: " * (op.media_type == LINES)
+        lines = "stream of " * (op.media_type == LINES)
         rows.append(f"| {op.method} | `{op.template}{query}` | {op.scope} | {op.summary} | {lines}{answer} |")
     return "\n".join(rows)
 
 
 def methods() -> str:
-    """Every method and every kind of tunnel between nodes, with the role it asks."""
+    """List every RPC method and tunnel, and the role it requires."""
     from tests.tools import declared
 
-    rows = ["| method | role | shape | lane | asked of guests |", "|---|---|---|---|---|"]
+    rows = ["| Method | Role | Kind | Priority | Served by untrusted nodes |", "|---|---|---|---|---|"]
     for name, method in declared.methods().items():
         lane, guests = method.lane.name.lower(), "yes" if method.for_guests else "no"
         rows.append(f"| `{name}` | {method.role.value} | {method.shape.value} | {lane} | {guests} |")
-    rows += ["", "| tunnel | role |", "|---|---|"]
+    rows += ["", "| Tunnel | Role |", "|---|---|"]
     rows += [f"| `{kind}` | {role.value} |" for kind, role in declared.tunnels().items()]
     return "\n".join(rows)
 
 
 def documents() -> str:
-    """Every document with its fields."""
+    """List every response schema and its fields."""
     from tests.tools import documents_page
 
     return documents_page.documents()
 
 
 def abilities() -> str:
-    """What the SQL database can do."""
+    """List the supported SQL types, statements and functions."""
     from tests.tools import sql_page
 
     return sql_page.abilities()
 
 
-DOCUMENTS = "docs/documents.md"
+DOCUMENTS = "docs/reference/documents.md"
 
 FUNCTIONS = "query/functions/index.tsv"
 
 GENERATED = {
-    "docs/architecture.md": ("code map", code_map),
-    "docs/api.md": ("operations", operations),
-    "docs/methods.md": ("methods", methods),
-    "docs/sql.md": ("abilities", abilities),
+    "docs/reference/cli.md": ("commands", commands),
+    "docs/reference/api.md": ("operations", operations),
+    "docs/reference/methods.md": ("methods", methods),
+    "docs/sql-compatibility.md": ("abilities", abilities),
     DOCUMENTS: ("documents", documents),
 }
 
 
 def rewritten(page: str) -> str:
-    """The page as it should be."""
+    """Return the page with its generated section brought up to date."""
     name, make = GENERATED[page]
     text = (ROOT / page).read_text()
     begin, end = BEGIN.format(name=name), END.format(name=name)
@@ -100,7 +88,7 @@ def rewritten(page: str) -> str:
 
 
 def broken_promises() -> list[str]:
-    """Fields that the page of documents tells of and that are gone, or of another type."""
+    """Return the documented response fields that the code has removed or given another type."""
     from tests.tools import documents_page
 
     return documents_page.broken_promises((ROOT / DOCUMENTS).read_text(), rewritten(DOCUMENTS))
@@ -108,8 +96,8 @@ def broken_promises() -> list[str]:
 
 def main() -> int:
     if broken := broken_promises():
-        print(f"other people's programs read these, and they are gone: {', '.join(broken)}", file=sys.stderr)
-        print(f"keep them; or take their lines off {DOCUMENTS} and tell of it in changelog/", file=sys.stderr)
+        print(f"these fields of {DOCUMENTS} were removed or changed type: {', '.join(broken)}", file=sys.stderr)
+        print("programs rely on them, so keep them and add new fields instead", file=sys.stderr)
         return 1
     for page in GENERATED:
         (ROOT / page).write_text(rewritten(page))

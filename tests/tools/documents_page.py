@@ -1,4 +1,4 @@
-"""The generated part of docs/documents.md: each document with its fields, made of the schemas that the API tells.
+"""The generated part of docs/reference/documents.md: each document with its fields from the API's schemas.
 
 It is also the record of what programs rely on: a field that stands there may not go away or change its type unseen.
 """
@@ -34,8 +34,8 @@ def documents() -> str:
 def _document(kind: Any) -> Iterator[str]:
     schema = components([kind])[kind.__name__]
     yield f"\n### {kind.__name__}\n"
-    yield schema["description"] + (f" From {', '.join(found)}." if (found := list(_sources(kind))) else "")
-    yield "\n| field | type | what |"
+    yield schema["description"] + (f" Returned by {', '.join(found)}." if (found := list(_sources(kind))) else "")
+    yield "\n| Field | Type | Description |"
     yield "|---|---|---|"
     for name, told in schema["properties"].items():
         missing = "" if name in schema["required"] else ", or missing"
@@ -48,7 +48,7 @@ def _sources(kind: Any) -> Iterator[str]:
     for operation in OPERATIONS:
         if operation.answer is kind:
             yield f"`{operation.method} {operation.template}`" + (
-                ", one a line" if operation.media_type == LINES else ""
+                " (streamed)" if operation.media_type == LINES else ""
             )
 
 

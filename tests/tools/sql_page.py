@@ -1,4 +1,4 @@
-"""What the SQL database can do, found out by asking it: for docs/sql.md."""
+"""What the SQL database can do, found out by asking it: for docs/sql-compatibility.md."""
 
 from __future__ import annotations
 
@@ -123,9 +123,9 @@ def abilities() -> str:
     parts = {
         "Types": [name for name in types if name[0] != "_"],
         "Statements": does,
-        "Refused by name (0A000)": refuses,
+        "Unsupported statements (0A000)": refuses,
         "Functions and aggregates": [name for name in known if name not in system],
-        "About the system": system,
+        "System information functions": system,
     }
     return "\n\n".join(f"**{title}.** {', '.join(f'`{each}`' for each in found)}." for title, found in parts.items())
 

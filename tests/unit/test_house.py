@@ -1,10 +1,9 @@
-"""The house's own rules, held by a test: sizes with a ratchet, machines without I/O, documents that agree with code."""
+"""The house's own rules, held by a test: sizes with a ratchet, machines without I/O."""
 
 from __future__ import annotations
 
 import ast
 import re
-import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -183,13 +182,6 @@ def test_every_command_is_named_in_the_readme_or_its_help() -> None:
         assert f"  {command} " in overview()
 
 
-def test_every_dependency_has_its_reason() -> None:
-    reasons = (ROOT / "docs" / "dependencies.md").read_text().lower()
-    wanted = re.findall(r"^[\w-]+", (ROOT / "requirements.in").read_text().lower(), re.MULTILINE)
-    assert "trio" in wanted
-    assert not [package for package in wanted if f"| {package} |" not in reasons]
-
-
 def test_the_locks_name_no_address_and_have_hashes() -> None:
     for lock in ("requirements.txt", "requirements-dev.txt"):
         text = (ROOT / lock).read_text()
@@ -198,68 +190,3 @@ def test_the_locks_name_no_address_and_have_hashes() -> None:
         pinned = [line for line in text.splitlines() if re.match(r"^[a-z0-9._-]+==", line, re.IGNORECASE)]
         assert pinned
         assert text.count("--hash=") >= len(pinned)
-
-
-def test_every_settings_flag_of_the_daemon_is_documented() -> None:
-    from daemon.config.config import SETTINGS
-
-    text = (ROOT / "docs" / "configuration.md").read_text()
-    assert not [setting for setting in SETTINGS if f"`{setting}`" not in text]
-
-
-def test_every_limit_is_documented_with_its_true_default() -> None:
-    from daemon.config.limits import LIMITS, NodeLimits, limits_of
-
-    told = re.search(r"```toml\n(.*?)```", (ROOT / "docs" / "configuration.md").read_text(), re.DOTALL)
-    assert told is not None
-    table = tomllib.loads(told[1])["limits"]
-    assert set(table) == set(LIMITS)
-    assert limits_of(table) == NodeLimits()
-
-
-def test_every_key_of_a_manifest_is_documented_with_its_true_default() -> None:
-    from mesh.errors import ManifestError
-    from scheduler.manifest.manifest import parse
-    from scheduler.manifest.manifest_reader import KEYS
-
-    page = (ROOT / "docs" / "app-yaml.md").read_text()
-    told = re.search(r"<!-- defaults -->\n```yaml\n(.*?)```", page, re.DOTALL)
-    assert told is not None
-    assert parse(told[1]) == parse("name: web\ncommand: python app.py")
-    assert not [key for key in KEYS if f"{key}:" not in page]
-    for section in ("resources", "health", "rollout", "restart"):
-        with pytest.raises(ManifestError) as refused:
-            parse(f"name: web\ncommand: python app.py\n{section}: {{zzzzzzzz: 1}}")
-        known = refused.value.hint.removeprefix("known are ").split(", ")
-        assert len(known) > 1
-        assert not [key for key in known if not re.search(rf"{section}: {{[^}}]*{key}: ", page)]
-
-
-def test_every_error_code_is_documented() -> None:
-    from mesh.errors import error_classes
-
-    text = (ROOT / "docs" / "errors.md").read_text()
-    assert not [cls.code for cls in error_classes() if f"`{cls.code}`" not in text]
-
-
-def test_the_generated_parts_of_the_documents_are_current() -> None:
-    from tests.tools.docs import GENERATED, rewritten
-
-    stale = [page for page in GENERATED if (ROOT / page).read_text() != rewritten(page)]
-    assert not stale, "run `make docs`"
-
-
-def test_no_field_that_programs_read_goes_away_unseen() -> None:
-    from tests.tools.docs import broken_promises
-
-    assert not broken_promises(), "keep it, or take its line off docs/documents.md and tell of it in changelog/"
-
-
-def test_every_public_error_code_family_is_documented() -> None:
-    """Codes are given where errors are raised; the family of each, up to its first dot, stands in errors.md."""
-    text = (ROOT / "docs" / "errors.md").read_text()
-    codes: set[str] = set()
-    for path in sources():
-        codes |= set(re.findall(r'code="([a-z]+(?:[.-][a-z-]+)*)"', path.read_text()))
-    families = {code.split(".")[0] for code in codes if "." in code}
-    assert not sorted(family for family in families if f"`{family}." not in text)

@@ -1,4 +1,4 @@
-"""docs/limits.md is true: its settings and their defaults, its codes, its metrics and its tests."""
+"""Checks the settings, defaults, codes and metrics in docs/limits.md, and that each limit has a test."""
 
 from __future__ import annotations
 
@@ -12,10 +12,17 @@ from daemon.documents.status import RefusalKind, Status
 
 ROOT = Path(__file__).resolve().parents[2]
 LINES = (ROOT / "docs" / "limits.md").read_text().splitlines()
-ROWS = [line[2:-2].split(" | ") for line in LINES if line.startswith("| ") and not line.startswith("| what |")]
+ROWS = [
+    [cell.strip() for cell in line.split("|")[1:-1]]
+    for line in LINES
+    if line.startswith("| ") and not line.startswith("| Limit |")
+]
+
+TESTS = [line.split("\t") for line in (ROOT / "tests" / "unit" / "limit_tests.tsv").read_text().splitlines()]
+"""Pairs of a limit's error code (or its metric, if it has no code) and a test that reaches that limit."""
 
 OF_FILES = {"limit.disk", "limit.offers", "limit.quota", "limit.room"}
-"""Room for files is told of in docs/errors.md."""
+"""Codes for storage space, which depends on disks and quotas and so has no row."""
 
 
 @cache
@@ -32,15 +39,16 @@ def test_every_setting_stands_there_with_its_default() -> None:
 
 
 def test_its_codes_are_those_of_the_program() -> None:
-    told = {beyond.strip("`") for _, _, _, beyond, _, _ in ROWS if beyond.startswith("`")}
+    told = {beyond.strip("`") for _, _, _, beyond, _ in ROWS if beyond.startswith("`")}
     assert not {code for code in told if f'"{code}"' not in program()}
     assert set(re.findall(r'"(limit\.[a-z-]+)"', program())) - told == OF_FILES | {"limit.hit"}  # that is the event
 
 
 def test_its_metrics_are_in_the_status() -> None:
     fields = get_type_hints(Status)
-    assert all(metric.startswith(("`", "[")) for *_, metric, _ in ROWS), "every limit has one"
-    for metric in {metric.strip("`") for *_, metric, _ in ROWS if metric.startswith("`")}:
+    assert "limits_hit" in fields
+    assert all(metric or beyond.startswith("`") for *_, beyond, metric in ROWS), "limits_hit counts only error codes"
+    for metric in {metric.strip("`") for *_, metric in ROWS if metric.startswith("`")}:
         field, _, part = metric.partition(".")
         assert field in fields
         if field == "limits_reached":
@@ -49,8 +57,9 @@ def test_its_metrics_are_in_the_status() -> None:
             assert part in (get_args(RefusalKind) if field == "refused" else get_type_hints(fields[field]))
 
 
-def test_its_tests_exist_and_every_limit_with_an_error_has_one() -> None:
-    for what, _, _, beyond, _, test in ROWS:
-        if test != "none" or beyond.startswith("`"):
-            path, _, name = test.strip("`").partition("::")
-            assert f"def {name}(" in (ROOT / "tests" / path).read_text(), what
+def test_every_limit_has_a_test_that_exists() -> None:
+    documented = {(beyond if beyond.startswith("`") else metric).strip("`") for *_, beyond, metric in ROWS}
+    assert documented == {limit for limit, _ in TESTS}
+    for limit, test in TESTS:
+        path, _, name = test.partition("::")
+        assert f"def {name}(" in (ROOT / "tests" / path).read_text(), limit

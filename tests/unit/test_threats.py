@@ -31,7 +31,7 @@ def test_every_test_that_proves_a_defence_exists() -> None:
 
 
 def test_every_attack_is_met_or_said_not_to_apply_yet() -> None:
-    later = re.search(r"^Not yet, for what they aim at does not exist: (.+?)\.$", PAGE, re.MULTILINE | re.DOTALL)
+    later = re.search(r"^Not applicable, because the feature does not exist: (.+?)\.$", PAGE, re.MULTILINE | re.DOTALL)
     assert later is not None
     told = [int(number) for number, _ in ROWS] + [int(number) for number in re.findall(r"\d+", later[1])]
     assert sorted(told) == list(ATTACKS)

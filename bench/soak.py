@@ -87,7 +87,7 @@ def sql_answers(smoke: bool) -> tuple[Part, ...]:
         "generated_sessions": "Whole sessions of definitions, changes and savepoints: PostgreSQL's answers and rows.",
         "regression_statements": "Every statement of PostgreSQL's own regression files, sent to both servers.",
         "function_calls": "Every function, called with what is interesting for it.",
-        "listed": "Each function that sql.md lists, and each operator, in a hundred statements to both servers.",
+        "listed": "Each documented function and each operator, in a hundred statements to both servers.",
         "clients.suites": "SQLAlchemy's and Django's own tests that pass with PostgreSQL, at a follower of three.",
     }
     return tuple(Part(f"sql.{name}", ("-m", f"tests.conformance.{name}", *sizes[name]), about[name]) for name in sizes)

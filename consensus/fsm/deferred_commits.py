@@ -1,7 +1,7 @@
 """While entries come in a stream and nobody reads beside the writer, many of them are one transaction of the file.
 
 An entry lasts because it is in the group's log; SQLite's COMMIT only shows it to other connections. For one small row
-that writes five pages, which all have to reach the disk later, in the way of the log (decisions/deferred-commits.md).
+that writes five pages, which all have to reach the disk later, in the way of the log (docs/design/sql.md).
 """
 
 from __future__ import annotations

@@ -128,7 +128,7 @@ class ReadIndexes:
         return state.mesh is not None and state.mesh.feature_level >= PROMISING and state.is_whole and self.is_leased()
 
     def is_leased(self) -> bool:
-        """A lease is renewed for as long as somebody wants to know (decisions/reads-ask.md)."""
+        """A lease is renewed for as long as somebody wants to know (docs/design/consensus.md)."""
         now = trio.current_time()
         left_s = self._newest_until - now
         if 0 < left_s < RENEWED_S and now >= self._renew_at:

@@ -3,7 +3,7 @@
 A read asks for an index that is at least as new as any write finished before it. The leader takes its commit index,
 then shows by a heartbeat round, begun after the read came, that no other leader can have committed more.
 A round proves more than its own moment: whoever answers it promises to help nobody else for a while (`election`). Until
-then the leader has a *lease*: its own state has all that was ever acknowledged (§6.4.1, and decisions/reads-ask.md).
+then the leader has a *lease*: its own state has all that was ever acknowledged (§6.4.1, and docs/design/consensus.md).
 Who forwards a read says with it that he takes us for the leader: where the two are a quorum, as in a group of three,
 that read needs no round.
 

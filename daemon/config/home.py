@@ -175,7 +175,7 @@ def place_of(home: Home) -> int:
     """A number of where this home lies, the same for ever; a copy, and a copy of a copy, have another.
 
     It is the change time of a file that is written once. No program can set that time, so `cp -a`, rsync and backups
-    keep everything but this; a snapshot below the file system keeps it too (docs/decisions/whose-memory.md).
+    keep everything but this; a snapshot below the file system keeps it too (docs/design/consensus.md).
     """
     try:
         return home.place.stat().st_ctime_ns

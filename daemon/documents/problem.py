@@ -8,7 +8,7 @@ Kind = Literal["usage", "missing", "refused", "unavailable", "conflict", "exhaus
 
 
 class Problem(TypedDict):
-    """An error (RFC 9457); docs/errors.md lists codes and kinds."""
+    """An error (RFC 9457); docs/reference/errors.md lists codes and kinds."""
 
     type: str  # a URI of the code
     title: str  # what failed

@@ -4,7 +4,7 @@ The daemon binds the sockets and never accepts. When somebody knocks it starts t
 nobody has been connected for a while the process ends, and the daemon listens for the next knock. So a node whose
 database nobody uses pays nothing for it, and no client is ever refused in between: it waits in the kernel's queue.
 
-The process can be killed at any moment (decisions/certified-rows.md). It dies with the daemon (`channel.lifeline`).
+The process can be killed at any moment (docs/design/sql.md). It dies with the daemon (`channel.lifeline`).
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ class LinkEnd(Enum):
 
 @dataclass(frozen=True, slots=True)
 class MuxConfig:
-    """Sizes of one link, and its clock; docs/decisions/fixed-limits.md says why some are large.
+    """Sizes of one link, and its clock; docs/design/mesh.md says why some are large.
 
     Both ends must have the same windows and stream limit; they are part of the protocol, not a setting.
     """

@@ -1,6 +1,6 @@
 """The small budget of connections whose other end has not proved who it is yet (attack 14).
 
-A full budget shuts nobody out: the connection that promises least gives way (docs/decisions/who-gives-way.md).
+A full budget shuts nobody out: the connection that promises least gives way (docs/design/mesh.md).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """A page of memory that the daemon and the sessions' process share: until when a read here need not ask the others.
 
 What the daemon takes back is gone at once, for both. A message about it would lie unread while the process computes,
-and that would go on answering from a copy that is not the newest any more. See decisions/reads-ask.md.
+and that would go on answering from a copy that is not the newest any more. See docs/design/consensus.md.
 """
 
 from __future__ import annotations

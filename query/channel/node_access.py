@@ -1,6 +1,6 @@
 """The node, as the sessions' process has it (`query.access.Access`): its tables are read here, all else is asked for.
 
-What is written is proposed by the daemon; see decisions/certified-rows.md.
+What is written is proposed by the daemon; see docs/design/sql.md.
 """
 
 from __future__ import annotations

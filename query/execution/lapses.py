@@ -2,7 +2,7 @@
 
 That check sees whether locked rows were changed. But a lock may stand for anything else that its holders read or write,
 and who refers to a row, shares it, or locks its table leaves no trace on it.
-Of a lapse that its node has not heard of the ledger finds out, by its `reliance`. See decisions/locks-at-the-leader.md.
+Of a lapse that its node has not heard of the ledger finds out, by its `reliance`. See docs/design/sql.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What goes from one process to the other when a transaction's rows do (decisions/worker.md).
+"""What goes from one process to the other when a transaction's rows do (docs/design/sql.md).
 
 Rows keep the versions of the overlay that made them, so a savepoint means the same on both sides.
 """

@@ -1,6 +1,6 @@
 """What one session does between BEGIN and COMMIT, or for one statement: reads, changes rows for itself, proposes them.
 
-See decisions/certified-rows.md. Where nothing else of the transaction follows, a statement's rows go straight into its
+See docs/design/sql.md. Where nothing else of the transaction follows, a statement's rows go straight into its
 entry; else they lie in the overlay, where later statements find them.
 """
 

@@ -1,5 +1,5 @@
 """SQL as people write it becomes a tree by PostgreSQL's grammar.
 
 `statement.parse` is the way in. Nothing here knows what a name means. Why the grammar is ours is told in
-decisions/own-grammar.md.
+docs/design/sql.md.
 """

@@ -1,4 +1,4 @@
-"""Long statements of a session, executed by the worker (decisions/worker.md)."""
+"""Long statements of a session, executed by the worker (docs/design/sql.md)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """How new the rows have to be that a session's queries see: its parameter `freecloud.read_level`.
 
 quorum      all that was committed anywhere before: a majority is asked each time
-strong      the same; the node that leads asks once for a tenth of a second (decisions/reads-ask.md); the default
+strong      the same; the node that leads asks once for a tenth of a second (docs/design/consensus.md); the default
 bounded     what this node has, unless that is older than `freecloud.read_age_max`
 local       what this node has, also where there is no leader
 

@@ -1,6 +1,6 @@
 """What the ledger carries for the SQL tables: a transaction's rows, with what they were computed from.
 
-See decisions/certified-rows.md for why, and `query.catalog.definitions` for what the catalog's objects are.
+See docs/design/sql.md for why, and `query.catalog.definitions` for what the catalog's objects are.
 """
 
 from __future__ import annotations

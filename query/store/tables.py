@@ -1,6 +1,6 @@
 """The SQL tables as a part of the ledger: what each entry of `entries` does to them, or why it does nothing.
 
-See decisions/certified-rows.md. What is refused has a code `sql.` and the SQLSTATE. `sql.40001` says that something is
+See docs/design/sql.md. What is refused has a code `sql.` and the SQLSTATE. `sql.40001` says that something is
 not as it was when the entry was computed, be it a row, a table or the catalog: it is to be computed again.
 """
 

@@ -1,7 +1,7 @@
 """Under which tenures the locks of each table were last relied on, and who is refused for it.
 
 Locks exclude each other within one tenure. Of two commits that had theirs at the same time under different ones, the
-second is refused. See decisions/locks-at-the-leader.md.
+second is refused. See docs/design/sql.md.
 """
 
 from __future__ import annotations

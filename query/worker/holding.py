@@ -1,4 +1,4 @@
-"""A transaction whose rows lie with the worker, as the client's session has it (decisions/worker.md).
+"""A transaction whose rows lie with the worker, as the client's session has it (docs/design/sql.md).
 
 All else of it stays here: locks, savepoints, cursors, what was set. So do the rows that it had before; the worker has a
 copy of them, and those of all later versions.

@@ -1,5 +1,5 @@
 """A snapshot cannot leave its connection. The worker takes a later one, which is as good for each statement whose
-tables nobody has changed between the two (decisions/worker.md)."""
+tables nobody has changed between the two (docs/design/sql.md)."""
 
 from __future__ import annotations
 

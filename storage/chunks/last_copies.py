@@ -2,7 +2,7 @@
 
 So it takes no sync from those who wait for the same disk, and it can be sent while the others are being synced. It
 counts for nothing until it is durable, a minute later at most: whoever vouches for it, or is given it once more, makes
-it so first, and after a crash it is compared with its name (decisions/last-copies.md).
+it so first, and after a crash it is compared with its name (docs/design/storage.md).
 
 It is not compared when it comes: the connection has proved that these are the bytes that a trusted node has just named,
 and another holder compares the same ones before anybody is told that they are safe.

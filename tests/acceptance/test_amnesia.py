@@ -1,7 +1,7 @@
 """Done when, line 4: homes that lost their memory, were copied, or are old, with real daemons.
 
 Never two leaders in a term, nothing lost that was acknowledged and that a survivor holds, and each case is told in
-words. What the rules are, and why: docs/decisions/whose-memory.md.
+words. What the rules are, and why: docs/design/consensus.md.
 """
 
 from __future__ import annotations

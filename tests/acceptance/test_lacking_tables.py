@@ -1,4 +1,4 @@
-"""A voter whose SQL file is gone, or older than its snapshot, with real daemons (decisions/parts-on-disk.md)."""
+"""A voter whose SQL file is gone, or older than its snapshot, with real daemons (docs/design/consensus.md)."""
 
 from __future__ import annotations
 

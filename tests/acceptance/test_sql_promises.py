@@ -268,7 +268,7 @@ def test_sixty_hostile_statements_are_refused_to_the_superuser(clients: list[Con
 
 @pytest.mark.usefixtures("large")
 def test_writes_go_on_while_an_index_is_made(clients: list[Connection], threads: ThreadPoolExecutor) -> None:
-    """A unique one, for the catalog shows that it is under way (decisions/unfilled-indexes.md)."""
+    """A unique one, for the catalog shows that it is under way (docs/design/sql.md)."""
     maker, writer, third = clients
     under_way = "SELECT to_regclass('large_name_building') FROM large WHERE id = 1"  # pg_class takes too long
     assert not value(writer, under_way)
@@ -353,7 +353,7 @@ def test_a_role_has_what_it_is_granted_by_wire_api_and_command(mesh: Cluster, cl
 
 @pytest.mark.parametrize("level", ["strong", "local"])
 def test_the_last_of_a_stream_of_inserts_is_seen_by_the_next_query(mesh: Cluster, level: str) -> None:
-    """A stream outlasts the leader's lease, so that commits are deferred (decisions/deferred-commits.md)."""
+    """A stream outlasts the leader's lease, so that commits are deferred (docs/design/sql.md)."""
     for node in mesh.nodes:
         table = f"stream_{level}_{node.name}"
         with psycopg.connect(node.run("db", "url").out.strip(), autocommit=True, prepare_threshold=0) as connection:

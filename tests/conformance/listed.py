@@ -1,4 +1,4 @@
-"""Each function that docs/sql.md lists, and each operator, in a hundred statements: of a real PostgreSQL, and of ours.
+"""Compares each operator, and each function in docs/sql-compatibility.md, with PostgreSQL in a hundred statements.
 
 python -m tests.conformance.listed [--each 100] [--seed 1] [--only REGEXP]
 

@@ -4,7 +4,7 @@
       12.345  n2  leader           7     41  …
 
 `what` is one of the words below, or the name of a fault; a line is written when something changed, never because
-time passed. Source of the form: TigerBeetle, docs/internals/testing.md.
+time passed. Source of the form: TigerBeetle's internal documentation on testing.
 
     up, down         a start (detail: which life) or an end (detail: how)
     leader, follower a role of Raft; `ready` once its own no-op is committed

@@ -2,7 +2,7 @@
 
 A backup is told by its place, whatever happened since. A snapshot below the file system is told by the thread of
 starts: the node is started anew once or twice after it, and all others learn of that. One of the present start looks
-like the present start to everybody (docs/decisions/whose-memory.md).
+like the present start to everybody (docs/design/consensus.md).
 """
 
 from __future__ import annotations

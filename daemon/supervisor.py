@@ -10,7 +10,7 @@ from consensus.groups.directory import SLOTS
 from consensus.log.disk import is_disk_failure
 from daemon.api.clock import wall_ms
 from daemon.cluster.fencing import NotTrusted, StartOver, check_not_removed, forget_beginnings, keep_in_mind, move_aside
-from daemon.cluster.joining import check_home
+from daemon.cluster.joining import check_home, with_matching_passphrase
 from daemon.cluster.membership import guest_in, others_in
 from daemon.cluster.quarantine import MEMORY_DAMAGED, give_up
 from daemon.config.config import Config
@@ -49,6 +49,7 @@ async def run_node(config: Config) -> None:
     ready = Ready(config.ready_descriptor)
     try:
         check_not_removed(home)
+        config = with_matching_passphrase(config, home)
         await _live_and_learn(as_advertised(config, home), home, ready)
     except FencedError as error:
         keep_in_mind(home, error)

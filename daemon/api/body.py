@@ -11,6 +11,7 @@ from daemon.api.asgi import Request
 from daemon.api.large_bodies import Arrival
 from daemon.api.operations import NO, YES, Call
 from mesh.errors import ExhaustedError, UsageError
+from mesh.text_files import decode_text
 
 TYPES: dict[str, type | tuple[type, ...]] = {
     "string": str,
@@ -31,7 +32,7 @@ ITEMS_MAX = 1_000
 CONTAINERS_MAX = 10_000
 """Lists and objects in one body. Half a million fit, and would take 46 MiB and hold up the node for half a second."""
 
-_TO_A_BRACKET = re.compile(rb'(?:[^"\[{]++|"(?:[^"\\]++|\\.)*+"?)*+[\[{]', re.DOTALL)
+_TO_A_BRACKET = re.compile(r'(?:[^"\[{]++|"(?:[^"\\]++|\\.)*+"?)*+[\[{]', re.DOTALL)
 """To the next one that opens and stands in no string; nothing is looked at twice."""
 
 
@@ -57,26 +58,30 @@ async def json_of(call: Call, schema: dict[str, Any], *, exact: bool = False) ->
 
 
 def parse(content: bytes, schema: dict[str, Any], *, exact: bool = False) -> dict[str, Any]:
-    """The object in a whole body, which is UTF-8 (RFC 8259 §8.1); raises as `json_of` does."""
-    if _has_too_many_containers(content):
+    """The object in a whole body, which is UTF-8, or UTF-16 with a byte order mark; raises as `json_of` does."""
+    try:
+        text = decode_text(content)
+    except ValueError as error:
+        raise UsageError("the request body is not valid JSON", why=str(error)) from error
+    if _has_too_many_containers(text):
         why = f"the limit is {CONTAINERS_MAX}"
         raise ExhaustedError("the request's body has too many lists and objects", why=why, code="limit.body")
     try:
-        value = json.loads(content.decode("utf-8-sig") or "{}", parse_float=str.encode if exact else None)
+        value = json.loads(text or "{}", parse_float=str.encode if exact else None)
     except (ValueError, RecursionError) as error:
-        raise UsageError("the request's body is no JSON", why=str(error)) from error
+        raise UsageError("the request body is not valid JSON", why=str(error)) from error
     if not isinstance(value, dict):
-        raise UsageError("the request's body is no JSON object")
+        raise UsageError("the request body must be a JSON object")
     check(value, schema)
     return value
 
 
-def _has_too_many_containers(content: bytes) -> bool:
-    if content.count(b"[") + content.count(b"{") <= CONTAINERS_MAX:
+def _has_too_many_containers(text: str) -> bool:
+    if text.count("[") + text.count("{") <= CONTAINERS_MAX:
         return False
     place = 0
     for _ in range(CONTAINERS_MAX + 1):
-        if (found := _TO_A_BRACKET.match(content, place)) is None:
+        if (found := _TO_A_BRACKET.match(text, place)) is None:
             return False
         place = found.end()
     return True

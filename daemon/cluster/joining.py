@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 
 import trio
 
@@ -14,7 +15,7 @@ from daemon.config.home import Home
 from daemon.config.reachability import check_within_reach, explained
 from daemon.telemetry.ready import Ready, say
 from daemon.version import FEATURE_LEVEL
-from mesh.errors import DamagedError, FreecloudError, MissingError, UnreachableError
+from mesh.errors import DamagedError, FreecloudError, MissingError, RefusedError, UnreachableError
 from mesh.peers.join import JoinProfile, join
 from mesh.security.identity import RESTORE, Identity, create_identity, load_identity
 from mesh.security.invite import InviteToken, decode_token
@@ -127,6 +128,22 @@ def profile_of(config: Config, identity: Identity, boot: BootMark, mesh_address:
         boot_nonce=boot.nonce,
         feature_level=FEATURE_LEVEL,
     )
+
+
+def with_matching_passphrase(config: Config, home: Home) -> Config:
+    """Switch to the raw passphrase if the other one does not decrypt this node's key.
+
+    A key may have been encrypted with the byte order mark or the carriage return as part of its passphrase.
+    """
+    if config.raw_passphrase in (b"", config.passphrase):
+        return config
+    try:
+        load_identity(home.identity, config.passphrase)
+    except MissingError:
+        return config
+    except RefusedError:
+        return replace(config, passphrase=config.raw_passphrase)
+    return config
 
 
 def identity_of(home: Home, passphrase: bytes) -> Identity:

@@ -19,6 +19,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import UsageError
 from mesh.security.key_file import PASSPHRASE_BYTES_MAX
 from mesh.security.validation import check_labels, check_name, check_text, is_host, labels_of
+from mesh.text_files import decode_text
 
 DEFAULT_ADDRESS = {
     "mesh": "127.0.0.1:6700",
@@ -50,6 +51,8 @@ SETTINGS = (
 LIMITS = "limits"
 """A table of the file alone: nobody sets a limit in passing."""
 
+_UNQUOTED_SIZE = re.compile(r"^[ \t]*[\w.]+[ \t]*=[ \t]*[0-9.]+ ?[kmgt]i?b?\b", re.IGNORECASE | re.MULTILINE)
+
 
 @dataclass(frozen=True, slots=True)
 class Config:
@@ -75,6 +78,7 @@ class Config:
     ready_descriptor: int | None = None
     join_token: str = field(default="", repr=False)
     passphrase: bytes = field(default=b"", repr=False)  # of the key file
+    raw_passphrase: bytes = field(default=b"", repr=False)  # with the file's byte order mark and carriage return
 
 
 def default_home(environment: Mapping[str, str]) -> Path:
@@ -108,6 +112,7 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
             return environment[f"FREECLOUD_{name.upper()}"]
         return toml.get(name)
 
+    passphrase, raw_passphrase = _passphrases(environment)
     config = Config(
         home=root,
         name=check_name(str(setting("name") or _host_name())),
@@ -124,7 +129,8 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
         limits=limits_of(toml.get(LIMITS)),
         ready_descriptor=_number(flags.get("ready_descriptor")),
         join_token=str(flags.get("join_token") or ""),
-        passphrase=_passphrase(environment),
+        passphrase=passphrase,
+        raw_passphrase=raw_passphrase,
     )
     return _check_reachable(config)
 
@@ -159,19 +165,20 @@ def is_loopback(address: str) -> bool:
 
 def _read_toml(path: Path) -> dict[str, object]:
     try:
-        content = path.read_text()
+        content = decode_text(path.read_bytes())
     except FileNotFoundError:
         return {}
     except NotADirectoryError as error:
         raise UsageError(f"cannot use {path.parent} as home", why="no folder", hint="choose another --home") from error
     except OSError as error:
         raise UsageError(f"cannot read {path}", why=error.strerror or "", hint="choose another --home") from error
-    except UnicodeDecodeError as error:
-        raise UsageError(f"{path} is not UTF-8 text", why=f"byte {error.start} of it") from error
+    except ValueError as error:
+        raise UsageError(f"cannot read {path} as text", why=str(error)) from error
     try:
-        values = tomllib.loads(content)
+        values = tomllib.loads(re.sub(r"\r\n?", "\n", content))
     except tomllib.TOMLDecodeError as error:
-        raise UsageError(f"{path} is not TOML", why=str(error)) from error
+        hint = 'put sizes in quotes, as in memory_mib = "512MB"' if _UNQUOTED_SIZE.search(content) else ""
+        raise UsageError(f"{path} is not valid TOML", why=str(error), hint=hint) from error
     unknown = sorted(set(values) - {*SETTINGS, LIMITS})
     if unknown:
         raise UsageError(
@@ -180,21 +187,30 @@ def _read_toml(path: Path) -> dict[str, object]:
     return values
 
 
-def _passphrase(environment: Mapping[str, str]) -> bytes:
-    """From the file that FREECLOUD_PASSPHRASE_FILE names, or systemd's credential; never from argv or a variable."""
+def _passphrases(environment: Mapping[str, str]) -> tuple[bytes, bytes]:
+    """Read the passphrase from FREECLOUD_PASSPHRASE_FILE or systemd's credential; never from argv or a variable.
+
+    Returns:
+        The passphrase in UTF-8 without a byte order mark or a final line ending, and the same as the file spells it.
+    """
     named = environment.get("FREECLOUD_PASSPHRASE_FILE")
     folder = environment.get("CREDENTIALS_DIRECTORY")
     path = Path(named) if named else Path(folder or "/nowhere") / CREDENTIAL
     if not named and (not folder or not path.exists()):
-        return b""
+        return b"", b""
     try:
         with path.open("rb") as file:
-            content = file.read(PASSPHRASE_BYTES_MAX + 1).removesuffix(b"\n")
+            content = file.read(PASSPHRASE_BYTES_MAX + 1)
     except OSError as error:
         raise UsageError(f"cannot read the passphrase in {path}", why=error.strerror or "") from error
-    if not 0 < len(content) <= PASSPHRASE_BYTES_MAX:
-        raise UsageError(f"{path} holds no passphrase", why=f"it has 1 to {PASSPHRASE_BYTES_MAX} bytes")
-    return content
+    raw = content.removesuffix(b"\n")
+    try:
+        passphrase = re.sub(r"\r?\n\Z", "", decode_text(content)).encode()
+    except ValueError:
+        passphrase = raw  # a file of random bytes is a valid passphrase
+    if not passphrase or len(raw) > PASSPHRASE_BYTES_MAX:
+        raise UsageError(f"invalid passphrase in {path}", why=f"it must be 1 to {PASSPHRASE_BYTES_MAX} bytes long")
+    return passphrase, raw
 
 
 def _host_name() -> str:

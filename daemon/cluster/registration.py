@@ -14,10 +14,10 @@ from consensus.ledger.records import Member
 from consensus.log.disk import NoSpace, RealDisk
 from consensus.log.log_store import LogStore
 from daemon.cluster.fencing import Standing, announce, register
+from daemon.cluster.origin import original_place, record_origin
 from daemon.cluster.quarantine import kept_damaged
 from daemon.cluster.rejoin import SelfPortrait, as_admitted, forget_drained
 from daemon.config.home import Home
-from daemon.origin import original_place, record_origin
 from daemon.telemetry.changes import Pulse
 from mesh.errors import FreecloudError
 from mesh.names import NodeId

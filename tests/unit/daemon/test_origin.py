@@ -10,9 +10,9 @@ import pytest
 
 from consensus.ledger.boot import boot_counter, next_start, note_registered
 from consensus.log.disk import RealDisk
-from daemon import origin
+from daemon.cluster import origin
+from daemon.cluster.origin import original_place, record_origin
 from daemon.config.home import Home, place_of
-from daemon.origin import original_place, record_origin
 
 STORE = b"s" * 16
 

@@ -284,7 +284,7 @@ class Node:
             group=lambda: group_facts(self._ledger.raft_status()),
             wait=self._pulse.reader(),
             wall_ms=wall_ms,
-            moved_after_s=self._config.limits.files_moved_after_s,
+            moved_after_s=self._config.limits.files_repair_after_s,
             note=lambda kind, text: self._events.add(kind, with_names(text, self._ledger.state.members)),
         )
 

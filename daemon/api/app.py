@@ -107,7 +107,7 @@ class Api:
             for method in ("", *(route.methods or ())):
                 self._routes[_noun_of(operation.path), method].append((route, operation))
         self._throttle = Throttle(services.config.limits.auth_failures)
-        self._streams = Streams(services.config.limits.streams_a_token)
+        self._streams = Streams(services.config.limits.streams_per_token)
         self._bodies = LargeBodies(services.config.limits)
         services.refusals.ask_reached(self._bodies.reached)
         advertised = [services.config.advertise] if services.config.advertise else []

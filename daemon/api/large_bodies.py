@@ -37,7 +37,7 @@ class LargeBodies:
 
     def places_of(self, principal: Principal) -> trio.Semaphore:
         """The same ones as long as somebody keeps them."""
-        return self._places.setdefault(principal.token_id, trio.Semaphore(self.limits.api_bodies_a_token))
+        return self._places.setdefault(principal.token_id, trio.Semaphore(self.limits.api_bodies_per_token))
 
 
 class Arrival:
@@ -64,14 +64,14 @@ class Arrival:
         if size_bytes <= SMALL_BYTES_MAX or self._places is not None or self._principal is OWNER:
             return
         limits, places = self._bodies.limits, self._bodies.places_of(self._principal)
-        if places.statistics().tasks_waiting < WAITING_A_PLACE * limits.api_bodies_a_token:
+        if places.statistics().tasks_waiting < WAITING_A_PLACE * limits.api_bodies_per_token:
             with trio.move_on_after(limits.http_body_idle_s):
                 await places.acquire()
                 self._places = places
                 return
         raise ExhaustedError(
             f"{self._principal.name} sends too many large bodies at once",
-            why=f"limits.api_bodies_a_token is {limits.api_bodies_a_token}",
+            why=f"limits.api_bodies_per_token is {limits.api_bodies_per_token}",
             hint="send fewer at a time, or use another token",
             code="limit.bodies",
         )
@@ -81,4 +81,4 @@ class Arrival:
         if self._places is not None and self._places.statistics().tasks_waiting:
             limits = self._bodies.limits
             self._bodies.paced += 1
-            await trio.sleep(piece_bytes * limits.api_bodies_a_token / (limits.api_bodies_mib_a_second << 20))
+            await trio.sleep(piece_bytes * limits.api_bodies_per_token / (limits.api_bodies_mib_per_second << 20))

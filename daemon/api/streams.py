@@ -35,7 +35,7 @@ class Streams:
     @contextmanager
     def _place(self, whose: str, what: str, hint: str) -> Iterator[None]:
         if self._open[whose] >= self._token_max:
-            why = f"limits.streams_a_token is {self._token_max}"
+            why = f"limits.streams_per_token is {self._token_max}"
             raise ExhaustedError(what, why=why, hint=hint, code="limit.streams")
         self._open[whose] += 1
         try:

@@ -10,7 +10,7 @@ from mesh.security.handshake_limits import HandshakeLimits
 
 
 def for_handshakes(limits: NodeLimits) -> HandshakeLimits:
-    return HandshakeLimits(limits.handshakes, limits.handshakes_an_address, limits.handshake_s)
+    return HandshakeLimits(limits.handshakes, limits.handshakes_per_address, limits.handshake_s)
 
 
 def for_links(limits: NodeLimits) -> MuxConfig:
@@ -26,4 +26,4 @@ def for_ledger(limits: NodeLimits) -> GroupConfig:
         log_keep_entries=limits.raft_kept_entries,
         snapshots_at_once=limits.raft_snapshots,
     )
-    return GroupConfig(raft=raft, pending_max=limits.ledger_waiting)
+    return GroupConfig(raft=raft, pending_max=limits.raft_pending_writes)

@@ -318,7 +318,7 @@ def wire_limits(limits: NodeLimits) -> WireLimits:
     """What the owner has set for clients of the database."""
     return WireLimits(
         connections_max=limits.sql_connections,
-        connections_a_role_max=limits.sql_connections_a_role,
+        connections_a_role_max=limits.sql_connections_per_role,
         wrong_passwords_max=limits.sql_auth_failures,
         login_s=float(limits.sql_login_s),
         message_bytes_max=limits.sql_message_mib << 20,

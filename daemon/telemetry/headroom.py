@@ -131,10 +131,10 @@ class Headroom:
 
     def check_ledger(self) -> None:
         """Raises ExhaustedError while the ledger, which lies on every node's disk, takes nothing more."""
-        if self.disk_use().ledger_bytes >= self.limits.ledger_mib * MIB:
+        if self.disk_use().ledger_bytes >= self.limits.cluster_state_mib * MIB:
             raise ExhaustedError(
                 "the ledger takes nothing more",
-                why=self._ledger_size("ledger_mib"),
+                why=self._ledger_size("cluster_state_mib"),
                 hint="remove apps or secrets that nobody needs",
                 code="limit.ledger",
             )
@@ -207,10 +207,10 @@ class Headroom:
             share = self._disk_share("disk_copies_percent")
             found["disk"] = f"the disk of this node is nearly full: it keeps no copies for others ({share})"
         ledger_mib = self.disk_use().ledger_bytes // MIB
-        if ledger_mib >= limits.ledger_mib:
-            found["ledger"] = f"the ledger takes nothing more: {self._ledger_size('ledger_mib')}"
-        elif ledger_mib >= limits.ledger_warn_mib:
-            found["ledger"] = f"the ledger is large: {self._ledger_size('ledger_warn_mib')}"
+        if ledger_mib >= limits.cluster_state_mib:
+            found["ledger"] = f"the ledger takes nothing more: {self._ledger_size('cluster_state_mib')}"
+        elif ledger_mib >= limits.cluster_state_warn_mib:
+            found["ledger"] = f"the ledger is large: {self._ledger_size('cluster_state_warn_mib')}"
         return found
 
     def _tell(self) -> None:

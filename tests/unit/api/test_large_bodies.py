@@ -20,7 +20,7 @@ from mesh.errors import ExhaustedError
 pytestmark = pytest.mark.autojump
 
 LIMITS = NodeLimits()
-PLACES = LIMITS.api_bodies_a_token
+PLACES = LIMITS.api_bodies_per_token
 ONE, ANOTHER = (Principal(name, frozenset(), name) for name in ("one", "another"))
 PIECE = b" " * SMALL_BYTES_MAX
 
@@ -107,5 +107,5 @@ async def test_only_a_crowd_of_large_bodies_is_paced() -> None:
     senders = Senders()
     assert await senders.seconds_for(PLACES, ONE, 16) == await senders.seconds_for(200, OWNER, 16) == 0
     assert not any(senders.bodies.reached().values())
-    assert await senders.seconds_for(200, ONE, 16) == pytest.approx(200 / LIMITS.api_bodies_mib_a_second, rel=0.15)
+    assert await senders.seconds_for(200, ONE, 16) == pytest.approx(200 / LIMITS.api_bodies_mib_per_second, rel=0.15)
     assert senders.bodies.reached()["api_bodies_mib_a_second"] > 0

@@ -113,7 +113,7 @@ async def test_a_large_ledger_is_warned_of_and_then_takes_nothing_more() -> None
     headroom = machine.headroom()
     await machine.uses(10.0, ledger_mib=256)
     assert refuses(headroom.check_addition) is None
-    assert headroom.warnings() == ["the ledger is large: it has 256 MiB, limits.ledger_warn_mib is 256"]
+    assert headroom.warnings() == ["the ledger is large: it has 256 MiB, limits.cluster_state_warn_mib is 256"]
     await machine.uses(10.0, ledger_mib=1024)
     refused = refuses(headroom.check_addition)
     assert isinstance(refused, ExhaustedError)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from consensus.replica.group_effects import GroupConfig
-from daemon.config.limits import LIMITS, NodeLimits, limits_of
+from daemon.config.limits import LIMITS, OLD_NAMES, NodeLimits, limits_of
 from daemon.config.mesh_limits import for_handshakes, for_ledger, for_links
 from daemon.config.serving_limits import for_archives, for_ingress, for_replicas, hit_in_ingress
 from daemon.telemetry.events import EventLog
@@ -23,12 +23,12 @@ from scheduler.runtimes.runtime import Allowance
 @pytest.mark.parametrize(
     ("make", "default", "prefixes"),
     [
-        (for_ingress, IngressConfig(), ("http_", "websocket_", "ingress_", "connections", "descriptors")),
+        (for_ingress, IngressConfig(), ("http_", "websocket_", "ingress_", "connections", "reserved_")),
         (for_archives, Limits(), ("archive_",)),
         (for_replicas, Allowance(), ("app_",)),
         (for_handshakes, HandshakeLimits(), ("handshake",)),
         (for_links, MuxConfig(), ("link_",)),
-        (for_ledger, GroupConfig(), ("raft_", "ledger_waiting")),
+        (for_ledger, GroupConfig(), ("raft_",)),
     ],
 )
 def test_a_part_has_its_defaults_until_one_of_its_settings_is_changed(
@@ -36,7 +36,7 @@ def test_a_part_has_its_defaults_until_one_of_its_settings_is_changed(
 ) -> None:
     assert make(NodeLimits()) == default
     for name in LIMITS:
-        step = 1 if name == "descriptors_kept" else -1
+        step = 1 if name == "reserved_descriptors" else -1
         changed = make(limits_of({name: getattr(NodeLimits(), name) + step})) != default
         assert changed == name.startswith(prefixes), name
 
@@ -64,3 +64,43 @@ def test_the_limits_of_the_ingress_are_counted_by_what_its_clients_are_told() ->
 def test_a_request_line_cannot_be_allowed_to_be_longer_than_its_head() -> None:
     with pytest.raises(UsageError, match="http_head_kib"):
         limits_of({"http_head_kib": 4})
+
+
+@pytest.mark.parametrize(("old", "new"), OLD_NAMES.items())
+def test_a_limit_has_two_names_that_must_agree(old: str, new: str) -> None:
+    value = getattr(NodeLimits(), new) + 1
+    assert limits_of({old: value}) == limits_of({old: value, new: value}) == NodeLimits(**{new: value})
+    with pytest.raises(UsageError, match=f"{new} and {old} .* different values"):
+        limits_of({new: value, old: value + 1})
+
+
+@pytest.mark.parametrize(
+    ("name", "size", "value"),
+    [
+        ("memory_mib", "512MiB", 512),
+        ("memory_mib", "512MB", 488),
+        ("memory_mib", "512 mb", 488),
+        ("sql_spill_mib", "1.5GiB", 1536),
+        ("api_body_kib", "2MiB", 2048),
+        ("http_chunk_extension_bytes", "1kB", 1000),
+        ("files_repair_mib_per_second", "8MiB/s", 8),
+    ],
+)
+def test_a_size_is_converted_to_the_unit_of_its_limit(name: str, size: str, value: int) -> None:
+    assert limits_of({name: size}) == NodeLimits(**{name: value})
+
+
+@pytest.mark.parametrize(
+    ("table", "cause"),
+    [
+        ({"memory_mib": "512 parsecs"}, "unknown unit"),
+        ({"memory_mib": "2000000"}, "with its unit"),
+        ({"memory_mib": "100KB"}, "memory_mib = 0"),
+        ({"archive_mib": "2GB"}, "from 1 to 1024"),
+        ({"connections": "1KB"}, "whole number"),
+        ({"memory_mb": 512}, "did you mean memory_mib"),
+    ],
+)
+def test_an_invalid_limit_is_rejected_with_its_cause(table: dict[str, object], cause: str) -> None:
+    with pytest.raises(UsageError, match=cause):
+        limits_of(table)

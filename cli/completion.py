@@ -83,8 +83,8 @@ SUBJECTS: dict[str, Ask] = {
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("shell", nargs="?", default="bash", choices=["bash"], help="bash")
-    parser.add_argument("--json", action="store_true", help="print it within a JSON document")
+    parser.add_argument("shell", nargs="?", default="bash", choices=["bash"], help="the shell (default: bash)")
+    parser.add_argument("--json", action="store_true", help="print the script as JSON")
     parser.add_argument("--words", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
     parser.epilog = 'example:\n  eval "$(freecloud completion bash)"'
     parser.set_defaults(run=run)

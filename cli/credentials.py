@@ -31,9 +31,9 @@ def token_for(node: str, unlock_s: float) -> str:
     if token := _from_keyring(node, unlock_s):
         return token
     raise UsageError(
-        "a node elsewhere needs an API token",
-        why=f"the keyring has none for {node}",
-        hint="set FREECLOUD_TOKEN or FREECLOUD_TOKEN_FILE, or keep it in the keyring: see docs/configuration.md",
+        "a remote node needs an API token",
+        why=f"none was found for {node}",
+        hint="run `freecloud auth tokens create` on that node, then set FREECLOUD_TOKEN or FREECLOUD_TOKEN_FILE",
     )
 
 
@@ -50,5 +50,5 @@ def _from_keyring(node: str, unlock_s: float) -> str:
         asked = subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, timeout=unlock_s, check=False)
     except subprocess.TimeoutExpired as error:
         hint = "unlock it, or set FREECLOUD_TOKEN or FREECLOUD_TOKEN_FILE"
-        raise UsageError("the keyring does not answer", why=f"waited {unlock_s:.0f} s", hint=hint) from error
+        raise UsageError("cannot read the keyring", why=f"timed out after {unlock_s:.0f} s", hint=hint) from error
     return asked.stdout.decode(errors="replace").strip() if asked.returncode == 0 else ""

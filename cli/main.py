@@ -17,25 +17,25 @@ from cli.parsing import Parser, near, walk
 from mesh.errors import FailedError, FreecloudError, UsageError
 
 COMMANDS: dict[str, tuple[str, str]] = {
-    "up": ("cli.commands.up", "start this node; the first start makes a mesh"),
-    "down": ("cli.commands.down", "stop the daemon gracefully; its apps move"),
-    "invite": ("cli.commands.invite", "print a token that lets machines join"),
-    "join": ("cli.commands.up", "join a mesh with a token, then run"),
-    "nodes": ("cli.commands.nodes", "list, show, explain, drain, label or remove nodes"),
+    "up": ("cli.commands.up", "start this node, creating a new mesh on first use"),
+    "down": ("cli.commands.down", "move this node's apps to other nodes and stop it"),
+    "invite": ("cli.commands.invite", "create a token that lets machines join the mesh"),
+    "join": ("cli.commands.up", "join a mesh with an invite token and start this node"),
+    "nodes": ("cli.commands.nodes", "manage the nodes of the mesh"),
     "deploy": ("cli.commands.deploy", "deploy an app from its app.yaml"),
-    "apps": ("cli.commands.apps", "list, show, explain, scale, roll back or remove apps"),
-    "storage": ("cli.storage.commands", "put files in, get them back, look and remove"),
-    "db": ("cli.db.commands", "ask the SQL database, or let PostgreSQL's clients do so"),
-    "secrets": ("cli.commands.secrets", "set, list or remove secrets that apps name"),
-    "status": ("cli.commands.status", "how this mesh is, as this node sees it"),
-    "events": ("cli.commands.events", "what happened, and what happens"),
-    "jobs": ("cli.commands.jobs", "background work and how far it is"),
-    "auth": ("cli.commands.auth", "API tokens"),
-    "doctor": ("cli.commands.doctor", "look for what is wrong here, and say what to do"),
-    "recover": ("cli.commands.recover", "go on after the majority was lost for good"),
-    "demo": ("cli.demo.demo", "five nodes on this machine: deploy, kill, look"),
-    "version": ("cli.commands.version", "print the version"),
-    "completion": ("cli.completion", "print a completion script for bash"),
+    "apps": ("cli.commands.apps", "manage deployed apps"),
+    "storage": ("cli.storage.commands", "manage files and buckets"),
+    "db": ("cli.db.commands", "query and manage the SQL database"),
+    "secrets": ("cli.commands.secrets", "manage secrets for apps"),
+    "status": ("cli.commands.status", "show the status of this node and the mesh"),
+    "events": ("cli.commands.events", "show recent events, or follow new ones"),
+    "jobs": ("cli.commands.jobs", "list background jobs and their progress"),
+    "auth": ("cli.commands.auth", "manage API tokens for remote access"),
+    "doctor": ("cli.commands.doctor", "check this node for problems and suggest fixes"),
+    "recover": ("cli.commands.recover", "restore quorum after most voters are permanently lost"),
+    "demo": ("cli.demo.demo", "run a five-node failover demo on this machine"),
+    "version": ("cli.commands.version", "show the version"),
+    "completion": ("cli.completion", "generate a shell completion script"),
 }
 
 LATER: dict[str, str] = {
@@ -43,6 +43,15 @@ LATER: dict[str, str] = {
     "top": "the live view",
 }
 """Names of the contract that this version does not serve yet; they are told from misspelt ones."""
+
+GETTING_STARTED = """\
+getting started:
+  On the first machine, start a node and invite two more:
+    freecloud up --detach --listen ADDRESS:6700
+    freecloud invite --uses 2
+  On each of the other two, with its own address:
+    freecloud join TOKEN --detach --listen ADDRESS:6700
+"""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -76,7 +85,7 @@ def _guarded(arguments: list[str]) -> int:
     except OSError as error:
         # Of this machine: a file that may not be read, a full disk, no descriptor left.
         _silence(sys.stdout)
-        what = f"cannot use {error.filename}" if error.filename is not None else "this machine refused"
+        what = f"cannot access {error.filename}" if error.filename is not None else "operating system error"
         return output.fail(FailedError(what, why=error.strerror or str(error)))
 
 
@@ -145,24 +154,19 @@ def overview() -> str:
         for name, (_, summary) in COMMANDS.items()
         for line in wrapped(summary, room, first=f"  {name}".ljust(width), rest=" " * width)
     ]
-    return (
-        "usage: freecloud COMMAND [--help]\n\n"
-        "One cloud from the machines you have.\n"
-        "  on the first   freecloud up --listen ADDRESS:6700\n"
-        "                 freecloud invite\n"
-        "  on each other  freecloud join TOKEN --listen ADDRESS:6700\n\n" + "\n".join(lines) + "\n"
-    )
+    about = wrapped("Run apps, files and a SQL database across your own machines.", room)
+    return "\n".join(["usage: freecloud COMMAND [--help]", "", *about, "", "commands:", *lines, "", GETTING_STARTED])
 
 
 def _unknown(name: str) -> UsageError:
     if name in LATER:
-        return UsageError(f"`freecloud {name}` is not in this version", why=f"{LATER[name]} comes with a later one")
+        return UsageError(f"`freecloud {name}` is not in this version", why=f"{LATER[name]} is not implemented yet")
     if name.startswith("-"):
-        return UsageError(f"{name} stands before the command", hint="flags follow it: freecloud COMMAND --flag")
+        return UsageError(f"flag {name} must come after the command", hint="use `freecloud COMMAND --flag`")
     verbs = [" ".join(words) for words, _ in all_parsers() if words[-1] == name]
     meant = verbs[0] if len(verbs) == 1 else near(name, list(COMMANDS))
     hint = f"did you mean `freecloud {meant}`?" if meant else "see `freecloud --help`"
-    return UsageError(f"there is no command {name!r}", hint=hint)
+    return UsageError(f"unknown command {name!r}", hint=hint)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from mesh.errors import UnreachableError, UsageError
+from mesh.errors import EXIT_STATUS, UnreachableError, UsageError
 
 if TYPE_CHECKING:
     from daemon.client import Client
@@ -24,10 +24,10 @@ USE_REMOTE = "start it on a Linux machine, then connect with --node URL and an A
 
 def common(parser: argparse.ArgumentParser, run: Run, example: str) -> None:
     """Give a command its --json, --home and --node, its example, and what runs it."""
-    parser.add_argument("--json", action="store_true", help="print JSON: one document, or one a line when streaming")
-    parser.add_argument("--home", metavar="DIR", help="the daemon's state directory (FREECLOUD_HOME)")
-    token = "its token: FREECLOUD_TOKEN, or the keyring"
-    parser.add_argument("--node", metavar="URL", help=f"a node elsewhere (FREECLOUD_NODE; {token})")
+    parser.add_argument("--json", action="store_true", help="print JSON (one object per line when streaming)")
+    parser.add_argument("--home", metavar="DIR", help="state directory of the local daemon (env: FREECLOUD_HOME)")
+    token = "the API token is read from FREECLOUD_TOKEN, FREECLOUD_TOKEN_FILE or the keyring"
+    parser.add_argument("--node", metavar="URL", help=f"connect to a remote node (env: FREECLOUD_NODE); {token}")
     parser.epilog = f"example:\n  {example}"
     parser.set_defaults(run=run)
 
@@ -41,7 +41,14 @@ def verbs(parser: argparse.ArgumentParser, example: str) -> Any:
     """The place for a command's verbs: `nodes list`, `apps scale`."""
     parser.epilog = f"example:\n  {example}"
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    return parser.add_subparsers(dest="verb", metavar="VERB", required=True, title="verbs")
+    parser.set_defaults(run=lambda options: _list_verbs(parser))
+    return parser.add_subparsers(dest="verb", metavar="COMMAND", title="commands")
+
+
+def _list_verbs(parser: argparse.ArgumentParser) -> int:
+    """Answer a command that lacks its verb with its help, as a usage error."""
+    parser.print_help(sys.stderr)
+    return EXIT_STATUS[UsageError.kind]
 
 
 def verb(place: Any, name: str, summary: str, run: Run, example: str) -> argparse.ArgumentParser:
@@ -71,7 +78,7 @@ def home_of(options: argparse.Namespace) -> Path:
         UsageError: `--home ""`, as an unset variable of a script gives it: the default is another node's home.
     """
     if options.home == "":
-        raise UsageError("--home is empty", hint="name the daemon's state directory, or leave the flag out")
+        raise UsageError("--home is empty", hint="give the daemon's state directory, or omit the flag")
     named = options.home or os.environ.get("FREECLOUD_HOME")
     if named:
         return Path(os.path.abspath(Path(named).expanduser()))  # noqa: PTH100 (links in the owner's path stay)
@@ -130,7 +137,7 @@ class _Stale:
     def __call__(self, seconds: float) -> None:
         if not self._said:
             self._said = True
-            output.note(f"! no quorum: what this node knows is {output.age(seconds)} old")
+            output.warn(f"no quorum: this information is {output.age(seconds)} old")
 
 
 def size_bytes(text: str) -> int:
@@ -186,5 +193,5 @@ def duration_ms(text: str) -> int:
     units = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
     number, unit = text[:-1], text[-1:]
     if unit not in units or not (number.isascii() and number.isdigit() and len(number) < 10) or int(number) == 0:
-        raise UsageError(f"{text!r} is no duration", hint="write 90s, 10m, 1h or 7d")
+        raise UsageError(f"invalid duration {text!r}", hint="use a number and a unit, such as 90s, 10m, 1h or 7d")
     return int(number) * units[unit]

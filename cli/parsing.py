@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import difflib
+import re
 import sys
 from collections.abc import Iterator, Sequence
 from typing import Any, NoReturn
@@ -30,7 +31,9 @@ class Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         needs = message.removeprefix("the following arguments are required: ")
         if needs != message:
-            raise UsageError(f"{self.prog} needs {needs}", hint=_such_as(self))
+            raise UsageError(f"`{self.prog}` requires {needs}", hint=_such_as(self))
+        if number := re.fullmatch(r"argument (\S+): invalid int value: (.*)", message):
+            message = f"invalid value {number[2]} for {number[1]}: expected a whole number"
         raise UsageError(message, hint=f"see `{self.prog} --help`")
 
     def _print_message(self, message: str, file: Any = None) -> None:
@@ -52,7 +55,7 @@ class Parser(argparse.ArgumentParser):
         options, rest = self.parse_known_args(words)
         if rest:
             parser = self._meant_by(words)
-            raise UsageError(f"{parser.prog} does not take {' '.join(rest)!r}", hint=_such_as(parser))
+            raise UsageError(f"unexpected argument {' '.join(rest)!r} for `{parser.prog}`", hint=_such_as(parser))
         return options
 
     def _meant_by(self, words: Sequence[str]) -> argparse.ArgumentParser:
@@ -80,7 +83,8 @@ class Parser(argparse.ArgumentParser):
             if action is None and " " in flag:  # a value to argparse, too: SQL that begins with a comment
                 continue
             if action is None:
-                raise UsageError(f"{parser.prog} knows no {flag}", hint=_hint(flag, flags_of(parser), parser.prog))
+                hint = _hint(flag, flags_of(parser), parser.prog)
+                raise UsageError(f"unknown flag {flag} for `{parser.prog}`", hint=hint)
             if action.nargs == argparse.REMAINDER:
                 return
             if action.nargs is None and not separator:
@@ -91,16 +95,16 @@ class Parser(argparse.ArgumentParser):
         if not choices or value in choices:
             return
         if isinstance(action, argparse._SubParsersAction):
-            raise UsageError(f"there is no `{self.prog} {value}`", hint=_hint(str(value), choices, self.prog))
+            raise UsageError(f"unknown command `{self.prog} {value}`", hint=_hint(str(value), choices, self.prog))
         name = action.option_strings[0] if action.option_strings else str(action.dest)
         meant = near(str(value), choices)
         hint = f"did you mean `{meant}`?" if meant else f"see `{self.prog} --help`"
-        raise UsageError(f"{name} takes {', '.join(choices)}, not {value!r}", hint=hint)
+        raise UsageError(f"invalid value {value!r} for {name}", why=f"choose from {', '.join(choices)}", hint=hint)
 
 
 def _such_as(parser: argparse.ArgumentParser) -> str:
     example = (parser.epilog or "").rpartition("\n")[2].strip()
-    return f"such as `{example}`; see `{parser.prog} --help`"
+    return f"for example `{example}`; see `{parser.prog} --help`"
 
 
 def near(word: str, known: Sequence[str]) -> str | None:

@@ -15,26 +15,32 @@ if TYPE_CHECKING:
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud apps list")
-    verb(place, "list", "every app", list_apps, "freecloud apps list")
-    _named(place, "show", "one app, its replicas and releases", show_app, "freecloud apps show web")
-    _named(place, "why", "why each replica is where it is, or is not placed", why_app, "freecloud apps why web")
+    verb(place, "list", "list all apps", list_apps, "freecloud apps list")
+    _named(place, "show", "show an app and its replicas", show_app, "freecloud apps show web")
+    _named(place, "why", "explain the placement of an app's replicas", why_app, "freecloud apps why web")
     scale = _named(place, "scale", "change the number of replicas", scale_app, "freecloud apps scale web --replicas 5")
-    scale.add_argument("--replicas", type=int, required=True, metavar="N", help="how many it shall have")
-    logs = _named(place, "logs", "what its replicas wrote, past ones too", logs_app, "freecloud apps logs web -f")
-    logs.add_argument("-f", "--follow", action="store_true", help="go on as more is written")
-    logs.add_argument("--lines", type=int, default=100, metavar="N", help="last lines of each replica (100)")
-    about(logs, "--replica", "replica", help="one replica only")
-    back = _named(place, "rollback", "return to an earlier release", rollback_app, "freecloud apps rollback web --to 3")
-    back.add_argument("--to", type=int, metavar="RELEASE", help="which one (the last stable one)")
-    _named(place, "remove", "stop it everywhere and forget it", remove_app, "freecloud apps remove web")
-    execute = _named(place, "exec", "run a command beside a replica", exec_app, "freecloud apps exec web -- env")
-    about(execute, "--replica", "replica", help="which one (any healthy one)")
-    execute.add_argument("words", nargs="+", metavar="COMMAND", help="after --, so that its flags are its own")
+    scale.add_argument("--replicas", type=int, required=True, metavar="N", help="number of replicas to run")
+    logs = _named(place, "logs", "show the logs of current and past replicas", logs_app, "freecloud apps logs web -f")
+    logs.add_argument("-f", "--follow", action="store_true", help="keep printing new lines")
+    logs.add_argument(
+        "--lines", type=int, default=100, metavar="N", help="number of recent lines per replica (default: 100)"
+    )
+    about(logs, "--replica", "replica", help="show only this replica")
+    back = _named(
+        place, "rollback", "roll back to an earlier release", rollback_app, "freecloud apps rollback web --to 3"
+    )
+    back.add_argument("--to", type=int, metavar="RELEASE", help="release number (default: the last stable release)")
+    _named(place, "remove", "stop and remove an app", remove_app, "freecloud apps remove web")
+    execute = _named(
+        place, "exec", "run a command in a replica's environment", exec_app, "freecloud apps exec web -- env"
+    )
+    about(execute, "--replica", "replica", help="replica to use (default: any)")
+    execute.add_argument("words", nargs="+", metavar="COMMAND", help="command and its arguments, after --")
 
 
 def _named(place: Any, name: str, summary: str, run: Any, example: str) -> argparse.ArgumentParser:
     parser = verb(place, name, summary, run, example)
-    about(parser, "app", "app", help="its name; see `freecloud apps list`")
+    about(parser, "app", "app", help="app name (see `freecloud apps list`)")
     return parser
 
 
@@ -47,7 +53,9 @@ def list_apps(options: argparse.Namespace) -> int:
         [app["name"], app["state"], str(app["release"]), f"{app['healthy']}/{app['replicas']}", app["urls"][0]]
         for app in answer["apps"]
     ]
-    output.table(["name", "state", "release", "healthy", "url"], rows, empty="no apps; see `freecloud deploy`")
+    output.table(
+        ["name", "state", "release", "healthy", "url"], rows, empty="no apps; deploy one with `freecloud deploy`"
+    )
     return 0
 
 
@@ -61,7 +69,7 @@ def show_app(options: argparse.Namespace) -> int:
             "name": app["name"],
             "state": app["state"] + (f" ({app['reason']})" if app["reason"] else ""),
             "release": str(app["release"]),
-            "replicas": f"{app['healthy']} healthy of {app['replicas']} wanted",
+            "replicas": f"{app['healthy']} of {app['replicas']} healthy",
             "url": app["urls"][0],
         }
     )
@@ -78,9 +86,9 @@ def show_app(options: argparse.Namespace) -> int:
         ]
         for replica in app["placed"]
     ]
-    output.table(["replica", "health", "release", "node", "zone", "restarts", "heard", "detail"], rows)
+    output.table(["replica", "health", "release", "node", "zone", "restarts", "updated", "detail"], rows)
     for debt in app["debts"]:
-        output.note(f"debt: {debt}")
+        output.warn(debt)
     return 0
 
 
@@ -97,13 +105,13 @@ def why_app(options: argparse.Namespace) -> int:
 def scale_app(options: argparse.Namespace) -> int:
     path = f"/v1/apps/{segment(options.app)}/scale"
     answer: Scaled = client_of(options).post(path, {"replicas": options.replicas})
-    return _done(options, answer, f"{options.app} will have {options.replicas} replica{'s' * (options.replicas != 1)}")
+    return _done(options, answer, f"{options.app} is scaling to {output.count(options.replicas, 'replica')}")
 
 
 def rollback_app(options: argparse.Namespace) -> int:
     path = f"/v1/apps/{segment(options.app)}/rollback"
     answer: RolledBack = client_of(options).post(path, {"to": options.to})
-    return _done(options, answer, f"{options.app} returns to release {answer['release']}")
+    return _done(options, answer, f"{options.app} is rolling back to release {answer['release']}")
 
 
 def remove_app(options: argparse.Namespace) -> int:
@@ -130,11 +138,15 @@ def exec_app(options: argparse.Namespace) -> int:
         if options.json:
             output.result(event)
         elif event["stream"] != "freecloud":
-            (output.note if event["stream"] == "stderr" else output.line)(event["text"].removesuffix("\n"))
+            text = event["text"].removesuffix("\n")
+            if event["stream"] == "stderr":
+                output.note(text, as_is=True)
+            else:
+                output.line(text)
         if event["exit_code"] is not None:
             status = 0 if event["exit_code"] == 0 else 1
             if status and not options.json:
-                output.note(f"freecloud: the command ended with exit status {event['exit_code']}")
+                output.note(f"freecloud: the command exited with status {event['exit_code']}")
     return status
 
 

@@ -6,7 +6,7 @@ import argparse
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.options import about, client_of, common, duration_ms, verb, verbs
+from cli.options import about, client_of, duration_ms, verb, verbs
 from daemon.client import segment
 from mesh.errors import UsageError
 
@@ -19,18 +19,23 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     summary = "list, create or revoke API tokens"
     tokens = place.add_parser("tokens", help=summary, description=summary, allow_abbrev=False)
     inner = verbs(tokens, "freecloud auth tokens create ci --scope deploy")
-    verb(inner, "list", "names and scopes, never the tokens", list_tokens, "freecloud auth tokens list")
-    create = verb(inner, "create", "make one", create_token, "freecloud auth tokens create ci --scope deploy")
-    create.add_argument("name", help="what it is for")
+    verb(inner, "list", "list API tokens without their values", list_tokens, "freecloud auth tokens list")
+    create = verb(
+        inner, "create", "create an API token", create_token, "freecloud auth tokens create ci --scope deploy"
+    )
+    create.add_argument("name", help="a name that identifies the token")
     scopes = ["read", "deploy", "data", "admin"]
-    create.add_argument("--scope", action="append", choices=scopes, required=True, help="what it may do; repeat it")
-    create.add_argument("--expires", metavar="TIME", help="how long it is good for (90d); never is not offered")
-    revoke = verb(inner, "revoke", "refuse it from now on", revoke_token, "freecloud auth tokens revoke ci")
-    about(revoke, "id", "API token", help="its id, or its name; see `freecloud auth tokens list`")
-    for verb_name in ("login", "logout"):
-        later = place.add_parser(verb_name, allow_abbrev=False, formatter_class=argparse.RawDescriptionHelpFormatter)
-        common(later, _later, f"freecloud auth {verb_name}")
-        later.add_argument("--provider", help="whose account")
+    create.add_argument(
+        "--scope", action="append", choices=scopes, required=True, help="permission to grant (repeatable)"
+    )
+    create.add_argument("--expires", metavar="TIME", help="time until it expires (default: 90d)")
+    revoke = verb(inner, "revoke", "revoke an API token", revoke_token, "freecloud auth tokens revoke ci")
+    about(revoke, "id", "API token", help="token ID or name (see `freecloud auth tokens list`)")
+    for verb_name, action in (("login", "log in to"), ("logout", "log out of")):
+        later = verb(
+            place, verb_name, f"{action} a provider (not available yet)", _later, f"freecloud auth {verb_name}"
+        )
+        later.add_argument("--provider", help="name of the hosting provider")
 
 
 def list_tokens(options: argparse.Namespace) -> int:
@@ -56,7 +61,7 @@ def create_token(options: argparse.Namespace) -> int:
     if options.json:
         output.result(answer)
     else:
-        output.note("keep it now; it is not shown again")
+        output.note("save this token now; it will not be shown again")
         output.line(answer["token"])
     return 0
 
@@ -66,9 +71,9 @@ def revoke_token(options: argparse.Namespace) -> int:
     if options.json:
         output.result(answer)
     else:
-        output.note(f"the API token {answer['id']} is refused from now on")
+        output.note(f"API token {answer['id']} was revoked")
     return 0
 
 
 def _later(options: argparse.Namespace) -> int:
-    raise UsageError("providers' logins are not in this version", why="they come with a later one")
+    raise UsageError("provider login is not in this version", why="providers are not implemented yet")

@@ -20,8 +20,8 @@ MANIFEST_BYTES_MAX = 256 * 1024
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("--manifest", required=True, metavar="FILE", help="the app's app.yaml")
-    parser.add_argument("--plan", action="store_true", help="print what it would do and why, and do nothing")
+    parser.add_argument("--manifest", required=True, metavar="FILE", help="path to the app's app.yaml")
+    parser.add_argument("--plan", action="store_true", help="show the planned changes without deploying")
     common(parser, run, "freecloud deploy --manifest app.yaml")
 
 
@@ -95,7 +95,7 @@ def _follow(options: argparse.Namespace, client: Client, request: dict[str, Any]
     finally:
         progress.end()
     if final is None:
-        raise FailedError("the daemon said nothing of the deploy")
+        raise FailedError("the daemon did not report the result of the deploy", hint="see `freecloud apps list`")
     if final["outcome"] == "healthy":
         if not options.json:
             output.line(f"{final['app']} release {final['release']} is healthy")

@@ -41,9 +41,9 @@ KEEP_STATE = "but delete nothing inside the state directory"
 
 LACKS = {
     "bubblewrap": "",
-    "uid": "apps run as users of their own: they see the machine's processes and what all users may read",
-    "landlock": "apps run as your user, kept from your files: they see your processes",
-    "none": "nothing keeps apps from this machine; it takes none unless started with --unsandboxed",
+    "uid": "each app runs as its own user, but can see all processes and world-readable files",
+    "landlock": "apps run as your user; they cannot read your files, but can see your processes",
+    "none": "this node runs no apps unless it was started with --unsandboxed",
 }
 """What each rung of the ladder does not do."""
 
@@ -81,7 +81,9 @@ def _clock() -> Finding:
     """Later than this program was installed; how far it is off is the other nodes' to say (`freecloud events`)."""
     shown = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())
     installed = Path(__file__).stat().st_mtime
-    return _finding(time.time() > installed - 86_400, f"the clock says {shown}", "set it; invites and tokens go by it")
+    return _finding(
+        time.time() > installed - 86_400, f"system time is {shown}", "set the clock; invites and tokens expire by it"
+    )
 
 
 def _descriptors() -> Finding:
@@ -89,7 +91,7 @@ def _descriptors() -> Finding:
 
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     enough = soft == resource.RLIM_INFINITY or soft >= DESCRIPTORS_MIN
-    return _finding(enough, f"{soft} open files a process", f"raise it: ulimit -n {DESCRIPTORS_MIN}")
+    return _finding(enough, f"open file limit is {soft}", f"raise it with `ulimit -n {DESCRIPTORS_MIN}`")
 
 
 def _kernel() -> Finding:
@@ -104,10 +106,12 @@ def _kernel() -> Finding:
     ):
         if os.getuid() != 0 and _content(path) == closed:
             missing.append(remedy)
-    groups = "with control groups" if Path("/sys/fs/cgroup/cgroup.controllers").exists() else "no control groups (v2)"
+    groups = (
+        "cgroups v2 available" if Path("/sys/fs/cgroup/cgroup.controllers").exists() else "cgroups v2 not available"
+    )
     text = f"Linux {os.uname().release}, {groups}"
     if missing:
-        text += ": weaker sandboxes are used"
+        text += ": the bubblewrap sandbox cannot be used"
     return _finding(not missing, text, "; ".join(missing))
 
 
@@ -122,17 +126,17 @@ def _home(home: Path) -> Iterator[Finding]:
     try:
         state, disk = home.stat(), os.statvfs(home)
     except FileNotFoundError:
-        yield _finding(False, f"there is no home {home}", "start with `freecloud up`")
+        yield _finding(False, f"state directory {home} does not exist", "start a node with `freecloud up`")
         return
     except OSError as error:
-        yield _finding(False, f"cannot look at {home}: {error.strerror}", "choose another --home")
+        yield _finding(False, f"cannot access {home}: {error.strerror}", "choose another --home")
         return
     free = disk.f_bavail * disk.f_frsize
-    yield _finding(free > DISK_FREE_MIN, f"home {home}, {free >> 20} MiB free", f"free some disk space, {KEEP_STATE}")
+    yield _finding(
+        free > DISK_FREE_MIN, f"state directory {home} has {free >> 20} MiB free", f"free some disk space, {KEEP_STATE}"
+    )
     if disk.f_files and disk.f_favail < FILES_FREE_MIN:
-        yield _finding(
-            False, f"room for {disk.f_favail} more files on that disk", f"delete unneeded files, {KEEP_STATE}"
-        )
+        yield _finding(False, f"the disk has only {disk.f_favail} free inodes", f"delete unneeded files, {KEEP_STATE}")
     if state.st_uid not in (os.getuid(), 0) and os.getuid() != 0:
         yield _finding(False, f"{home} belongs to another user", "run this as that user, or choose another --home")
     yield _closed(home)
@@ -177,18 +181,20 @@ def _daemon(client: Client, *, here: bool) -> Iterator[Finding]:
         return
     node, quorum = status["node"], status["quorum"]
     same = node["version"] == VERSION
-    text = f"the daemon {node['name']} answers, version {node['version']}"
-    yield _finding(same, text, f"restart it: this command is {VERSION}")
+    text = f"node {node['name']} is running version {node['version']}"
+    yield _finding(
+        same, text, f"this command is version {VERSION}; upgrade the older one, and restart the node if it was upgraded"
+    )
     if not node["trusted"]:
-        text = f"this node is not trusted, and has links to {status['links']} trusted ones"
-        yield _finding(status["links"] > 0, text, "start one of them, or reconnect this machine")
+        text = f"this untrusted node is connected to {output.count(status['links'], 'trusted node')}"
+        yield _finding(status["links"] > 0, text, "start a trusted node, or check this machine's network")
         return
     versions = sorted({other["version"] for other in nodes if other["version"]})
     if len(versions) > 1:
-        yield _finding(False, f"the nodes run versions {', '.join(versions)}", "upgrade the older ones")
+        yield _finding(False, f"nodes run different versions: {', '.join(versions)}", "upgrade the older nodes")
     lacks = LACKS.get(node["sandbox"].partition(",")[0], "")  # the rung may be said to have an open network
-    text = f"apps run under {node['sandbox']}" + (f": {lacks}" if lacks else "")
-    yield _finding(node["sandbox"] != "none", text, "install bubblewrap, then start the node again")
+    text = f"app sandbox is {node['sandbox']}" + (f": {lacks}" if lacks else "")
+    yield _finding(node["sandbox"] != "none", text, "install bubblewrap, then restart the node")
     agrees = quorum["has_quorum"]
     text = "the mesh has a quorum" if agrees else "the mesh has no quorum"
     yield _finding(agrees, text, "reconnect the other voters, or see `freecloud recover --help`")
@@ -197,8 +203,8 @@ def _daemon(client: Client, *, here: bool) -> Iterator[Finding]:
     for other in nodes:
         if other["state"] == "down":
             yield _finding(False, f"{other['name']} is down", f"see `freecloud nodes why {other['name']}`")
-    told = {f"{other['name']} is down; see `freecloud nodes why {other['name']}`" for other in nodes}
-    yield from (_finding(False, warning) for warning in status["warnings"] if warning not in told)
+    told = tuple(f"{other['name']} is down" for other in nodes if other["state"] == "down")
+    yield from (_finding(False, warning) for warning in status["warnings"] if not warning.startswith(told))
 
 
 def _port(name: str, address: str) -> Finding:
@@ -209,6 +215,6 @@ def _port(name: str, address: str) -> Finding:
         socket.create_connection((asked, int(port)), timeout=CONNECT_S).close()
     except OSError as error:
         why = error.strerror or str(error)
-        return _finding(False, f"{name} at {address} cannot be reached: {why}", "look at this machine's firewall")
-    near = ", from this machine alone" if host.startswith(LOOPBACK) else ""
-    return _finding(True, f"{name} at {address} can be reached{near}")
+        return _finding(False, f"{name} address {address} is not reachable: {why}", "check this machine's firewall")
+    near = " from this machine only" if host.startswith(LOOPBACK) else ""
+    return _finding(True, f"{name} address {address} is reachable{near}")

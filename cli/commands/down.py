@@ -24,7 +24,7 @@ POLL_S = 0.05
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("--now", action="store_true", help="do not wait for its apps to move")
+    parser.add_argument("--now", action="store_true", help="stop without waiting for apps to move to other nodes")
     common(parser, run, "freecloud down")
 
 
@@ -48,7 +48,7 @@ def run(options: argparse.Namespace) -> int:
         _wait_until_gone(options)
     except KeyboardInterrupt:
         progress.end()
-        output.note(f"interrupted: {'the daemon stops all the same' if last['stopped'] else _what_became(client)}")
+        output.note(f"interrupted: {'the daemon is still stopping' if last['stopped'] else _what_became(client)}")
         raise
     if options.json:
         output.result(last)
@@ -67,10 +67,10 @@ def _what_became(client: Client) -> str:
             return "the daemon has stopped"
         own = next((node for node in nodes if node["self"]), None)
         if own is None or own["state"] != "draining":
-            return "the node goes on as it was"
+            return "the node keeps running"
         if time.monotonic() > limit:
-            back = f"`freecloud nodes drain {own['name']} --off` takes it back"
-            return f"the node runs and is still drained; {back}"
+            back = f"undo that with `freecloud nodes drain {own['name']} --off`"
+            return f"the node is running but still drained; {back}"
         time.sleep(POLL_S)
 
 
@@ -84,5 +84,5 @@ def _wait_until_gone(options: argparse.Namespace) -> None:
     limit = time.monotonic() + STOP_TIMEOUT_S
     while daemon_pid(home) is not None:
         if time.monotonic() > limit:
-            raise FailedError("the daemon has not ended yet", hint=f"look at {home.daemon_log}")
+            raise FailedError(f"the daemon did not stop within {STOP_TIMEOUT_S:.0f} s", hint=f"see {home.daemon_log}")
         time.sleep(POLL_S)

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import argparse
+import re
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.options import client_of, common
+from cli.options import client_of, common, verbose
 
 if TYPE_CHECKING:
     from daemon.documents.system import Event
 
+RAFT_POSITION = re.compile(r" \((?:(?:epoch|term|index) \d+(?:, )?)+\)")
+"""The part of an event's text that only --verbose and --json show."""
+
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("-f", "--follow", action="store_true", help="go on as things happen")
+    parser.add_argument("-f", "--follow", action="store_true", help="keep printing new events")
+    verbose(parser)
     common(parser, run, "freecloud events -f")
 
 
@@ -23,5 +28,6 @@ def run(options: argparse.Namespace) -> int:
         if options.json:
             output.result(event)
         else:
-            output.sentence(f"{event['kind'].ljust(18)} {event['text']}", mark=event["at"] or "-")
+            text = event["text"] if options.verbose else RAFT_POSITION.sub("", event["text"])
+            output.sentence(f"{event['kind'].ljust(18)} {text}", mark=event["at"] or "-")
     return 0

@@ -13,12 +13,13 @@ if TYPE_CHECKING:
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("--uses", type=int, default=1, metavar="N", help="how many machines it admits (1)")
-    parser.add_argument("--expires", default="1h", metavar="TIME", help="how long it is good for (1h; at most 30d)")
+    parser.add_argument("--uses", type=int, metavar="N", help="number of nodes that can join with it (default: 1)")
+    parser.add_argument("--expires", default="1h", metavar="TIME", help="time until it expires (default: 1h; max: 30d)")
+    untrusted = "invite untrusted nodes, which store encrypted file chunks and cannot read any data"
+    parser.add_argument("--untrusted", action="store_true", help=untrusted)
     parser.add_argument(
-        "--untrusted", action="store_true", help="who joins holds sealed pieces of files, and reads nothing"
+        "--label", action="append", default=[], metavar="K=V", help="label for the nodes that join (repeatable)"
     )
-    parser.add_argument("--label", action="append", default=[], metavar="K=V", help="a label for who joins")
     common(parser, run, "freecloud invite --uses 3 --expires 10m")
 
 
@@ -26,7 +27,7 @@ def run(options: argparse.Namespace) -> int:
     answer: Invite = client_of(options).post(
         "/v1/invites",
         {
-            "uses": options.uses,
+            "uses": 1 if options.uses is None else options.uses,
             "life_ms": duration_ms(options.expires),
             "labels": options.label,
             "untrusted": options.untrusted,
@@ -37,5 +38,9 @@ def run(options: argparse.Namespace) -> int:
     if options.json:
         output.result(answer)
     else:
+        if options.uses is None:
+            output.note(
+                f"this token is valid for one node and expires in {options.expires}; use --uses N to invite more"
+            )
         output.line(answer["token"])
     return 0

@@ -22,5 +22,5 @@ def run(options: argparse.Namespace) -> int:
         output.result(answer)
         return 0
     rows = [[job["name"], job["progress"], job["text"]] for job in answer["jobs"]]
-    output.table(["job", "progress", "doing"], rows, empty="no background work")
+    output.table(["job", "progress", "detail"], rows, empty="no background jobs")
     return 0

@@ -5,10 +5,10 @@ from __future__ import annotations
 import argparse
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.options import about, client_of, verb, verbs
+from cli.options import Run, about, client_of, verb, verbose, verbs
 from daemon.client import segment
 from mesh.errors import UsageError
 
@@ -24,30 +24,46 @@ if TYPE_CHECKING:
         NodeStory,
     )
 
+INTERNAL = ("age_s", "direct", "out", "source")
+"""Fields that `nodes show` prints only with --verbose."""
+
+LABELS = {
+    "self": "this node",
+    "takes_apps": "runs apps",
+    "heard_s": "last seen",
+    "age_s": "report age",
+    "direct": "direct link",
+    "out": "replicas moved",
+    "source": "state source",
+}
+
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud nodes list")
-    verb(place, "list", "every member", list_nodes, "freecloud nodes list")
-    show = verb(place, "show", "one member in full", show_node, "freecloud nodes show laptop")
-    about(show, "name", "node", help="its name, or its id")
-    why = verb(place, "why", "who thinks it is down, since when, by which probes", why_node, "freecloud nodes why pi")
-    about(why, "name", "node", help="its name, or its id")
-    remove = verb(place, "remove", "remove a member for good", remove_node, "freecloud nodes remove old-laptop")
-    about(remove, "name", "node", help="its name, or its id")
-    remove.add_argument("--force", metavar="NODE-ID", help="even if that leaves no quorum; type the node's id")
-    drain = verb(place, "drain", "move its apps away, place nothing new", drain_node, "freecloud nodes drain pi")
-    about(drain, "name", "node", help="its name, or its id")
-    drain.add_argument("--off", action="store_true", help="take it back into service")
-    drain.add_argument("--wait", action="store_true", help="until nothing is left there: then it can go for good")
-    label = verb(place, "label", "set labels; an empty value removes", label_node, "freecloud nodes label pi disk=ssd")
-    about(label, "name", "node", help="its name, or its id")
-    label.add_argument("labels", nargs="+", metavar="K=V")
-    reach = verb(place, "reach", "say where a node is now", reach_node, "freecloud nodes reach pi 192.168.1.12:6700")
-    about(reach, "name", "node", help="its name, or its id")
-    reach.add_argument("address", metavar="HOST:PORT", help="where it listens; for when all have moved at once")
-    add = verb(place, "add", "make a node at a provider", add_node, "freecloud nodes add --provider render --token -")
-    add.add_argument("--provider", required=True, help="who runs it")
-    add.add_argument("--token", help='"-" reads it from stdin')
+    verb(place, "list", "list all nodes", list_nodes, "freecloud nodes list")
+    verbose(_named(place, "show", "show the details of a node", show_node, "laptop"))
+    _named(place, "why", "explain why a node is considered up or down", why_node, "pi")
+    remove = _named(place, "remove", "remove a node from the mesh permanently", remove_node, "old-laptop")
+    remove.add_argument(
+        "--force", metavar="NODE-ID", help="remove it even if that loses quorum or data; give its ID to confirm"
+    )
+    drain = _named(place, "drain", "move apps and data off a node", drain_node, "pi")
+    drain.add_argument("--off", action="store_true", help="stop draining and return the node to service")
+    drain.add_argument("--wait", action="store_true", help="wait until the node is empty and safe to remove")
+    label = _named(place, "label", "set or remove labels of a node", label_node, "pi disk=ssd")
+    label.add_argument("labels", nargs="+", metavar="K=V", help="label to set; an empty value removes it")
+    reach = _named(place, "reach", "reconnect to a node at a new address", reach_node, "pi 192.168.1.12:6700")
+    reach.add_argument("address", metavar="HOST:PORT", help="its new address; needed if all nodes moved at once")
+    summary = "create a node at a provider (not available yet)"
+    add = verb(place, "add", summary, add_node, "freecloud nodes add --provider render --token -")
+    add.add_argument("--provider", required=True, help="name of the hosting provider")
+    add.add_argument("--token", help='provider API token, or "-" for stdin')
+
+
+def _named(place: Any, name: str, summary: str, run: Run, example: str) -> argparse.ArgumentParser:
+    parser = verb(place, name, summary, run, f"freecloud nodes {name} {example}")
+    about(parser, "name", "node", help="node name or ID")
+    return parser
 
 
 def list_nodes(options: argparse.Namespace) -> int:
@@ -58,8 +74,8 @@ def list_nodes(options: argparse.Namespace) -> int:
     rows = [
         [
             node["name"] + (" *" if node["self"] else ""),
-            node["state"] if node["direct"] else f"{node['state']}, indirect",
-            node["role"],
+            _state(node),
+            _role(node),
             node["zone"] or "-",
             node["addresses"]["mesh"] or "-",
             str(node["replicas"]),
@@ -67,7 +83,7 @@ def list_nodes(options: argparse.Namespace) -> int:
         ]
         for node in answer["nodes"]
     ]
-    output.table(["name", "state", "role", "zone", "address", "apps", "heard"], rows)
+    output.table(["name", "state", "role", "zone", "address", "replicas", "last seen"], rows)
     return 0
 
 
@@ -76,8 +92,17 @@ def show_node(options: argparse.Namespace) -> int:
     if options.json:
         output.result(node)
         return 0
-    output.fields(dict(_readable(key, value) for key, value in node.items()))
+    shown = {**node, "role": _role(node), "state": _state(node)}
+    output.fields(dict(_readable(key, value) for key, value in shown.items() if options.verbose or key not in INTERNAL))
     return 0
+
+
+def _state(node: Node) -> str:
+    return node["state"] if node["direct"] else f"{node['state']}, indirect"
+
+
+def _role(node: Node) -> str:
+    return "untrusted" if node["role"] == "guest" else node["role"]
 
 
 def why_node(options: argparse.Namespace) -> int:
@@ -87,19 +112,19 @@ def why_node(options: argparse.Namespace) -> int:
         return 0
     output.sentence(answer["summary"])
     rows = [[entry["at"], entry["kind"], entry["by"] or "-", entry["text"]] for entry in answer["story"]]
-    output.table(["at", "what", "by", "how"], rows)
+    output.table(["time", "event", "reporter", "detail"], rows)
     return 0
 
 
 def remove_node(options: argparse.Namespace) -> int:
     answer: NodeRemoved = client_of(options).delete(f"/v1/nodes/{segment(options.name)}", force=options.force)
-    return _done(options, answer, f"{answer['name']} was removed; its key is refused from now on")
+    return _done(options, answer, f"{answer['name']} was removed and cannot rejoin with the same identity")
 
 
 def drain_node(options: argparse.Namespace) -> int:
     path = f"/v1/nodes/{segment(options.name)}/drain"
     if options.off and options.wait:
-        raise UsageError("--wait is for a node that is to be empty, and --off takes it back")
+        raise UsageError("--wait and --off cannot be used together")
     answer: NodeDraining = client_of(options).post(path, {"on": not options.off})
     if options.wait:
         return _wait_until_empty(options)
@@ -112,13 +137,20 @@ def _wait_until_empty(options: argparse.Namespace) -> int:
     left: NodeLeaving
     try:
         for left in client_of(options).lines("GET", f"/v1/nodes/{segment(options.name)}/leaving"):
-            what = f"{left['replicas']} replicas, {left['partitions']} partitions and {left.get('groups', 0)} groups"
+            counts = {
+                "app replica": left["replicas"],
+                "file partition": left["partitions"],
+                "Raft group": left.get("groups", 0),
+            }
+            what = ", ".join(output.count(number, noun) for noun, number in counts.items() if number) or "nothing"
             if left.get("pieces"):
-                what = f"{left['pieces']} pieces that too few others have (see `freecloud storage check`)"
-            progress.show(f"{left['name']}: {what} are left")
+                what = (
+                    f"{output.count(left['pieces'], 'chunk')} with too few other copies (see `freecloud storage check`)"
+                )
+            progress.show(f"draining {left['name']}: {what} left")
     finally:
         progress.end()
-    return _done(options, left, f"{left['name']} is empty: `freecloud nodes remove {left['name']}` removes it")
+    return _done(options, left, f"{left['name']} is empty; remove it with `freecloud nodes remove {left['name']}`")
 
 
 def label_node(options: argparse.Namespace) -> int:
@@ -130,12 +162,12 @@ def label_node(options: argparse.Namespace) -> int:
 def reach_node(options: argparse.Namespace) -> int:
     path = f"/v1/nodes/{segment(options.name)}/reach"
     answer: NodeReached = client_of(options).post(path, {"address": options.address})
-    said = f"answers at {answer['address']}" if answer["changed"] else "answers already; nothing was changed"
+    said = f"is reachable at {answer['address']}" if answer["changed"] else "is already reachable; nothing was changed"
     return _done(options, answer, f"{answer['name']} {said}")
 
 
 def add_node(options: argparse.Namespace) -> int:
-    raise UsageError("`nodes add` is not in this version", why="providers come with a later one")
+    raise UsageError("`nodes add` is not in this version", why="providers are not implemented yet")
 
 
 def _done(options: argparse.Namespace, answer: Mapping[str, object], text: str) -> int:
@@ -148,7 +180,7 @@ def _done(options: argparse.Namespace, answer: Mapping[str, object], text: str) 
 
 def _readable(key: str, value: object) -> tuple[str, str]:
     """A field of the API as a person reads it."""
-    name = re.sub(r"_(bytes|s|percent)$", "", key).replace("_", " ")
+    name = LABELS.get(key) or re.sub(r"_(bytes|s|percent)$", "", key).replace("_", " ")
     if isinstance(value, bool):
         return name, "yes" if value else "no"
     if key.endswith("_bytes") and isinstance(value, int):
@@ -156,7 +188,7 @@ def _readable(key: str, value: object) -> tuple[str, str]:
     if key.endswith("_s") and isinstance(value, int | float):
         return name, output.age(value)
     if key.endswith("_percent") and value is not None:
-        return name, f"{value} %"
+        return name, f"{value}%"
     return name, _text(value)
 
 

@@ -7,7 +7,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.options import client_of, common
+from cli.options import client_of, common, verbose
 from mesh.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -18,28 +18,30 @@ RECOVER_TIMEOUT_S = 60.0
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("--yes", metavar="MESH-ID", help="the mesh's id, typed, instead of the question")
+    parser.add_argument("--yes", metavar="MESH-ID", help="confirm with the mesh ID instead of at the prompt")
+    verbose(parser)
     common(parser, run, "freecloud recover")
 
 
 def run(options: argparse.Namespace) -> int:
     client = client_of(options)
     plan: RecoveryPlan = client.get("/v1/recover")
-    rows = [
-        [peer["name"], str(peer["epoch"]), str(peer["term"]), str(peer["index"]), peer["text"]]
-        for peer in plan["survivors"]
-    ]
+    raft = ["epoch", "term", "index"] if options.verbose else []
+    rows = []
+    for peer in plan["survivors"]:
+        position = [str(peer["epoch"]), str(peer["term"]), str(peer["index"])] if options.verbose else []
+        rows.append([peer["name"], *position, peer["text"]])
     if not options.json:
-        output.table(["survivor", "epoch", "term", "index", "note"], rows)
+        output.table(["survivor", *raft, "note"], rows)
         if plan["leaderless"]:
             output.note(plan["text"])
     if not plan["leaderless"]:
-        raise RefusedError("nothing was changed", why=plan["text"], hint="look at `freecloud status` there")
+        raise RefusedError("nothing was changed", why=plan["text"], hint="see `freecloud status`")
     mesh_id = plan["mesh_id"]
     if mesh_id is None:
-        raise RefusedError("this node has learnt nothing of its mesh yet", hint="run it on another survivor")
+        raise RefusedError("this node has no cluster state yet", hint="run the command on another surviving node")
     if (options.yes or _ask(mesh_id)) != mesh_id:
-        raise RefusedError("nothing was changed", why="the mesh's id was not typed")
+        raise RefusedError("nothing was changed", why="the confirmation does not match the mesh ID")
     wanted: dict[str, object] = {"mesh_id": mesh_id, "epoch": plan["next_epoch"]}
     if "groups" in plan:  # a daemon that was not restarted since an upgrade knows none
         wanted["groups"] = plan["groups"]
@@ -53,8 +55,8 @@ def run(options: argparse.Namespace) -> int:
 
 def _ask(mesh_id: str) -> str:
     if not sys.stdin.isatty():
-        hint = "run it in a terminal, or give --yes and the mesh's id (`freecloud status --json`)"
-        raise RefusedError("recover asks before it acts", hint=hint)
-    sys.stderr.write(f"type the mesh's id ({mesh_id}) to go on without the lost members: ")
+        hint = "run it in a terminal, or pass --yes MESH-ID (see `freecloud status --json`)"
+        raise RefusedError("recovery needs confirmation", hint=hint)
+    sys.stderr.write(f"To continue without the lost nodes, type the mesh ID ({mesh_id}): ")
     sys.stderr.flush()
     return sys.stdin.readline().strip()

@@ -21,26 +21,26 @@ INPUT_BYTES_MAX = 1024 * 1024
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud secrets list")
-    put = verb(place, "set", "set a secret; its value comes from stdin", set_secret, "freecloud secrets set KEY < file")
-    about(put, "name", "secret", help="as app.yaml names it")
-    verb(place, "list", "names, never values", list_secrets, "freecloud secrets list")
+    put = verb(place, "set", "set a secret from stdin or a prompt", set_secret, "freecloud secrets set KEY < file")
+    about(put, "name", "secret", help="secret name, as used in app.yaml")
+    verb(place, "list", "list secrets without their values", list_secrets, "freecloud secrets list")
     remove = verb(place, "rm", "remove a secret", remove_secret, "freecloud secrets rm KEY")
-    about(remove, "name", "secret", help="as app.yaml names it")
+    about(remove, "name", "secret", help="secret name, as used in app.yaml")
 
 
 def set_secret(options: argparse.Namespace) -> int:
     if sys.stdin.isatty():
-        value = getpass.getpass(f"value of {output.one_line(options.name)}: ")
+        value = getpass.getpass(f"Value for {output.one_line(options.name)}: ")
     else:
         value = _piped_value()
     if not value:
-        raise UsageError("the value is empty", hint="write it to stdin")
+        raise UsageError("the secret's value is empty", hint="pipe it to stdin, or type it at the prompt")
     path = f"/v1/secrets/{segment(options.name)}"
     answer: SecretChanged = client_of(options).call("PUT", path, body={"value": value})
     if options.json:
         output.result(answer)
     else:
-        output.note(f"{options.name} is set; apps that name it get the new value when they start")
+        output.note(f"{options.name} is set; apps get the new value the next time they start")
     return 0
 
 
@@ -68,5 +68,5 @@ def remove_secret(options: argparse.Namespace) -> int:
     if options.json:
         output.result(answer)
     else:
-        output.note(f"{answer['name']} was removed; what runs with it keeps it until it starts again")
+        output.note(f"{answer['name']} was removed; running apps keep its value until they restart")
     return 0

@@ -6,7 +6,7 @@ import argparse
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.options import client_of, common
+from cli.options import client_of, common, verbose
 
 if TYPE_CHECKING:
     from daemon.documents.status import NodeCounts, Quorum, SeenNode, Status
@@ -15,6 +15,7 @@ NAMES_MAX = 8
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
+    verbose(parser)
     common(parser, run, "freecloud status")
 
 
@@ -38,35 +39,36 @@ def run(options: argparse.Namespace) -> int:
         {
             "node": f"{node['name']} ({node['id'][:8]}), up {output.age(node['uptime_s'])}, sandbox {node['sandbox']}",
             "addresses": ", ".join(f"{key} {value}" for key, value in node["addresses"].items()),
-            "mesh": f"{mesh['id'][:8]}, epoch {mesh['epoch']}" if mesh["id"] is not None else "not known yet",
+            "mesh": mesh["id"][:8] if mesh["id"] is not None else "not known yet",
             "quorum": _quorum(quorum),
             "nodes": _counts(status["nodes"]),
-            "sees": _sees(status["sees"]),
+            "peers": _sees(status["sees"]),
             "apps": f"{apps['total']} ({apps['healthy']} of {apps['replicas']} replicas healthy)",
-            "database": f"{status['database']['connections']} connections here",
+            "database": f"{output.count(status['database']['connections'], 'connection')} to this node",
         }
+        | ({"raft": f"epoch {mesh['epoch']}, index {quorum['index']}"} if options.verbose else {})
     )
     return _warn(status)
 
 
 def _warn(status: Status) -> int:
     for warning in status["warnings"]:
-        output.note(f"! {warning}")
+        output.warn(warning)
     return 0
 
 
 def _quorum(quorum: Quorum) -> str:
     voters = ", ".join(quorum["voters"]) or "none"
     age_s = quorum["age_s"]
-    old = "no leader was heard yet" if age_s is None else f"what you see is {output.age(age_s)} old"
+    old = "no leader seen yet" if age_s is None else f"this information is {output.age(age_s)} old"
     if quorum["has_quorum"]:
-        leader = f"{quorum['leader']}, heard of through others; {old}" if quorum["by_hearsay"] else quorum["leader"]
-        return f"yes: leader {leader}, voters {voters} (index {quorum['index']})"
+        leader = f"{quorum['leader']} (known indirectly; {old})" if quorum["by_hearsay"] else quorum["leader"]
+        return f"yes: leader {leader}, voters {voters}"
     count = len(quorum["reached"])
     reached = f"{count} of {len(quorum['voters'])} voters reached ({', '.join(quorum['reached'])})"
     if count >= quorum["needed"]:
         return f"NO leader yet: {reached}, {quorum['needed']} needed; {old}"
-    return f"NO: {reached}, {quorum['needed']} of {voters} needed; {old}"
+    return f"NO: {reached}, {quorum['needed']} needed; voters are {voters}; {old}"
 
 
 def _sees(others: list[SeenNode]) -> str:
@@ -74,13 +76,13 @@ def _sees(others: list[SeenNode]) -> str:
     texts = []
     for other in others:
         if other["state"] not in ("alive", "draining"):
-            since = "never heard" if other["heard_s"] is None else f"heard {output.age(other['heard_s'])} ago"
+            since = "never seen" if other["heard_s"] is None else f"last seen {output.age(other['heard_s'])} ago"
             texts.append(f"{other['name']} ({other['state']}, {since})")
         elif not other["direct"]:
-            texts.append(f"{other['name']} (through others)")
+            texts.append(f"{other['name']} (only through other nodes)")
     seen = [other["name"] for other in others if other["state"] in ("alive", "draining") and other["direct"]]
-    names = ", ".join(seen) if len(seen) <= NAMES_MAX else f"{len(seen)} others"
-    return "; not ".join([names or "nobody else", *([", ".join(texts)] if texts else [])])
+    names = ", ".join(seen) if len(seen) <= NAMES_MAX else f"{len(seen)} nodes"
+    return "; not connected: ".join([names or "none", *([", ".join(texts)] if texts else [])])
 
 
 def _counts(counts: NodeCounts) -> str:

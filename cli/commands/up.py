@@ -32,21 +32,37 @@ LATER = {"s3": "the S3 endpoint"}
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     if name == "join":
-        parser.add_argument("token", metavar="TOKEN", help='what `freecloud invite` printed; "-" reads it from stdin')
-    parser.add_argument("--home", metavar="DIR", help="state directory (FREECLOUD_HOME)")
-    parser.add_argument("--name", help="this node's name (default: the host's)")
-    parser.add_argument("--zone", help="what fails together: a site, a host, a provider's region")
-    parser.add_argument("--provider", help="who runs this machine")
-    parser.add_argument("--label", action="append", metavar="K=V", dest="labels", help="for constraints in app.yaml")
-    parser.add_argument("--listen", metavar="HOST:PORT", help="mesh port, TCP and UDP (127.0.0.1:6700: only here)")
-    parser.add_argument("--advertise", metavar="HOST:PORT", help="the address others reach it at")
-    parser.add_argument("--http", metavar="HOST:PORT", help="API (127.0.0.1:6780)")
-    parser.add_argument("--ingress", metavar="HOST:PORT", help="where apps are served (127.0.0.1:6781)")
-    parser.add_argument("--sql", metavar="HOST:PORT", help="the SQL database, as PostgreSQL (127.0.0.1:6754)")
+        parser.add_argument("token", metavar="TOKEN", help='token from `freecloud invite`, or "-" for stdin')
+    parser.add_argument(
+        "--home", metavar="DIR", help="state directory (env: FREECLOUD_HOME; default: ~/.local/share/freecloud)"
+    )
+    parser.add_argument("--name", help="name of this node (default: the host name)")
+    parser.add_argument("--zone", help="failure domain of this node, such as a site or a region")
+    parser.add_argument("--provider", help="name of the provider that hosts this machine")
+    parser.add_argument(
+        "--label",
+        action="append",
+        metavar="K=V",
+        dest="labels",
+        help="node label for constraints in app.yaml (repeatable)",
+    )
+    parser.add_argument(
+        "--listen",
+        metavar="HOST:PORT",
+        help="address for other nodes, TCP and UDP (default: 127.0.0.1:6700, local only)",
+    )
+    parser.add_argument(
+        "--advertise", metavar="HOST:PORT", help="address that other nodes connect to, if it differs from --listen"
+    )
+    parser.add_argument("--http", metavar="HOST:PORT", help="address of the HTTP API (default: 127.0.0.1:6780)")
+    parser.add_argument("--ingress", metavar="HOST:PORT", help="address that serves apps (default: 127.0.0.1:6781)")
+    parser.add_argument("--sql", metavar="HOST:PORT", help="address for PostgreSQL clients (default: 127.0.0.1:6754)")
     parser.add_argument("--s3", metavar="HOST:PORT", help=argparse.SUPPRESS)
-    parser.add_argument("--unsandboxed", action="store_true", default=None, help="run apps even without any sandbox")
-    parser.add_argument("--detach", action="store_true", help="return when it is ready")
-    parser.add_argument("--json", action="store_true", help="with --detach: print the addresses as JSON")
+    parser.add_argument(
+        "--unsandboxed", action="store_true", default=None, help="run apps even if no sandbox is available"
+    )
+    parser.add_argument("--detach", action="store_true", help="run in the background and return when the node is ready")
+    parser.add_argument("--json", action="store_true", help="with --detach, print the addresses as JSON")
     example = "freecloud up --listen 192.168.1.10:6700"
     if name == "join":
         example = "freecloud join fc1_… --listen 192.168.1.11:6700"
@@ -57,7 +73,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 def run(options: argparse.Namespace) -> int:
     for flag, subject in LATER.items():
         if getattr(options, flag) is not None:
-            raise UsageError(f"--{flag} is not in this version", why=f"{subject} comes with a later one")
+            raise UsageError(f"--{flag} is not in this version", why=f"{subject} is not implemented yet")
     require_linux(f"freecloud {options.command}")
     token = _token(options)
     arguments = _daemon_arguments(options)
@@ -72,7 +88,7 @@ def _token(options: argparse.Namespace) -> str:
         return ""
     text = _first_line() if options.token == "-" else options.token.removeprefix("\ufeff")
     if not text.strip():
-        raise UsageError("no token was given", hint="paste what `freecloud invite` printed")
+        raise UsageError("no token was given", hint="pass the token that `freecloud invite` printed")
     return str(text.strip())[:TOKEN_CHARS_MAX]
 
 
@@ -134,7 +150,7 @@ def _detached(options: argparse.Namespace, arguments: list[str], token: str) -> 
         log = open(home / "daemon.log", "ab", opener=lambda path, flags: os.open(path, flags, 0o600))  # noqa: SIM115
     except OSError as error:
         raise UsageError(
-            f"cannot use {home} as home", why=os.strerror(error.errno or 0), hint="choose another --home"
+            f"cannot use {home} as the state directory", why=os.strerror(error.errno or 0), hint="choose another --home"
         ) from error
     with log:
         process = subprocess.Popen(
@@ -166,13 +182,13 @@ def _next_word(process: subprocess.Popen[bytes], reader: IO[bytes], limit: float
     is_slow = process.poll() is None and not ready
     process.terminate()
     why = f"it was not ready within {READY_TIMEOUT_S:.0f} s" if is_slow else _last_words(home)
-    raise FailedError("the daemon did not start", why=why, hint=f"look at {home / 'daemon.log'}")
+    raise FailedError("the daemon did not start", why=why, hint=f"see {home / 'daemon.log'}")
 
 
 def _last_words(home: Path) -> str:
     """The last line that a daemon wrote before it died."""
     said = (home / "daemon.log").read_text(errors="replace").split("\n")
-    return next((line.strip() for line in reversed(said) if line.strip()), "it ended without a word")
+    return next((line.strip() for line in reversed(said) if line.strip()), "it exited without a message")
 
 
 def _wait_until_ready(
@@ -193,7 +209,7 @@ def _wait_until_ready(
         process.wait()
         if progress is not None:
             progress.end()
-        output.note("interrupted: the daemon was stopped again")
+        output.note("interrupted: the daemon was stopped")
         raise
     finally:
         if progress is not None:

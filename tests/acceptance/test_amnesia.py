@@ -363,7 +363,7 @@ def recover(mesh: Cluster, asked: Daemon, lost: list[Daemon]) -> None:
     """Nothing happens without the mesh's id typed; the plan names who is missed and what becomes of them."""
     mesh_id = asked.status()["mesh"]["id"]
     asking = asked.run("recover")
-    assert asking.status == 4 and "recover asks before it acts" in asking.err
+    assert asking.status == 4 and "recovery needs confirmation" in asking.err
     assert f"not answering: {', '.join(sorted(node.name for node in lost))}" in asking.err
     assert "would open epoch 2" in asking.err and "lost+found" in asking.err
     wrong = asked.run("recover", "--yes", "yes")

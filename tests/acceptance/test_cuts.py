@@ -105,10 +105,10 @@ def says_that_it_is_a_minority(node: Resident, minority: list[Resident], majorit
     for words in (("nodes", "list"), ("apps", "show", "whereami")):
         done = node.run(*words)
         assert done.status == 0, done.err
-        assert "no quorum: what this node knows is" in done.err
+        assert "no quorum: this information is" in done.err
     text = node.run("status").out
     assert f"NO: 2 of 5 voters reached ({reached})" in text
-    assert "what you see is" in text
+    assert "this information is" in text
     for _ in range(3):
         assert node.get("whereami", "/where")[0] == 200
 

@@ -124,7 +124,7 @@ def check_old_copies_say_so(node: Daemon, lost: set[int]) -> None:
     with ThreadPoolExecutor() as pool:  # each waits for a leader first
         found, missing, listed = pool.map(lambda words: node.run("storage", *words), asked)
     assert found.out == bucket and "no object" in missing.err and bucket in listed.out
-    assert all("! no quorum" in each.err for each in (found, missing, listed))
+    assert all("warning: no quorum" in each.err for each in (found, missing, listed))
     assert f"last knew them: {', '.join(sorted(BUCKETS[slot] for slot in lost))}\n" in listed.err
     elsewhere = node.run("storage", "upload", __file__, "--bucket", BUCKETS[min(set(SLOTS) - lost)])
     assert elsewhere.status == 0 and "no quorum" not in elsewhere.err, elsewhere.err

@@ -159,7 +159,7 @@ def test_one_of_two_that_starts_alone_shows_what_it_knows(two: Cluster) -> None:
         node.destroy()
     assert first.up().status == 0
     shown = first.run("status")
-    assert (shown.status, "no leader was heard yet" in shown.out) == (0, True), shown
+    assert (shown.status, "no leader seen yet" in shown.out) == (0, True), shown
     assert first.status()["quorum"]["age_s"] is None
 
 

@@ -125,6 +125,18 @@ def test_into_a_pipe_there_are_no_colours_and_each_row_is_one_line(words: list[s
         json.loads(line)
 
 
+def test_internals_are_shown_only_with_verbose(node: Daemon) -> None:
+    internals = {"status": "epoch", "events": "(epoch", "nodes show n2": "state source", "recover": "EPOCH"}
+    for command, internal in internals.items():
+        assert internal not in node.run(*command.split()).out
+        assert internal in node.run(*command.split(), "--verbose").out
+
+
+def test_invite_prints_only_the_token_and_mentions_its_single_use(node: Daemon) -> None:
+    done = node.run("invite")
+    assert (len(done.out.split()), "--uses" in done.err) == (1, True)
+
+
 def test_a_deploy_into_a_pipe_rewrites_no_line(node: Daemon) -> None:
     done = node.run("deploy", "--manifest", str(EXAMPLE))
     assert done.status == 0, done.err
@@ -231,7 +243,7 @@ def test_completion_in_bash_offers_commands_verbs_flags_and_names(node: Daemon, 
         (("apps", "scale", ""), {"whereami", "--replicas", "--json", "--home", "--node", "--help"}),
         (("apps", "show", "w"), {"whereami"}),
         (("apps", "logs", "whereami", "--replica", "whereami-"), replicas(node)),
-        (("nodes", "show", ""), {"n1", "n2", "n3", "--json", "--home", "--node", "--help"}),
+        (("nodes", "show", ""), {"n1", "n2", "n3", "--verbose", "--json", "--home", "--node", "--help"}),
         (("nodes", "drain", "n2", "--o"), {"--off"}),
         (("secrets", "rm", "A"), {"A_RATHER_LONG_NAME_OF_A_SECRET"}),
         (("auth", "tokens", "create", "x", "--scope", ""), {"read", "deploy", "data", "admin"}),

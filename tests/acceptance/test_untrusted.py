@@ -80,7 +80,7 @@ def test_it_joins_comes_back_and_goes_and_has_no_part_in_the_mesh(mesh: Cluster)
     assert not [path for part in (home.log, home.snapshots, home.parts) for path in part.iterdir()]
     assert guest.listens() == {("tcp", int(guest.addresses["mesh"].rpartition(":")[2]))}
     assert "not trusted" in guest.run("status").err
-    assert "has links to 2 trusted ones" in guest.run("doctor").out
+    assert "is connected to 2 trusted nodes" in guest.run("doctor").out
     refused = guest.run("nodes", "list")
     assert (refused.status, "ask a trusted node" in refused.err) == (4, True), refused
 

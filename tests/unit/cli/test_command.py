@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 import subprocess
 import sys
 import tarfile
@@ -22,7 +23,7 @@ from mesh.errors import EXIT_STATUS, Kind, UsageError, error_classes
 @pytest.mark.parametrize(
     ("words", "status", "says"),
     [
-        (["frob"], 2, "no command"),
+        (["frob"], 2, "unknown command"),
         (["stauts"], 2, "did you mean `freecloud status`"),
         (["vault", "lock"], 2, "not in this version"),
         (["db", "query"], 2, "SQL"),
@@ -33,7 +34,8 @@ from mesh.errors import EXIT_STATUS, Kind, UsageError, error_classes
         (["nodes", "lst"], 2, "did you mean `freecloud nodes list`"),
         (["status", "--frob"], 2, "--frob"),
         (["status"], 5, "freecloud up"),
-        (["invite", "--expires", "soon"], 2, "no duration"),
+        (["invite", "--uses", "two"], 2, "invalid value 'two' for --uses: expected a whole number"),
+        (["invite", "--expires", "soon"], 2, "invalid duration"),
         (["nodes", "add", "--provider", "render"], 2, "not in this version"),
         (["up", "--s3", "127.0.0.1:1"], 2, "not in this version"),
     ],
@@ -61,6 +63,19 @@ def test_every_command_has_help_with_an_example(name: str, capsys: pytest.Captur
         main([name, "--help"])
     assert ended.value.code == 0
     assert "example:" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("noun", ["nodes", "apps", "storage", "db", "secrets", "auth", "auth tokens"])
+def test_a_noun_without_a_verb_lists_its_verbs(noun: str, capsys: pytest.CaptureFixture[str]) -> None:
+    from cli.main import all_parsers
+    from cli.parsing import verbs_of
+
+    assert main(noun.split()) == 2
+    out, err = capsys.readouterr()
+    verbs = verbs_of(dict(all_parsers())[tuple(noun.split())])
+    assert (out, bool(verbs)) == ("", True)
+    for verb in verbs:
+        assert re.search(rf"^ +{verb}\s+\w+ ", err, re.MULTILINE), verb
 
 
 def test_every_kind_of_error_has_its_exit_status() -> None:
@@ -139,10 +154,10 @@ def test_a_link_in_the_source_is_refused_by_name(tmp_path: Path) -> None:
     [
         ("memory_bytes", 3 << 30, ("memory", "3.0 GiB")),
         ("memory_bytes", None, ("memory", "-")),
-        ("load_percent", 0, ("load", "0 %")),
-        ("heard_s", None, ("heard", "-")),
-        ("takes_apps", None, ("takes apps", "-")),
-        ("takes_apps", False, ("takes apps", "no")),
+        ("load_percent", 0, ("load", "0%")),
+        ("heard_s", None, ("last seen", "-")),
+        ("takes_apps", None, ("runs apps", "-")),
+        ("takes_apps", False, ("runs apps", "no")),
         ("addresses", {"mesh": "a:1", "http": None}, ("addresses", "mesh=a:1, http=-")),
     ],
 )

@@ -61,8 +61,8 @@ def test_a_port_is_tried_and_how_far_it_reaches_is_told() -> None:
         closed = _port("mesh", address)
         assert (closed["ok"], "firewall" in closed["hint"]) == (False, True)
         listener.listen()
-        assert _port("mesh", address)["text"].endswith("from this machine alone")
-        assert _port("mesh", f"0.0.0.0:{listener.getsockname()[1]}")["text"].endswith("can be reached")
+        assert _port("mesh", address)["text"].endswith("from this machine only")
+        assert _port("mesh", f"0.0.0.0:{listener.getsockname()[1]}")["text"].endswith("is reachable")
 
 
 def test_every_rung_of_the_ladder_is_told_with_what_it_lacks() -> None:

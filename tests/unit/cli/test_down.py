@@ -20,8 +20,8 @@ OTHER = {"name": "n1", "self": False, "state": "draining"}
 @pytest.mark.parametrize(
     ("states", "said"),
     [
-        (["draining", "alive"], "the node goes on as it was"),
-        (["draining", "draining"], "still drained; `freecloud nodes drain n2 --off` takes it back"),
+        (["draining", "alive"], "the node keeps running"),
+        (["draining", "draining"], "still drained; undo that with `freecloud nodes drain n2 --off`"),
         (["draining"], "the daemon has stopped"),
     ],
 )

@@ -17,7 +17,7 @@ from cli.commands.up import _wait_until_ready
 from mesh.errors import FailedError
 
 
-@pytest.mark.parametrize(("said", "told"), [("one\nthe cause\n\n", "the cause"), ("", "it ended without a word")])
+@pytest.mark.parametrize(("said", "told"), [("one\nthe cause\n\n", "the cause"), ("", "it exited without a message")])
 def test_the_last_line_of_its_log_is_the_reason(tmp_path: Path, said: str, told: str) -> None:
     (tmp_path / "daemon.log").write_text(said)
     reader, writer = os.pipe()

@@ -5,4 +5,5 @@ Folders:
     storage/   The `freecloud storage` commands
     db/        The `freecloud db` commands
     demo/      The `freecloud demo` command
+    git/       The ignore rules that `freecloud deploy` follows
 """

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import IO
 
 from cli import output
-from cli.git_patterns import parse_rules
-from cli.gitignore import Ignores
+from cli.git.ignores import Ignores
+from cli.git.patterns import parse_rules
 from mesh.errors import UsageError
 
 ENTRIES_MAX = 20_000

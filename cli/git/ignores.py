@@ -7,8 +7,8 @@ import unicodedata
 from copy import copy
 from pathlib import Path
 
-from cli import git_repository as git
-from cli.git_patterns import Rule, parse_rules
+from cli.git import repository as git
+from cli.git.patterns import Rule, parse_rules
 
 
 class Ignores:

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from cli.git_patterns import compile_glob
+from cli.git.patterns import compile_glob
 from mesh.errors import UsageError
 
 BOM = b"\xef\xbb\xbf"

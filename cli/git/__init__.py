@@ -1,0 +1,1 @@
+"""The files that git ignores, determined without running git."""

@@ -75,7 +75,7 @@ def test_a_noun_without_a_verb_lists_its_verbs(noun: str, capsys: pytest.Capture
     verbs = verbs_of(dict(all_parsers())[tuple(noun.split())])
     assert (out, bool(verbs)) == ("", True)
     for verb in verbs:
-        assert re.search(rf"^ +{verb}\s+\w+ ", err, re.MULTILINE), verb
+        assert re.search(rf"^ +{verb}  +\w", err, re.MULTILINE), verb
 
 
 def test_every_kind_of_error_has_its_exit_status() -> None:

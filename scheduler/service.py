@@ -22,7 +22,7 @@ from mesh.errors import ConflictError, MissingError, RefusedError, UsageError
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.transfer import BundleExchange
-from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest, parse
+from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
 from scheduler.planning.model import ClusterView, Condition, condition_of
@@ -103,7 +103,7 @@ class Scheduler:
             ConflictError: The app was deployed from elsewhere again and again meanwhile.
             NoQuorumError, OutcomeUnknown: As `Ledger.propose`.
         """
-        manifest = parse(manifest_text)
+        manifest = parse_manifest(manifest_text)
         self._check(manifest)
         if not isinstance(bundle, str):
             bundle = (await self._store.put(bundle)).bundle
@@ -177,7 +177,7 @@ class Scheduler:
 
     async def plan(self, manifest_text: str, *, deadline: float) -> Forecast:
         """What a deploy of this manifest would do if all goes well, and why; nothing is proposed."""
-        manifest = parse(manifest_text)
+        manifest = parse_manifest(manifest_text)
         self._check(manifest)
         return forecast_deploy(look(trio.current_time(), self._ledger.state, self._sights()), manifest)
 
@@ -325,6 +325,13 @@ def holders_first(
     living = [node_id for node_id, view in sorted(views.items()) if view.state is MemberState.ALIVE]
     others = [node_id for node_id in dict.fromkeys((*saying, *had, *living)) if node_id != me]
     return sorted(others, key=lambda node_id: node_id not in living)
+
+
+def parse_manifest(text: str) -> Manifest:
+    """Parse an app.yaml, loading the reader on first use: PyYAML costs 2 MiB and only deploys need it."""
+    from scheduler.manifest.manifest_reader import parse
+
+    return parse(text)
 
 
 def _no_app(name: str) -> MissingError:

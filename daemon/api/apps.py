@@ -33,10 +33,10 @@ from daemon.documents.apps import LogLine as LogLineDocument
 from daemon.services import Services
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
 from mesh.names import NodeId
-from scheduler.manifest.manifest import parse
 from scheduler.planning.model import is_preparing
 from scheduler.runtimes.logs import escape_controls
 from scheduler.runtimes.messages import ExecRequest, LogLine, LogsRequest
+from scheduler.service import parse_manifest
 
 MANIFEST = schema(("manifest",), manifest="string")
 DEPLOY = schema(("manifest", "bundle"), manifest="string", bundle="string")
@@ -76,7 +76,7 @@ async def why_app(call: Call) -> AppReasons:
 
 async def check_manifest(call: Call) -> CheckedManifest:
     """The one parser's verdict, before the caller packs anything."""
-    manifest = parse((await json_of(call, MANIFEST))["manifest"])
+    manifest = parse_manifest((await json_of(call, MANIFEST))["manifest"])
     return {"name": manifest.name, "source": manifest.source, "replicas": manifest.replicas}
 
 
@@ -97,12 +97,12 @@ async def take_bundle(call: Call) -> Bundle:
 
 async def deploy_app(call: Call) -> Lines[DeployLine]:
     wanted = await json_of(call, DEPLOY)
-    parse(wanted["manifest"])  # a mistake is a plain 400, not a line in a stream
+    parse_manifest(wanted["manifest"])  # a mistake is a plain 400, not a line in a stream
     return Lines(lambda emit: _deploy(call.services, wanted["manifest"], wanted["bundle"], emit))
 
 
 async def _deploy(services: Services, manifest_text: str, bundle: str, emit: Emit[DeployLine]) -> None:
-    manifest = parse(manifest_text)
+    manifest = parse_manifest(manifest_text)
     name = manifest.name
     is_alone = sum(member.trusted for member in services.ledger.state.active_members().values()) == 1
     await emit(_line(name, None, "keeping its source" if is_alone else "placing its source on a second node"))
@@ -139,7 +139,8 @@ def _line(
 
 async def follow(services: Services, name: str, release: int, emit: Emit[DeployLine]) -> None:
     """Tell how a rollout goes until it is healthy, rolled back, replaced or given up."""
-    limit_s = parse(services.ledger.state.releases[name, release].manifest_text).rollout.deadline_s + FOLLOW_MARGIN_S
+    manifest = parse_manifest(services.ledger.state.releases[name, release].manifest_text)
+    limit_s = manifest.rollout.deadline_s + FOLLOW_MARGIN_S
     deadline = deadline_in(limit_s)
     last = text = ""
     tried: set[str] = set()  # its replicas, past ones too: whatever others wrote says nothing of this release

@@ -1,6 +1,6 @@
 """What an app is: its manifest, every key with its default, and how it stands in a release.
 
-`parse` reads what the user wrote (`app.yaml`); `encode_manifest` and `decode_manifest` are the release's own form,
+`manifest_reader.parse` reads `app.yaml`; `encode_manifest` and `decode_manifest` are the release's own form,
 versioned, so that a release deployed by an older program means the same under a newer one.
 """
 
@@ -98,17 +98,6 @@ class Manifest:
     def has_database(self) -> bool:
         """Whether it has a role and a schema in the SQL database."""
         return DATABASE + self.name in self.secrets
-
-
-def parse(text: str) -> Manifest:
-    """The manifest that a user wrote.
-
-    Raises:
-        ManifestError: With the line and the column of the first mistake.
-    """
-    from scheduler.manifest.manifest_reader import read_manifest  # PyYAML costs 2 MiB and only deploys need it
-
-    return read_manifest(text)
 
 
 def show_size(size_bytes: float) -> str:

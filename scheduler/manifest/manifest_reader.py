@@ -45,8 +45,12 @@ _GIVEN = ("PORT", "SECRETS_DIR")  # set by the runner
 _URL = "DATABASE_URL"  # set by it for an app that has a database
 
 
-def read_manifest(text: str) -> Manifest:
-    """The manifest in this text; see `scheduler.manifest.manifest.parse`."""
+def parse(text: str) -> Manifest:
+    """Parse and validate the text of an app.yaml.
+
+    Raises:
+        ManifestError: With the line and the column of the first mistake.
+    """
     size = len(text.encode("utf-8", "surrogatepass"))
     if size > TEXT_BYTES_MAX:
         raise ManifestError(

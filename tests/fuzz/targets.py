@@ -45,7 +45,7 @@ from mesh.errors import DamagedError, FreecloudError, ProtocolError, UpgradeNeed
 from mesh.link.bulk_conn import call_head
 from mesh.link.methods import FOREVER
 from mesh.names import node_id_of
-from scheduler.manifest.manifest import parse
+from scheduler.manifest.manifest_reader import parse
 from storage.chunks import packed_records
 from storage.chunks.chunk_index import NewChunk
 from storage.chunks.packed_segments import PackedSegments

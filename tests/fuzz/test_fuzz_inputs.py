@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from mesh.http.http1 import RequestReader, ResponseReader
-from scheduler.manifest import manifest
+from scheduler.manifest.manifest_reader import parse
 from tests.fuzz import links
 from tests.fuzz.corpus import branches, grow
 from tests.fuzz.run import FLOOR, GROWTH_MIB_MAX, hammer, shared_out
@@ -42,7 +42,7 @@ def test_a_target_has_all_its_inputs_in_one_go_and_the_seed_says_which() -> None
 
 
 def test_the_manifest_that_changes_begin_from_is_one() -> None:
-    assert manifest.parse(MANIFEST.decode()).name == "web"
+    assert parse(MANIFEST.decode()).name == "web"
 
 
 def test_a_changed_token_gets_past_its_checksum() -> None:

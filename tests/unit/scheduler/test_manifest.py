@@ -17,8 +17,8 @@ from scheduler.manifest.manifest import (
     Spread,
     decode_manifest,
     encode_manifest,
-    parse,
 )
+from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.yaml_nodes import TOKENS_MAX, read_tree
 
 MINIMAL = "name: web\ncommand: python app.py\n"

@@ -16,7 +16,8 @@ from consensus.ledger.records import Release
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import MissingError, NoQuorumError
 from scheduler.agent.runner import Runner, RunnerConfig, folders_under
-from scheduler.manifest.manifest import encode_manifest, parse
+from scheduler.manifest.manifest import encode_manifest
+from scheduler.manifest.manifest_reader import parse
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.sandbox import Sandbox
 from tests.unit.consensus.test_ledger_state import Script

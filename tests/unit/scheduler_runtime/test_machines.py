@@ -19,7 +19,8 @@ from scheduler.agent.health_gate import START_S_MAX, UNHEALTHY_FACTOR, HealthGat
 from scheduler.agent.lease import Entitlement
 from scheduler.agent.local_plan import Running, assigned_to, decide
 from scheduler.agent.replica_plan import plan_of
-from scheduler.manifest.manifest import Manifest, encode_manifest, parse
+from scheduler.manifest.manifest import Manifest, encode_manifest
+from scheduler.manifest.manifest_reader import parse
 from scheduler.runtimes.command import shell_command
 from scheduler.runtimes.messages import RUNTIME, HealthCheck, ReplicaPlan, ReplicaRecord, RestartPolicy
 

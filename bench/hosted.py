@@ -15,7 +15,8 @@ from mesh.http.limits import HttpLimits
 from mesh.http.streams import ByteStream
 from mesh.loop.clock import run
 from mesh.names import NodeId
-from scheduler.ingress.ingress import Ingress, IngressConfig
+from scheduler.ingress.context import IngressConfig
+from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.local import open_loopback
 from scheduler.ingress.routes import AppRoute, RouteTable, Target
 

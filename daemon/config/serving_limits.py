@@ -9,7 +9,7 @@ from mesh.http.limits import KIB, MIB, HttpLimits
 from mesh.http.relay import RelayLimits
 from scheduler.bundles.archive import Limits
 from scheduler.ingress.accounts import End, IngressStatistics
-from scheduler.ingress.ingress import IngressConfig
+from scheduler.ingress.context import IngressConfig
 from scheduler.runtimes.runtime import Allowance
 from storage.chunks.chunks import CHUNK_BYTES
 

@@ -6,47 +6,23 @@ Whoever asks for an app asks any node; what becomes of one request is told in `s
 from __future__ import annotations
 
 import random
-from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import field
 
 import trio
 
-from mesh.dataclass import dataclass
 from mesh.http.exchange import Exchange
-from mesh.http.limits import HttpLimits
 from mesh.http.messages import HttpRefused, PeerGone
-from mesh.http.relay import RelayLimits
 from mesh.http.server import HttpServer, HttpStatistics, Shed
 from mesh.http.streams import BROKEN
 from scheduler.ingress.accounts import Accounts, End, IngressStatistics, RequestRecord
-from scheduler.ingress.balance import IN_FLIGHT_MAX, RETRIES_PERCENT, Balancer, RetryBudget, TargetStatistics
+from scheduler.ingress.balance import Balancer, RetryBudget, TargetStatistics
+from scheduler.ingress.context import IngressConfig, IngressContext
 from scheduler.ingress.hedging import Hedging
 from scheduler.ingress.routes import RouteTable
 from scheduler.ingress.serving import Serving
 from scheduler.ingress.shortcut import Shortcut, Taken
-from scheduler.ingress.uploads import CROWD_BYTES_A_SECOND, UPLOADS_PERCENT, Uploads
+from scheduler.ingress.uploads import Uploads
 from scheduler.ingress.upstreams import UpstreamPool, Upstreams
-
-HELD_MAX = 100
-"""Requests that may wait for a replica that is coming, all apps together: as many as one replica may have."""
-
-
-@dataclass(frozen=True, slots=True)
-class IngressConfig:
-    """Names and times of one ingress."""
-
-    suffixes: tuple[str, ...] = ("localhost",)  # lower case; NAME.SUFFIX is an app's host
-    connect_s: float = 5.0  # one request's time to find a replica that takes it; not counted while one has it
-    connect_try_s: float = 2.0  # of that for one replica, or a node behind a dead wire would use up all of it
-    hold_s: float = 2.0  # of that, for a replica that is coming while there is no other; gossip takes half a second
-    retries_max: int = 1
-    retries_percent: int = RETRIES_PERCENT  # of all requests
-    in_flight_max: int = IN_FLIGHT_MAX  # at one replica
-    uploads_percent: int = UPLOADS_PERCENT  # of these
-    uploads_bytes_a_second: int = CROWD_BYTES_A_SECOND  # of many together, while others ask
-    http: HttpLimits = field(default_factory=HttpLimits)
-    relay: RelayLimits = field(default_factory=RelayLimits)
 
 
 class Ingress:
@@ -78,34 +54,17 @@ class Ingress:
             percent=config.uploads_percent,
             bytes_a_second=config.uploads_bytes_a_second,
         )
-        self.not_retried: Counter[str] = Counter()  # requests that were safe to repeat, by the limit that forbade it
-        self.routes = RouteTable()
-        self.held = 0
-        self._rerouted = trio.Event()
+        self.context = IngressContext(config, self.pool, self.balancer, self.budget, self.hedging, self.uploads)
         self._shortcut = Shortcut(config.suffixes, self.pool, self.balancer, self.budget, self.accounts)
         self._server = HttpServer(self.handle, config.http, shed=shed, is_tight=is_tight, shortcut=self._shortcut.take)
 
     def set_routes(self, routes: RouteTable) -> None:
         """Serve by this table from the next request on; what is being answered goes on as it is."""
-        self.routes = self._shortcut.routes = routes
+        self._shortcut.routes = routes
         targets = routes.targets()
         self.balancer.keep_only(targets)
         self.pool.drop_others(targets)
-        self._rerouted.set()
-        self._rerouted = trio.Event()
-
-    async def wait_rerouted(self, deadline: float) -> bool:
-        """Until there is another table; False at the deadline, or at once when too many wait already."""
-        if self.held >= HELD_MAX:
-            return False
-        self.held += 1
-        try:
-            with trio.move_on_at(deadline):
-                await self._rerouted.wait()
-                return True
-            return False
-        finally:
-            self.held -= 1
+        self.context.reroute(routes)
 
     async def run(
         self,
@@ -139,7 +98,7 @@ class Ingress:
         assert taken is None or isinstance(taken, Taken)
         if taken is None:
             self.accounts.begin()
-        serving = Serving(self, exchange, taken)
+        serving = Serving(self.context, exchange, taken)
         try:
             await serving.run()
         except HttpRefused:
@@ -163,7 +122,7 @@ class Ingress:
 
     def reached(self) -> dict[str, int]:
         """How often each limit that is no error of its own has had an effect, by its setting."""
-        return {**self.not_retried, "ingress_uploads_mib_a_second": self.uploads.paced}
+        return {**self.context.not_retried, "ingress_uploads_mib_a_second": self.uploads.paced}
 
     def http_statistics(self) -> HttpStatistics:
         return self._server.statistics()

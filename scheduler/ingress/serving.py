@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -23,12 +22,10 @@ from mesh.http.streams import BROKEN
 from mesh.http.ws_handshake import refused_handshake
 from mesh.names import NodeId
 from scheduler.ingress.accounts import End, RequestRecord
+from scheduler.ingress.context import IngressContext
 from scheduler.ingress.hedging import PATIENCE_S_MAX, Runner
 from scheduler.ingress.routes import AppRoute, Asked, Redirect, Target, find_app
 from scheduler.ingress.shortcut import NO_BODY, Taken, address_of, request_id_of
-
-if TYPE_CHECKING:
-    from scheduler.ingress.ingress import Ingress
 
 HEDGES_LEAVE = 10.0
 """Retries that have to be possible beside one more second question: an answer is worth more than a quick one."""
@@ -40,8 +37,8 @@ SENT_MAX = 3
 class Serving:
     """One request on its way: what was tried, and how it ends."""
 
-    def __init__(self, ingress: Ingress, exchange: Exchange, taken: Taken | None) -> None:
-        self._ingress = ingress
+    def __init__(self, context: IngressContext, exchange: Exchange, taken: Taken | None) -> None:
+        self._context = context
         self._exchange = exchange
         self._taken = taken
         self._request = exchange.request
@@ -102,11 +99,11 @@ class Serving:
             self._app = self._taken.asked.app
             await self._serve(self._taken.asked)
             return
-        asked = find_app(self._request.host, self._request.path, self._ingress.config.suffixes)
+        asked = find_app(self._request.host, self._request.path, self._context.config.suffixes)
         if isinstance(asked, Redirect):
             await self._redirect(asked)
             return
-        route = self._ingress.routes.apps.get(asked.app) if asked is not None else None
+        route = self._context.routes.apps.get(asked.app) if asked is not None else None
         if asked is None or route is None:
             await self._refuse_unknown(asked)
             return
@@ -114,7 +111,7 @@ class Serving:
         if await refused_handshake(self._exchange):
             self.end, self._status = End.REFUSED, 400
             return
-        self._ingress.budget.note_request(trio.current_time())
+        self._context.budget.note_request(trio.current_time())
         await self._serve(asked)
 
     async def _serve(self, asked: Asked) -> None:
@@ -124,19 +121,19 @@ class Serving:
             await body.whole()  # a slow client holds no replica's place meanwhile
         else:
             body.take_arrived()
-            body.pace = self._ingress.uploads.pace
+            body.pace = self._context.uploads.pace
         self._allow_search()
         while (target := self._taken.target if self._taken else await self._find()) is not None:
             self._target = target
             self._tried.append(target)
             if self._taken is None:
-                self._ingress.balancer.begin(target)
+                self._context.balancer.begin(target)
             latency_s, fault = None, True
             try:
                 if body.complete:
                     outcome = await self._try(target, body, asked)
                 else:
-                    with self._ingress.uploads.place(target, self._exchange):
+                    with self._context.uploads.place(target, self._exchange):
                         outcome = await self._try(target, body, asked)
                 if outcome is not None and outcome.fate in (Fate.SERVED, Fate.BROKEN):
                     latency_s = outcome.answered_s
@@ -147,9 +144,9 @@ class Serving:
                 answered, self._answered = self._answered, False
                 target = self._at  # another one, if it was quicker
                 if fault:
-                    self._ingress.balancer.end(trio.current_time(), target, latency_s, answered=answered)
+                    self._context.balancer.end(trio.current_time(), target, latency_s, answered=answered)
                 else:
-                    self._ingress.balancer.release(target, answered=answered)
+                    self._context.balancer.release(target, answered=answered)
             if outcome is not None and not self._may_retry(outcome, body):
                 await self._conclude(outcome)
                 return
@@ -157,33 +154,33 @@ class Serving:
 
     def _allow_search(self) -> None:
         """From now: a node that vanished without a word is found out after seconds that its request has waited."""
-        self._search_until = trio.current_time() + self._ingress.config.connect_s
+        self._search_until = trio.current_time() + self._context.config.connect_s
 
     async def _find(self) -> Target | None:
         """The next replica; while there is none and one is coming, it is waited for (users' pain 19)."""
-        patience = min(self._search_until, trio.current_time() + self._ingress.config.hold_s)
+        patience = min(self._search_until, trio.current_time() + self._context.config.hold_s)
         while True:
             target = self._choose()
-            route = self._ingress.routes.apps.get(self._app)
+            route = self._context.routes.apps.get(self._app)
             if target is not None or route is None or not route.coming:
                 return target
             if not set(self._tried).issuperset((*route.ready, *route.suspected)):
                 return None  # there is one, and it is full
-            if not await self._ingress.wait_rerouted(patience):
+            if not await self._context.wait_rerouted(patience):
                 return None
 
     def _choose(self) -> Target | None:
         """The next replica, by the table of this moment; those under suspicion when nobody else is left."""
-        route = self._ingress.routes.apps.get(self._app)
+        route = self._context.routes.apps.get(self._app)
         now = trio.current_time()
         if route is None or now >= self._search_until:
             return None
-        balancer, has_room = self._ingress.balancer, self._ingress.pool.has_room
+        balancer, has_room = self._context.balancer, self._context.pool.has_room
         for targets in (route.ready, route.suspected):
             reachable = [target for target in targets if has_room(target)]
             chosen = None
             if len(reachable) > 1 and not self._exchange.body_complete:
-                chosen = balancer.choose(now, list(filter(self._ingress.uploads.has_room, reachable)), self._tried)
+                chosen = balancer.choose(now, list(filter(self._context.uploads.has_room, reachable)), self._tried)
             chosen = chosen or balancer.choose(now, reachable, self._tried)
             if chosen is not None:
                 return chosen
@@ -194,7 +191,7 @@ class Serving:
         taken, self._taken = self._taken, None
         kept = taken.hand_over() if taken is not None else None
         if kept is None and self._safe and not self._replaced and self._may_send_again:
-            kept = self._ingress.pool.take(target)
+            kept = self._context.pool.take(target)
         if kept is not None:
             outcome = await self._relay(kept, body, asked)
             if outcome is None or outcome.fate is not Fate.NO_ANSWER or not body.replayable or self._at != target:
@@ -209,7 +206,7 @@ class Serving:
 
         def answers() -> None:
             self._answered = True
-            self._ingress.balancer.answers(self._at)
+            self._context.balancer.answers(self._at)
 
         if self._may_hedge:
             upstream = await self._quickest(upstream, asked)
@@ -219,45 +216,45 @@ class Serving:
             return None
         try:
             address = address_of(asked.prefix, self._at.assignment_index)
-            limits = self._ingress.config.relay
+            limits = self._context.config.relay
             self._outcome = await relay(self._exchange, upstream, body, address, limits, answers)
         except BaseException:
             await upstream.aclose()
             raise
-        await self._ingress.pool.put_back(self._at, upstream)
+        await self._context.pool.put_back(self._at, upstream)
         self._allow_search()
         return self._outcome
 
     async def _open(self) -> Upstream | None:
         try:
-            return await self._ingress.pool.open(self._at, deadline=self._connect_until())
+            return await self._context.pool.open(self._at, deadline=self._connect_until())
         except (FreecloudError, *BROKEN) as error:
             self._detail = str(error)
             return None
 
     def _connect_until(self) -> float:
-        return min(self._search_until, trio.current_time() + self._ingress.config.connect_try_s)
+        return min(self._search_until, trio.current_time() + self._context.config.connect_try_s)
 
     async def _quickest(self, upstream: Upstream | None, asked: Asked) -> Upstream | None:
         """Send the request; if another replica would have answered by now, ask that one too, and take the first."""
-        ingress = self._ingress
-        route = ingress.routes.apps.get(self._app)
-        others = [target for target in route.ready if ingress.pool.has_room(target)] if route is not None else []
-        other = ingress.balancer.choose(trio.current_time(), others, self._tried)
-        patience_s = ingress.balancer.patience_s(other) if other is not None else math.inf
+        context = self._context
+        route = context.routes.apps.get(self._app)
+        others = [target for target in route.ready if context.pool.has_room(target)] if route is not None else []
+        other = context.balancer.choose(trio.current_time(), others, self._tried)
+        patience_s = context.balancer.patience_s(other) if other is not None else math.inf
         if other is None or patience_s > PATIENCE_S_MAX:
             return upstream or await self._open()
 
         def second() -> Runner | None:
             now = trio.current_time()
-            if now >= self._search_until or not ingress.budget.take(now, leaving=HEDGES_LEAVE):
+            if now >= self._search_until or not context.budget.take(now, leaving=HEDGES_LEAVE):
                 return None
             self._hedged = True
             self._tried.append(other)
             return self._runner(other, asked, None)  # one at rest may have ended, and nobody would ask it again
 
         first = self._runner(self._at, asked, upstream)
-        winner = await ingress.hedging.quickest(self._exchange, first, patience_s, second)
+        winner = await context.hedging.quickest(self._exchange, first, patience_s, second)
         self._target, self._detail = winner.target, winner.detail
         return winner.upstream
 
@@ -270,11 +267,11 @@ class Serving:
         """Written, and not a byte came back: only what may be done twice is sent again, and only from the budget."""
         if outcome.fate is not Fate.NO_ANSWER or not self._safe or not body.replayable:
             return False
-        if self._retries >= self._ingress.config.retries_max or not self._may_send_again:
-            self._ingress.not_retried["ingress_retries"] += 1
+        if self._retries >= self._context.config.retries_max or not self._may_send_again:
+            self._context.not_retried["ingress_retries"] += 1
             return False
-        if not self._ingress.budget.take(trio.current_time()):
-            self._ingress.not_retried["ingress_retries_percent"] += 1
+        if not self._context.budget.take(trio.current_time()):
+            self._context.not_retried["ingress_retries_percent"] += 1
             return False
         self._retries += 1
         return True
@@ -300,7 +297,7 @@ class Serving:
     async def _give_up(self) -> None:
         """Nobody took the request: say whether there is nobody, or nobody free, or nobody reachable."""
         name = self._app
-        route = self._ingress.routes.apps.get(name) or AppRoute(name, (), (), 0)
+        route = self._context.routes.apps.get(name) or AppRoute(name, (), (), 0)
         candidates = (*route.ready, *route.suspected)
         again: Headers = [(b"retry-after", b"1")]
         if self._outcome is not None:
@@ -325,7 +322,7 @@ class Serving:
             await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
             return
         title = "this address names no app"
-        hint = f"ask for NAME.{self._ingress.config.suffixes[0]} or /apps/NAME/"
+        hint = f"ask for NAME.{self._context.config.suffixes[0]} or /apps/NAME/"
         await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
 
     async def _redirect(self, redirect: Redirect) -> None:

@@ -16,7 +16,7 @@ from mesh.link.mux_events import MuxConfig
 from mesh.security.handshake_limits import HandshakeLimits
 from scheduler.bundles.archive import Limits
 from scheduler.ingress.accounts import IngressStatistics
-from scheduler.ingress.ingress import IngressConfig
+from scheduler.ingress.context import IngressConfig
 from scheduler.runtimes.runtime import Allowance
 
 

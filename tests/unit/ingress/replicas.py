@@ -16,7 +16,8 @@ from mesh.http.exchange import Exchange
 from mesh.http.server import HttpServer, Shed
 from mesh.http.streams import ByteStream
 from mesh.names import NodeId
-from scheduler.ingress.ingress import Ingress, IngressConfig
+from scheduler.ingress.context import IngressConfig
+from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.local import open_loopback
 from scheduler.ingress.routes import AppRoute, RouteTable, Target
 

@@ -13,7 +13,7 @@ from mesh.http.relay import RelayLimits, RequestBody
 from scheduler.ingress import upstreams
 from scheduler.ingress.accounts import End
 from scheduler.ingress.balance import IN_FLIGHT_MAX, RetryBudget
-from scheduler.ingress.ingress import IngressConfig
+from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.routes import AppRoute, RouteTable
 from tests.unit.http.served import wire_to
 from tests.unit.ingress.replicas import field_of, read_request, table_of, target_of
@@ -108,7 +108,7 @@ async def test_a_request_waits_for_the_replica_that_is_coming(method: str) -> No
                 assert await response.read(100) == b"one"
 
         nursery.start_soon(ask)
-        while not field.ingress.held:
+        while not field.ingress.context.held:
             await trio.lowlevel.checkpoint()
         field.ingress.set_routes(COMING)  # news of something else
         field.ingress.set_routes(table_of(ONE))
@@ -120,7 +120,7 @@ async def test_patience_with_a_replica_that_is_coming_ends() -> None:
         field.ingress.set_routes(COMING)
         async with field.ask() as response:
             assert response.status == 503
-        assert field.ingress.held == 0
+        assert field.ingress.context.held == 0
 
 
 async def test_a_replica_that_refuses_because_it_ends_is_replaced_by_the_one_that_is_coming() -> None:
@@ -133,7 +133,7 @@ async def test_a_replica_that_refuses_because_it_ends_is_replaced_by_the_one_tha
                 assert await response.read(100) == b"two"
 
         nursery.start_soon(ask)
-        while not field.ingress.held:
+        while not field.ingress.context.held:
             await trio.lowlevel.checkpoint()
         field.ingress.set_routes(table_of(TWO))
     assert field.upstreams.opened == [ONE, TWO]

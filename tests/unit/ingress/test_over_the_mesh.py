@@ -19,8 +19,9 @@ from mesh.http.client import ClientConnection
 from mesh.http.server import HttpServer
 from mesh.names import NodeId
 from scheduler.ingress.accounts import End
+from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.detour import register_detour
-from scheduler.ingress.ingress import Ingress, IngressConfig
+from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.landing import register_landing
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.routes import Target

@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from mesh.http.exchange import CREDIT_S, Exchange
-from scheduler.ingress.ingress import IngressConfig
+from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.uploads import CROWD, CROWD_BYTES_A_SECOND, REMEMBERED_S, Uploads
 from tests.unit.http.served import wire_to
 from tests.unit.ingress.replicas import Answer, Field, field_of, table_of, target_of

@@ -1,0 +1,72 @@
+"""The configuration of an ingress, and the state that its requests share."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import field
+
+import trio
+
+from mesh.dataclass import dataclass
+from mesh.http.limits import HttpLimits
+from mesh.http.relay import RelayLimits
+from scheduler.ingress.balance import IN_FLIGHT_MAX, RETRIES_PERCENT, Balancer, RetryBudget
+from scheduler.ingress.hedging import Hedging
+from scheduler.ingress.routes import RouteTable
+from scheduler.ingress.uploads import CROWD_BYTES_A_SECOND, UPLOADS_PERCENT, Uploads
+from scheduler.ingress.upstreams import UpstreamPool
+
+HELD_MAX = 100
+"""Requests that may wait for a replica that is coming, all apps together: as many as one replica may have."""
+
+
+@dataclass(frozen=True, slots=True)
+class IngressConfig:
+    """Names and times of one ingress."""
+
+    suffixes: tuple[str, ...] = ("localhost",)  # lower case; NAME.SUFFIX is an app's host
+    connect_s: float = 5.0  # one request's time to find a replica that takes it; not counted while one has it
+    connect_try_s: float = 2.0  # of that for one replica, or a node behind a dead wire would use up all of it
+    hold_s: float = 2.0  # of that, for a replica that is coming while there is no other; gossip takes half a second
+    retries_max: int = 1
+    retries_percent: int = RETRIES_PERCENT  # of all requests
+    in_flight_max: int = IN_FLIGHT_MAX  # at one replica
+    uploads_percent: int = UPLOADS_PERCENT  # of these
+    uploads_bytes_a_second: int = CROWD_BYTES_A_SECOND  # of many together, while others ask
+    http: HttpLimits = field(default_factory=HttpLimits)
+    relay: RelayLimits = field(default_factory=RelayLimits)
+
+
+@dataclass(slots=True)
+class IngressContext:
+    """Shared state for routing one request: the route table, the balancer, the connection pool and the retry budget."""
+
+    config: IngressConfig
+    pool: UpstreamPool
+    balancer: Balancer
+    budget: RetryBudget
+    hedging: Hedging
+    uploads: Uploads
+    routes: RouteTable = field(default_factory=RouteTable)
+    not_retried: Counter[str] = field(default_factory=Counter)  # safe requests, by the limit that forbade a retry
+    held: int = 0  # requests waiting in `wait_rerouted`
+    _rerouted: trio.Event = field(default_factory=trio.Event)
+
+    def reroute(self, routes: RouteTable) -> None:
+        """Replace the route table and wake the requests that wait for a new one."""
+        self.routes = routes
+        self._rerouted.set()
+        self._rerouted = trio.Event()
+
+    async def wait_rerouted(self, deadline: float) -> bool:
+        """Until there is another table; False at the deadline, or at once when too many wait already."""
+        if self.held >= HELD_MAX:
+            return False
+        self.held += 1
+        try:
+            with trio.move_on_at(deadline):
+                await self._rerouted.wait()
+                return True
+            return False
+        finally:
+            self.held -= 1

@@ -9,18 +9,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import trio
 
 from mesh.errors import ExhaustedError, FreecloudError, OutcomeUnknown
 from mesh.link.bulk_conn import BulkLine, call_head
+from mesh.link.carrier import Carrier
 from mesh.link.methods import FAILURE_BYTES_MAX, MAYBE, Method, remaining_ms
 from mesh.link.unary import QUESTION_BYTES_MAX
 from mesh.loop.future import Waiting
-
-if TYPE_CHECKING:
-    from mesh.link.link import Link
 
 LINES_MAX = 8
 """To one peer: as many as two transfers have chunks on their way. An answer waits for the disk there."""
@@ -46,7 +44,7 @@ class Lines:
         link: Theirs.
     """
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: Carrier) -> None:
         self._link = link
         self.open_line: OpenLine | None = None  # it raises errors of the tree; None: the link is all there is
         self._places = trio.Semaphore(LINES_MAX)

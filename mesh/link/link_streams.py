@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 import trio
 
+from mesh.link.carrier import Carrier
 from mesh.link.mux_events import MESSAGE_BYTES_MAX, ResetReason, StreamData
 from mesh.link.priorities import Lane
-
-if TYPE_CHECKING:
-    from mesh.link.link import Link
 
 STREAM_QUEUE_BYTES = 128 * 1024
 """A sender of many messages waits while more than this is queued on its stream."""
@@ -55,7 +53,7 @@ class StreamBroken(trio.BrokenResourceError):
 class MuxStream:
     """One stream of a link. Messages or raw bytes; one reader and one writer at a time."""
 
-    def __init__(self, link: Link, number: int, lane: Lane, header: bytes) -> None:
+    def __init__(self, link: Carrier, number: int, lane: Lane, header: bytes) -> None:
         self._link = link
         self._number = number
         self.lane = lane

@@ -17,20 +17,17 @@ import struct
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING
 
 import trio
 
 from mesh.errors import ExhaustedError, ProtocolError
+from mesh.link.carrier import Carrier
 from mesh.link.framing import PAYLOAD_BYTES_MAX
 from mesh.link.link_streams import MuxStream
 from mesh.link.methods import failure_of
 from mesh.link.mux_events import ResetReason, too_many_calls
 from mesh.link.priorities import Lane
 from mesh.loop.future import Waiting
-
-if TYPE_CHECKING:
-    from mesh.link.link import Link
 
 ASK, ANSWER, GIVE_UP = 1, 2, 3
 
@@ -100,7 +97,7 @@ def read_notice(lane: Lane, payload: bytes, now: float) -> Question | tuple[int,
 class Questions:
     """The short calls of one link, both ways."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: Carrier) -> None:
         self._link = link
         self._number = 0
         self._asked: dict[int, _Asked] = {}

@@ -1,0 +1,35 @@
+"""The interface of a link as its streams, unary calls and bulk connections use it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Protocol
+
+from mesh.link.mux import Mux
+from mesh.link.priorities import Lane
+
+
+class Carrier(Protocol):
+    """A multiplexed connection that carries calls. `mesh.link.link.Link` implements it."""
+
+    mux: Mux
+    assembled_bytes: int  # held in incomplete messages, over all streams
+
+    @property
+    def open(self) -> bool:
+        """Return whether new calls may be made."""
+
+    def wake(self) -> None:
+        """Schedule sending of the frames queued in the mux."""
+
+    def notify(self, lane: Lane, payload: bytes) -> bool:
+        """Queue a one-way message. Return False if the connection is closing or the queue is full."""
+
+    def forget(self, number: int) -> None:
+        """Stop delivering events to a closed stream."""
+
+    def spawn(self, run: Callable[..., Awaitable[Any]], *arguments: Any) -> None:
+        """Start a task that is cancelled when the connection ends."""
+
+    def close(self, why: str) -> None:
+        """Close the connection immediately."""

@@ -22,8 +22,8 @@ from daemon.config.limits import NodeLimits
 from daemon.config.serving_limits import for_api, for_ingress
 from daemon.config.tls import api_tls
 from mesh.http.asgi import asgi_handler, serve_asgi
-from mesh.http.client import ClientConnection
 from mesh.security.identity import create_identity
+from tests.unit.http.client import ClientConnection
 from tests.unit.ingress.replicas import field_of, table_of, target_of
 
 API_LIMITS = for_api(NodeLimits())

@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from mesh.errors import DeadlineError, ExhaustedError, ProtocolError, UnreachableError
-from mesh.http.client import ClientConnection
+from tests.unit.http.client import ClientConnection
 
 
 class Server:

@@ -11,7 +11,6 @@ from functools import partial
 import trio
 
 from mesh.errors import UnreachableError
-from mesh.http.client import ClientConnection, ClientResponse
 from mesh.http.exchange import Exchange
 from mesh.http.server import HttpServer, Shed
 from mesh.http.streams import ByteStream
@@ -20,6 +19,7 @@ from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.local import open_loopback
 from scheduler.ingress.routes import AppRoute, RouteTable, Target
+from tests.unit.http.client import ClientConnection, ClientResponse
 
 Answer = Callable[[Exchange], Awaitable[None]]
 Raw = Callable[[trio.SocketStream], Awaitable[None]]

@@ -15,7 +15,6 @@ import trio
 
 from mesh.errors import RefusedError
 from mesh.http.asgi import asgi_handler
-from mesh.http.client import ClientConnection
 from mesh.http.server import HttpServer
 from mesh.names import NodeId
 from scheduler.ingress.accounts import End
@@ -27,6 +26,7 @@ from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.routes import Target
 from scheduler.ingress.upstreams import MeshUpstreams
 from scheduler.runtimes.messages import RUNTIME, TunnelTo
+from tests.unit.http.client import ClientConnection
 from tests.unit.ingress.replicas import table_of
 from tests.unit.mesh.nodes import Node, make_nodes, running
 

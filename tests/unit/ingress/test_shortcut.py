@@ -12,7 +12,6 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 import trio
 
-from mesh.http.client import ClientConnection
 from mesh.http.exchange import Exchange
 from mesh.http.http1 import ResponseReader
 from mesh.http.limits import DEFAULT_LIMITS
@@ -21,6 +20,7 @@ from mesh.http.reactor import EPOLL
 from scheduler.ingress import shortcut
 from scheduler.ingress.accounts import End
 from scheduler.ingress.shortcut import ANSWER_BYTES_MAX, Taken
+from tests.unit.http.client import ClientConnection
 from tests.unit.ingress.replicas import Field, field_of, read_request, table_of, target_of
 from tests.unit.ingress.test_ingress import tell
 

@@ -1,7 +1,6 @@
 """A small HTTP/1.1 client over any byte stream: one request after the other, bodies streamed both ways.
 
-For the daemon's own needs (health checks, a node's API over a link, tests); it follows no redirect, keeps no cookie,
-decodes no content and opens no connection: whoever has the stream has decided whom to talk to.
+It follows no redirect, keeps no cookie, decodes no content and opens no connection: the test supplies the stream.
 """
 
 from __future__ import annotations

@@ -50,6 +50,9 @@ FORGET_EVERY = 1000
 ROOM_BYTES = 64 * 1024 * 1024
 """More than a batch ever writes."""
 
+CHECKPOINT_ROOM_BYTES = 1024 * 1024
+"""With less free space, an overdue checkpoint is taken to be waiting for room."""
+
 _MARK = struct.Struct(">QQ")
 """Of the last entry: index and term name it, and all before it, for ever."""
 
@@ -188,6 +191,8 @@ class SqlitePart(Generic[TablesT]):
             if context.index <= self._state.applied:
                 return self._answer_again(context)
             if self._state.is_overdue:
+                if self._disk.free_bytes() < CHECKPOINT_ROOM_BYTES:
+                    raise NoSpace("the disk is full", why=f"cannot checkpoint the {self.name} data")
                 raise Unfinished
             if self._patient is not None and payload != CHECK and self._patient.takes_long(payload):
                 if self._state.is_changing:  # with others: it has to be alone

@@ -198,6 +198,8 @@ class SleepingGroup(Group):
     def _try_to_sleep(self, now: float) -> None:
         if self._replica is not None:
             self.is_asleep = self._is_admitted and self.newest_until < now and self._replica.raft.sleep.may_begin()
+        elif self._core.retry_at < ASLEEP:
+            pass  # entries wait for disk space, and a sleeping group would not retry them
         elif self._core.log.is_quiet and self.state.is_whole and not self._observer.puller.is_fetching:
             self._observer.puller.rest()
             self.is_asleep = True
@@ -258,6 +260,11 @@ class SleepingGroup(Group):
         if self.is_leader:
             self.rouse(now)
         super().step_down(now, why)
+
+    def set_read_only(self, now: float, why: str) -> None:
+        if why and self.is_leader and len(self.configuration.all_voters()) > 1:
+            self.rouse(now)  # it is about to step down, and a follower needs its timers
+        super().set_read_only(now, why)
 
     def catch_up(self, now: float) -> None:
         self.rouse(now)

@@ -16,6 +16,7 @@ import trio
 from consensus.log.disk import NoSpace
 from consensus.log.log_records import GroupWrite
 from consensus.log.log_store import LogStore
+from consensus.replica.group_core import DISK_FULL
 from mesh.errors import DiskError
 from mesh.loop.clock import reader
 from mesh.loop.own_thread import OwnThread
@@ -30,8 +31,6 @@ Whoever has waited in vain doesn't for a while, so that a slow disk holds up a t
 
 FORGIVEN_S = 0.1
 """Of such whiles, after as long without any: a quick disk has a slow write now and then, and the next is quick."""
-
-DISK_FULL = "the leader's disk is full; with some space freed there it goes on by itself"
 
 
 class LogUser(Protocol):

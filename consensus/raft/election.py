@@ -22,6 +22,10 @@ from consensus.raft.outputs import RaftRole
 from consensus.raft.quorum import VoteResult
 from mesh.names import NodeId
 
+RELUCTANT_TIMEOUTS = 3
+"""Election timeouts that a reluctant replica skips. It campaigns after them, because it may have the only log that can
+win, or all voters may be reluctant."""
+
 
 class Election:
     """The timers of a replica that does not lead, and the tally of one that wants to.
@@ -35,6 +39,8 @@ class Election:
     def __init__(self, core: Core, *, may_vote: bool) -> None:
         self._core = core
         self.may_vote = may_vote
+        self.is_reluctant = False
+        self._skipped = 0  # timeouts since a leader was last heard
         self.deadline = inf
         self.shortcut_at = inf
         self._leader_heard_at = -inf
@@ -60,6 +66,7 @@ class Election:
         """A message of the present term's leader came. A granted pre-vote is none."""
         self._leader_heard_at = self._core.now
         self._leader_link_closed = False
+        self._skipped = 0
         self.reset_timer()
 
     def hear_round(self, round_number: int) -> None:
@@ -95,6 +102,17 @@ class Election:
 
     def may_stand(self) -> bool:
         return self.may_vote and self._core.members.may_campaign(self._core.me)
+
+    def skips_timeout(self) -> bool:
+        """Count an election timeout, and return whether this replica leaves it to the other voters."""
+        if not self.is_reluctant or self._core.members.current.all_voters() == (self._core.me,):
+            return False
+        self._skipped += 1
+        return self._skipped <= RELUCTANT_TIMEOUTS
+
+    def note_elected(self) -> None:
+        """Start counting skipped timeouts again, for the time after this leadership."""
+        self._skipped = 0
 
     def start_pre_vote(self) -> VoteResult:
         """Ask whether an election could be won. The leader is forgotten; term and vote stay."""

@@ -144,14 +144,14 @@ class Leadership:
         return is_due
 
     def start_transfer(self) -> NodeId | Refusal:
-        """To the living voter that has most of the log."""
+        """Hand over to the living voter that has most of the log, preferring one that has not just failed to."""
         if self.transfer.target is not None:
             return Busy(self.transfer.target, "leadership is being handed over")
         voters = [peer for peer in self.replication.peers.values() if peer.node_id in self._core.members.current.voters]
         able = [peer for peer in voters if self.replication.is_alive(peer.node_id)]
         if not able:
             return NotAllowed(self._core.me, "no other voter can take over")
-        best = max(able, key=lambda peer: (peer.counted, peer.node_id))
+        best = max(able, key=lambda peer: (peer.node_id != self.transfer.failed, peer.counted, peer.node_id))
         self.transfer.start(best.node_id)
         self.transfer.check(best)
         return best.node_id

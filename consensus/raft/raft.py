@@ -308,6 +308,10 @@ class Raft:
         self._at(now)
         self._core.is_held = is_held
 
+    def set_reluctant(self, *, is_reluctant: bool) -> None:
+        """Let other voters campaign first, or end that. A reluctant replica still votes and counts for commits."""
+        self._roles.election.is_reluctant = is_reluctant
+
     def set_round_trip(self, round_trip_s: float) -> None:
         """The measured round trip to the farthest voter: slow links ask for wider timeouts."""
         wanted = ROUND_TRIPS_PER_ELECTION * round_trip_s / self._core.config.election_min_s

@@ -155,7 +155,7 @@ class Roles:
             case SnapshotChunk():
                 self.receiver.receive_chunk(sender.node_id, sender.boot_nonce, body)
             case TimeoutNow():
-                if self._may_stand():
+                if self._may_stand() and not self.election.is_reluctant:
                     self._start_vote(transfer=True)
             case VoteRequest():
                 self.election.answer_vote(sender.node_id, body)
@@ -187,7 +187,7 @@ class Roles:
         """No leader was heard."""
         core = self._core
         had_leader = core.leader is not None
-        if self._may_stand() and not self.election.is_bound:
+        if self._may_stand() and not self.election.is_bound and not self.election.skips_timeout():
             result = self.election.start_pre_vote()
         else:
             core.role = RaftRole.FOLLOWER
@@ -220,6 +220,7 @@ class Roles:
         core.role = RaftRole.LEADER
         core.leader = core.me
         core.emit(BecameLeader(core.term))
+        self.election.note_elected()
         self.leadership = Leadership(core, self.reads)
 
     def _become_follower(self, term: int, leader: NodeId | None) -> None:

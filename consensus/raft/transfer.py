@@ -22,6 +22,8 @@ class Transfer:
     def __init__(self, core: Core) -> None:
         self._core = core
         self.target: NodeId | None = None
+        self.failed: NodeId | None = None
+        """The last target that did not take over; its disk may be full."""
         self.deadline = inf
         self._told = False
         self.gives_leave = False
@@ -40,6 +42,7 @@ class Transfer:
 
     def tick(self) -> None:
         if self.deadline <= self._core.now:
+            self.failed = self.target
             self.end(done=False)
 
     def end(self, *, done: bool) -> None:

@@ -173,9 +173,9 @@ class Group:
     def set_read_only(self, now: float, why: str) -> None:
         """Refuse proposals from now on, and hand over; "" ends it. A full disk says so again and again."""
         self._core.now = now
-        if self._core.hands_over(why):
-            self.step_down(now, why)
         self._core.read_only = why
+        if self._replica is not None:
+            self._replica.check_room()
 
     def shed(self, index: int) -> None:
         """See `GroupCore.shed_to`."""

@@ -48,6 +48,8 @@ STAGGER = 1 / 4
 FULL_RETRY_S = 1.0
 """Nothing signals that a disk has room again."""
 
+DISK_FULL = "the leader's disk is full; writes resume when it has free space"
+
 REST_S = 0.005
 """Between two parts of an entry that takes long, for all else that waits for this loop."""
 
@@ -93,6 +95,7 @@ class GroupCore:
         self._told_leader: NodeId | None = None
         self._told_at = -inf  # when a leader was last heard by whoever told this replica of it
         self.read_only = ""
+        self._blocked_at = 0  # the last entry that found no room on the disk
         self._hand_over_at = 0.0
         self._hand_over_s = HAND_OVER_S
         self.reached: Counter[str] = Counter()  # see `Raft`
@@ -128,6 +131,8 @@ class GroupCore:
             self.machine.recall_gap({entry.term for entry in mirror.entries(mirror.snapshot.index + 1, mirror.last)})
         if self.machine.is_complete:
             self.apply(mirror.entries(mirror.snapshot.index + 1, min(commit, mirror.last)))
+        if self.is_blocked and len(self._left) > 1:  # the state is too far behind to start from; the caller tries again
+            raise NoSpace("the disk is full", why="cannot replay the Raft log", hint="free some disk space")
 
     # --- applying ---------------------------------------------------------------------------------------------
 
@@ -142,16 +147,16 @@ class GroupCore:
         results: list[tuple[LogEntry, bytes]] = []
         if self._is_under_way and entries:
             self._is_under_way = False
-            results = self._apply_each(entries[:1], may_wait=True)
+            results = self._apply_each(entries[:1])
             if self._left:
                 self._left = entries
                 return results
             waiting = entries[1:]
         if len(waiting) > 1 and not was_full:
             with self.machine.batch():
-                results += self._apply_each(waiting, may_wait=False)
+                results += self._apply_each(waiting)
         elif waiting:
-            results += self._apply_each(waiting, may_wait=True)
+            results += self._apply_each(waiting)
         if entries:
             self._grown_bytes += size_of(entries[: len(entries) - len(self._left)])
             self.note_applied()
@@ -161,8 +166,12 @@ class GroupCore:
         """What is left will come again: a new replica of Raft is told how far this state is, and hands out the rest."""
         self._left, self.retry_at = (), ASLEEP
 
-    def _apply_each(self, entries: Sequence[LogEntry], *, may_wait: bool) -> list[tuple[LogEntry, bytes]]:
-        """`may_wait`: an entry alone; in a batch, what was answered before it would have to be taken back."""
+    def _apply_each(self, entries: Sequence[LogEntry]) -> list[tuple[LogEntry, bytes]]:
+        """Apply entries until one has to wait.
+
+        A part that is short of room opens no transaction for the batch, so the earlier results stand. If it had opened
+        one and the disk filled up meanwhile, the end of the batch raises `NoSpace` again and no result is returned.
+        """
         results: list[tuple[LogEntry, bytes]] = []
         self._left, self.retry_at = (), ASLEEP
         machine, normal = self.machine, EntryKind.NORMAL
@@ -178,11 +187,20 @@ class GroupCore:
                 self._left, self.retry_at, self._is_under_way = entries[place:], self.now + REST_S, True
                 break
             except NoSpace:
-                if not may_wait:
-                    raise
+                self._blocked_at = entry.index
                 self._left, self.retry_at = entries[place:], self.now + FULL_RETRY_S
                 break
         return results
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether a committed entry waits for disk space. The log is preallocated, so it may still take writes."""
+        return self.machine.applied < self._blocked_at
+
+    @property
+    def no_room(self) -> str:
+        """The reason why this node should not lead, or "" if its disk has room."""
+        return self.read_only or (DISK_FULL if self.is_blocked else "")
 
     def note_applied(self) -> None:
         """The state is another: note how far, and whether it still knows this node's memory."""
@@ -338,17 +356,16 @@ class GroupCore:
             return self.leader if self.age(self.now) <= STALE_S else None
         return self.leader or self.told_leader
 
-    def hands_over(self, why: str) -> bool:
+    def hands_over(self) -> bool:
         """Whether a leader that is read-only gives up now, in favour of a voter that is not.
 
         Whoever is told to take over may lose the election to this node, whose log is longer by what nobody
         acknowledged: so once is not enough. All voters may be full: so it is tried less and less often.
         """
-        if not why:
+        if not self.no_room:
             self._hand_over_at, self._hand_over_s = self.now, HAND_OVER_S
             return False
-        again = self.is_leader and self.now >= self._hand_over_at
-        if len(self.log.mirror.acting.all_voters()) == 1 or (self.read_only and not again):
+        if not self.is_leader or self.now < self._hand_over_at or len(self.log.mirror.acting.all_voters()) == 1:
             return False
         self._hand_over_at = self.now + self._hand_over_s
         self._hand_over_s = min(2 * self._hand_over_s, HAND_OVER_S_MAX)
@@ -386,6 +403,7 @@ class GroupCore:
     def serve_pull(self, request: PullRequest, *, leader: NodeId | None) -> PullAnswer:
         """See `Group.serve_pull`."""
         check_asker(request, self.mesh_id, self.log.epoch)
+        is_stuck = self.is_blocked or not self.machine.is_complete
         return pull_answer(
             request,
             self.log.mirror,
@@ -393,7 +411,7 @@ class GroupCore:
             epoch=self.log.epoch,
             leader=leader,
             term=self.term_seen,
-            age_s=self.age(self.now),
+            age_s=inf if is_stuck else self.age(self.now),  # so that the observer asks another node
             gap_term=self.machine.gap_term,
         )
 

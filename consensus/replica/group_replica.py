@@ -75,6 +75,15 @@ class Replica:
         if not core.machine.is_complete:
             self.raft.hold(core.now, is_held=True)
         self._tell_facts()
+        self.check_room()
+
+    def check_room(self) -> bool:
+        """Give up and avoid leadership while the disk is full. Return whether this replica stepped down."""
+        core = self._core
+        self.raft.set_reluctant(is_reluctant=bool(core.no_room))
+        if steps_down := core.hands_over():
+            self.raft.step_down(core.now, core.no_room)
+        return steps_down
 
     def status(self) -> RaftStatus:
         return self.raft.status()
@@ -111,8 +120,8 @@ class Replica:
     def propose(self, proposals: Mapping[int, bytes]) -> dict[int, Refusal]:
         core = self._core
         taken: tuple[int, int] | Refusal
-        if core.read_only:
-            taken = Busy(core.me, core.read_only)
+        if why := core.no_room:
+            taken = Busy(core.me, why)
         elif len(self._pending) >= core.config.pending_max:
             taken = Busy(core.me, f"{core.config.pending_max} proposals are waiting here")
         else:
@@ -158,6 +167,7 @@ class Replica:
             self.raft.hold(self._core.now, is_held=not self._core.machine.is_complete)
             self.raft.snapshot_installed(self._core.now, meta)
             self._tell_facts()
+            self.check_room()
         else:
             core = self._core
             self.raft.snapshot_taken(core.now, meta, keep_entries=core.tail_entries, held_back=core.held_back())
@@ -232,10 +242,13 @@ class Replica:
     def apply(self, committed: Sequence[LogEntry]) -> bool:
         """These, and what was left before; returns whether that has made more ready."""
         core = self._core
+        was_blocked = core.is_blocked
         results = core.apply(committed)
         if self._pending:
             self._settle(results)
         is_more = self.raft.applied_to(core.now, core.machine.applied)
+        if was_blocked or core.is_blocked:
+            is_more = self.check_room() or is_more
         return self._tell_facts() or is_more
 
     def _queue_write(self, persist: Persist, then_send: Sequence[Outgoing]) -> None:

@@ -44,8 +44,8 @@ from storage.objects.objects import Objects
 from storage.objects.service import Files
 from storage.objects.uploads import Uploads
 from storage.replication.capacity import MIB, Offering
-from storage.replication.placement import Places, guests_in, others_in
-from storage.replication.rendezvous import Holder
+from storage.replication.placement import Places, guests_in, has_newcomers, others_in, reserves_in
+from storage.replication.redundancy import Redundancy
 from storage.replication.replicator import Copies
 from storage.replication.throttle import Throttle
 
@@ -83,14 +83,15 @@ class Filing:
         self._gossip = gossip
         self._check_copy = check_copy
         self._free_bytes = free_bytes
-        self._known: tuple[int, tuple[NodeId, ...]] = (-1, ())
-        self._others: tuple[tuple[Holder, ...], tuple[Holder, ...]] = (), ()  # trusted ones, and guests
+        self._known = (-1, -1)  # the version of the cluster state that `_places` is from
+        self._places = Places(None, ())
         self.chunks = Shelf(home.chunks)
         self._copies = self._make_copies(peers, server)
         keys = SealedBucketKeys(ledger, secrets)
         uploads = Uploads(peers, server, members=self._trusted, boottime=boottime)
         self._objects = Objects(self._copies)
-        self.files = Files(ledger, Indexes(ledger, groups), keys, self._objects, uploads, boottime=boottime)
+        indexes = Indexes(ledger, groups, Redundancy(me, ledger, peers, is_here=self._is_here))
+        self.files = Files(ledger, indexes, keys, self._objects, uploads, boottime=boottime)
         clock = VotersClock(me, ledger, peers, wall_ms)
         self.expirer = Expirer(self.files, ledger, clock.now_ms, jobs, note, boottime=boottime)
         self.rekey = Rekey(self.files, ledger, keys, jobs, note, KeptNames(home.rekey))
@@ -216,10 +217,11 @@ class Filing:
     def places(self) -> Places:
         """Who holds what, as this node's copy of the ledger has it now."""
         state = self._ledger.state
-        known = (state.members_at, tuple(state.outs))
+        known = (state.members_at, state.news)
         if known != self._known:  # it is asked for each chunk
-            self._known, self._others = known, (others_in(state), guests_in(state))
-        return Places(state.layout.table, *self._others)
+            nodes = others_in(state), guests_in(state), reserves_in(state)
+            self._known, self._places = known, Places(state.layout.table, *nodes, has_newcomers(state))
+        return self._places
 
     def _trusted(self) -> list[NodeId]:
         """Who can put objects into the index."""

@@ -167,6 +167,10 @@ class Ledger:
     def term(self) -> int:
         return self._group.status().term
 
+    @property
+    def configuration(self) -> Configuration:
+        return self._group.configuration
+
     def age(self) -> float:
         """Seconds since this copy was known to be a live leader's; inf: never since the start."""
         return self._group.age(trio.current_time())

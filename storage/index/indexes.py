@@ -28,10 +28,11 @@ from consensus.proposals.outcomes import Committed
 from consensus.raft.quorum import is_quorum
 from mesh.errors import FreecloudError, UnavailableError
 from storage.index.index_buckets import FOUND_MAX, BucketFacts
-from storage.index.index_entries import FILES, Change, MakeBucket
+from storage.index.index_entries import FILES, Change, MakeBucket, PutObject
 from storage.index.index_rules import PART, no_bucket
 from storage.index.index_tables import IndexTables
 from storage.objects.incoming import error_of
+from storage.replication.redundancy import Log, Redundancy
 
 FRESH_S = 2.0
 """For the leader to say how new a copy has to be. It does so in milliseconds, or there is none."""
@@ -42,7 +43,6 @@ FRESH_S_MAX = 8.0
 STRANGERS_MAX = 16
 """So many refreshes within `FRESH_S` are made for callers who have proved nothing."""
 
-Log = Ledger | HostedGroup
 Opened = Callable[[], AbstractContextManager[IndexTables]]
 """One index of this node, for a moment. Raises UnavailableError if it has none for now."""
 
@@ -67,9 +67,11 @@ class Indexes:
     Args:
         ledger: Has the old one, and names the groups.
         groups: Have the others; None: this mesh is of before there were any.
+        redundancy: Holds back new objects and buckets until two nodes have them; None: a commit is enough.
     """
 
-    def __init__(self, ledger: Ledger, groups: Groups | None = None) -> None:
+    def __init__(self, ledger: Ledger, groups: Groups | None = None, redundancy: Redundancy | None = None) -> None:
+        self.redundancy = redundancy
         self._ledger = ledger
         self._groups = groups
         self._strangers_at = deque([-inf] * STRANGERS_MAX, STRANGERS_MAX)
@@ -238,7 +240,7 @@ class Indexes:
         payload, log = FILES.encode(change), self._at_hand(bucket_name)
         if log is self._ledger:
             try:
-                return await self._ledger.propose(ForPart(PART, payload, sealed_under), deadline=deadline)
+                return await self._propose(self._ledger, ForPart(PART, payload, sealed_under), change, deadline)
             except FreecloudError as error:
                 if self._groups is None or error.stable_code not in ("bucket.missing", "bucket.elsewhere"):
                     raise
@@ -249,7 +251,18 @@ class Indexes:
             log = await self._find_group(bucket_name, founds=isinstance(change, MakeBucket), deadline=deadline)
         if 0 < sealed_under < seals_of(self._ledger.state).generation:  # its leader may not have heard of that yet
             raise error_of(OLD_SEAL)
-        return await log.propose(ForPart(log.part.name, payload, sealed_under), deadline=deadline)
+        return await self._propose(log, ForPart(log.part.name, payload, sealed_under), change, deadline)
+
+    async def _propose(self, log: Log, entry: ForPart, change: Change, deadline: float) -> Committed:
+        """Commit an entry; one that adds an object or a bucket also has to reach a second node."""
+        if self.redundancy is None or not isinstance(change, PutObject | MakeBucket):
+            return await log.propose(entry, deadline=deadline)
+        began = trio.current_time()
+        was_replicated = await self.redundancy.prepare(log)
+        deadline += trio.current_time() - began  # the wait for a new node has its own limit
+        done = await log.propose(entry, deadline=deadline)
+        await self.redundancy.confirm(log, done.index, was_replicated=was_replicated, deadline=deadline)
+        return done
 
     async def _find_group(self, bucket_name: str, *, founds: bool, deadline: float) -> HostedGroup:
         assert self._groups is not None, "without them all lies in the ledger"

@@ -185,6 +185,12 @@ class Objects:
             raise sole_error(error) from error
         return written
 
+    async def replicate(self, content: Content, cipher: ChunkCipher) -> None:
+        """Store each chunk of an object again, on as many nodes as are required now. Raises as `read` and `write`."""
+        async for ref in self.refs_of(content, cipher):
+            deadline = trio.current_time() + CHUNK_S
+            await self._copies.keep(ref.name, await self._copies.fetch(ref.name, deadline=deadline), deadline=deadline)
+
     @contextmanager
     def _transfer(self) -> Iterator[None]:
         """One more object on its way."""

@@ -25,7 +25,7 @@ from mesh.errors import (
     UnavailableError,
     UsageError,
 )
-from storage.chunks.chunks import CHUNK_BYTES
+from storage.chunks.chunks import CHUNK_BYTES, ChunkCipher
 from storage.index.content import WITHIN_BYTES_MAX
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import (
@@ -111,6 +111,12 @@ class Files:
         if (bucket := self._if_known(bucket_name)) is not None and not self._keyring.has_all(bucket):
             await self.indexes.refresh_ledger()
         return age_s
+
+    def warnings(self) -> list[str]:
+        """Return a warning for `status` while stored files may have a single copy."""
+        warning = "" if self.indexes.redundancy is None else self.indexes.redundancy.warning()
+        has_files = bool(warning) and any(bucket.size_bytes for bucket in self.indexes.buckets_at_hand())
+        return [warning] if has_files else []
 
     # --- buckets ----------------------------------------------------------------------------------------------
 
@@ -223,9 +229,18 @@ class Files:
             seal = await self._keyring.sealing(bucket, wait_s=change_s)
             gone = None if bucket.settings.versioning is Versioning.ON else known
             checked = within_quota(pieces, bucket, gone, upload.size_bytes)
-            write = partial(self._objects.write, checked, seal.cipher(), size_bytes=upload.size_bytes)
+            write = partial(self._write_chunks, checked, seal.cipher(), upload.size_bytes)
             written = await self._in_time(begun, write)
             return await self._put_written(bucket, key, written, seal, upload, begun=begun, change_s=change_s)
+
+    async def _write_chunks(self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, size_bytes: int) -> Written:
+        """Store the chunks. If a second node joins meanwhile, also give it those that were stored with one copy."""
+        redundancy = self.indexes.redundancy
+        needed = 0 if redundancy is None else redundancy.copies_needed()
+        written = await self._objects.write(pieces, cipher, size_bytes=size_bytes)
+        if redundancy is not None and redundancy.copies_needed() > needed:
+            await self._objects.replicate(written.content, cipher)
+        return written
 
     async def _has_room_within(self, bucket_name: str) -> bool:
         """Whether small objects may lie in this bucket's index itself."""

@@ -7,7 +7,7 @@ the others able to write, and who has written is as safe as ever.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from consensus.layout.table import COPIES, PARTITION_BITS, Layout
 from consensus.ledger.ledger_state import LedgerState
@@ -18,6 +18,11 @@ from storage.replication.rendezvous import Holder, ranked
 
 ENOUGH = 2
 """Copies that are durable before anybody is told that the bytes are safe; fewer where there are fewer nodes."""
+
+JOIN_S = 10.0
+"""The longest time that an upload waits for a node that has just joined."""
+
+JOIN_POLL_S = 0.05
 
 NAME_BITS = 256
 
@@ -40,6 +45,39 @@ def others_in(state: LedgerState) -> tuple[Holder, ...]:
     return tuple([Holder(member.node_id, member.zone) for member in staying if member.node_id not in state.outs])
 
 
+def counted_in(state: LedgerState, *, is_away: Callable[[NodeId], bool]) -> tuple[Holder, ...]:
+    """List the trusted members that decide whether an upload needs a second copy.
+
+    A member counts from the moment it joins, even while it is down. It stops counting only when an operator has chosen
+    to continue without it: it was stopped after a drain (`freecloud down`), or it is absent from a recovered mesh.
+    """
+    is_recovered = state.mesh is not None and state.mesh.epoch > 1
+    return tuple(
+        Holder(member.node_id, member.zone)
+        for member in state.active_members().values()
+        if member.trusted
+        and not (
+            member.seen_alive and (is_recovered or member.status is MemberStatus.DRAINING) and is_away(member.node_id)
+        )
+    )
+
+
+def reserves_in(state: LedgerState) -> tuple[Holder, ...]:
+    """List the members that must take a copy because `others_in` has too few: new, draining or down ones."""
+    others = others_in(state)
+    if len(others) >= ENOUGH:
+        return ()
+    return tuple([holder for holder in counted_in(state, is_away=state.outs.__contains__) if holder not in others])
+
+
+def has_newcomers(state: LedgerState) -> bool:
+    """Check whether a trusted member has joined and not yet advertised its capacity, so may still be starting."""
+    return any(
+        member.trusted and node_id not in state.layout.offers and node_id not in state.outs
+        for node_id, member in state.active_members().items()
+    )
+
+
 def guests_in(state: LedgerState) -> tuple[Holder, ...]:
     """Who may hold copies that count for nothing: members that are not trusted, as long as nobody has drained them."""
     guests = [member for member in state.active_members().values() if not member.trusted]
@@ -54,11 +92,15 @@ class Places:
         table: None in a mesh that has not agreed on one (yet): then the best lots hold a chunk.
         others: Who may stand in for holders, and who joined a moment ago (`others_in`).
         guests: Who may hold further copies, and is never counted on (`guests_in`).
+        reserves: Nodes that are asked for a copy when `others` are too few (`reserves_in`).
+        has_newcomers: Whether a node that refuses a copy now may take it in a moment.
     """
 
     table: Layout | None
     others: tuple[Holder, ...]
     guests: tuple[Holder, ...] = ()
+    reserves: tuple[Holder, ...] = ()
+    has_newcomers: bool = False
 
     @property
     def version(self) -> int:
@@ -90,7 +132,7 @@ class Places:
     def stand_ins(self, name: bytes) -> tuple[NodeId, ...]:
         """Who else could take a copy, the best first."""
         asked = self.seats(name)
-        return tuple([node_id for node_id in ranked(name, self.others) if node_id not in asked])
+        return tuple([node_id for node_id in self._candidates(name) if node_id not in asked])
 
     def is_safe(self, name: bytes, seated: Collection[NodeId | None], copies: int) -> bool:
         """Whether a chunk may be called kept.
@@ -114,11 +156,15 @@ class Places:
     def order(self, name: bytes) -> tuple[NodeId, ...]:
         """Everybody who could have this chunk, those first who should."""
         asked = [node_id for node_id in self.seats(name) if node_id is not None]
-        return tuple(dict.fromkeys([*asked, *ranked(name, self.others)]))
+        return tuple(dict.fromkeys([*asked, *self._candidates(name)]))
 
     def accepts(self, name: bytes, version: int) -> bool:
         """Whether somebody who goes by the table of this version knows where this chunk belongs now."""
         return self.table is None or self.table.accepts(partition_of_chunk(name), version)
 
     def _everybody(self, asked: Collection[NodeId | None]) -> set[NodeId]:
-        return {node_id for node_id in asked if node_id is not None} | {other.node_id for other in self.others}
+        known = {other.node_id for other in (*self.others, *self.reserves)}
+        return known | {node_id for node_id in asked if node_id is not None}
+
+    def _candidates(self, name: bytes) -> tuple[NodeId, ...]:
+        return (*ranked(name, self.others), *ranked(name, self.reserves))

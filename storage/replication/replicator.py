@@ -48,7 +48,7 @@ from storage.replication.chunk_calls import (
 )
 from storage.replication.hedged_fetch import first_given
 from storage.replication.latency import Pace
-from storage.replication.placement import Places
+from storage.replication.placement import JOIN_POLL_S, JOIN_S, Places
 from storage.replication.rendezvous import ranked
 from storage.replication.write_quorum import Tally
 
@@ -153,10 +153,15 @@ class Copies:
         Raises:
             UnavailableError: Too few nodes took it in time; those that did may throw it away later.
         """
-        tally = await self._try_to_keep(name, sealed, deadline)
-        if tally.is_outdated and not tally.is_safe:
-            await self._refresh(deadline)
+        until = min(deadline, trio.current_time() + JOIN_S)
+        while True:
             tally = await self._try_to_keep(name, sealed, deadline)
+            if tally.is_outdated and not tally.is_safe:
+                await self._refresh(deadline)
+                tally = await self._try_to_keep(name, sealed, deadline)
+            if tally.is_safe or not tally.places.has_newcomers or trio.current_time() >= until:
+                break
+            await trio.sleep(4 * JOIN_POLL_S)  # each try sends the whole chunk
         if not tally.is_safe:
             what = f"only {tally.kept} of {tally.enough} nodes took a copy"
             if tally.kept >= tally.enough:

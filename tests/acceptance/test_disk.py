@@ -27,6 +27,7 @@ from mesh.errors import FreecloudError, Kind
 from tests.e2e import mounts, strace
 from tests.e2e.cluster import MEMORY, Cluster, Daemon, Done, cluster, wait_until
 from tests.e2e.crash_points import IMPATIENT, SCENARIOS, Kept, Restart, Scenario
+from tests.e2e.groups import get, leader_of_bucket, put
 from tests.e2e.strace import Point
 
 STRIKES = 2
@@ -170,6 +171,33 @@ def test_a_leader_whose_disk_is_full_hands_over_and_nothing_is_refused(folder: P
         wait_until("it has room again", lambda: not says_full(full))
         kept.add(full)
         serves(full, kept)
+
+
+@pytest.mark.root
+def test_files_rows_and_deploys_go_on_while_the_leader_has_no_room_for_its_state(folder: Path) -> None:
+    if not mounts.can_mount(folder / "probe"):
+        pytest.skip("needs root, to mount a small file system")
+    with mounts.small_disk(folder / "n1", SMALL_BYTES) as small, cluster(folder) as mesh:
+        full = mesh.add()
+        full.client.call("PUT", "/v1/buckets/files")
+        assert full.run("db", "query", "CREATE TABLE notes (body text)").status == 0
+        healthy = [mesh.add(), mesh.add()]
+        put(full, "files", "before", b"kept")
+        pid, filler = full.pid, mounts.fill(small)
+        files = {f"file{number}": os.urandom((100, 8000, 100_000)[number % 3]) for number in range(12)}
+        for number, (key, content) in enumerate(files.items()):
+            put(healthy[number % 2], "files", key, content)
+        for node in healthy:
+            done = node.run("db", "query", "INSERT INTO notes SELECT repeat('x', 1000) FROM generate_series(1, 200)")
+            assert done.status == 0, done.err
+        deploy_web(healthy[0], folder)
+        assert full not in (mesh.leader(), leader_of_bucket(mesh, "files"))
+        filler.unlink()
+        wait_until("it has room again", lambda: not says_full(full))
+        put(full, "files", "after", b"kept")
+        assert [key for key, content in files.items() if get(full, "files", key) != content] == []
+        assert full.run("db", "query", "SELECT count(*) FROM notes", "--csv").out.split() == ["count", "400"]
+        assert full.pid == pid, "it was restarted"
 
 
 @pytest.mark.root

@@ -14,7 +14,7 @@ from consensus.layout.state import Arrived, Offer, for_layout
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger_entries import Entry
 from mesh.names import NodeId
-from storage.replication.placement import Places, others_in, partition_of_chunk
+from storage.replication.placement import Places, others_in, partition_of_chunk, reserves_in
 from tests.sim.agreeing import Agreeing
 from tests.sim.checkers.pieces import Pieces
 from tests.sim.client import Answer
@@ -66,7 +66,7 @@ class Keeping:
 
     def _places(self) -> Places:
         state = self._agreeing.state
-        return Places(state.layout.table, others_in(state))
+        return Places(state.layout.table, others_in(state), reserves=reserves_in(state))
 
     # --- to the holders (copies.py) ---------------------------------------------------------------------------
 

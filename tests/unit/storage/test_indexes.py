@@ -84,8 +84,8 @@ async def allow_groups(mesh: Mesh) -> None:
 
 
 @asynccontextmanager
-async def filers(folder: Path, count: int) -> AsyncIterator[tuple[Mesh, list[Filer]]]:
-    async with mesh_of(folder, count, voters=min(count, 3), state=with_index) as mesh:
+async def filers(folder: Path, count: int, *, voters: int = 3) -> AsyncIterator[tuple[Mesh, list[Filer]]]:
+    async with mesh_of(folder, count, voters=min(count, voters), state=with_index) as mesh:
         made = [Filer(member) for member in mesh.members]
         async with trio.open_nursery() as nursery:
             for filer in made:

@@ -1,0 +1,189 @@
+"""Second copies of the index entries that uploads write.
+
+A Raft log with two or more voters commits nothing that is on one disk only. It has a single voter for a moment after
+the second node joins, and for as long as the second node is drained. An upload therefore waits briefly for new nodes to
+become voters, and otherwise asks the other nodes whether one of them has applied its entry. `replicator` does the same
+for chunks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import trio
+
+from consensus.groups.hosted import HostedGroup
+from consensus.groups.liveness import Notice, Rouse
+from consensus.groups.service import NOTICE
+from consensus.layout.table import COPIES
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.records import MemberStatus
+from consensus.replica.epochs import LEDGER_GROUP
+from consensus.replica.group_effects import GroupStatus
+from consensus.replica.host_pulls import PULL_LOG
+from consensus.replica.pull import STALE_S, PullRequest
+from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
+from storage.replication.placement import ENOUGH, JOIN_POLL_S, JOIN_S, counted_in, has_newcomers
+
+ASK_S = 1.0
+"""Time limit for one node to report how far it has applied a log."""
+
+PAST_THE_END = 2**53
+"""A pull from this index returns the peer's position and no entries."""
+
+Log = Ledger | HostedGroup
+
+
+class Redundancy:
+    """The rule that an upload is acknowledged only when two nodes have its index entry.
+
+    Args:
+        me: This node.
+        ledger: The cluster state, which holds the members and the bucket keys.
+        peers: Connections to the other nodes.
+        is_here: Whether gossip considers a node alive.
+    """
+
+    def __init__(self, me: NodeId, ledger: Ledger, peers: Peers, *, is_here: Callable[[NodeId], bool]) -> None:
+        self._me = me
+        self._ledger = ledger
+        self._peers = peers
+        self._is_here = is_here
+        self._waits: dict[int, tuple[frozenset[NodeId], float]] = {}  # by group: the awaited nodes, and until when
+
+    def copies_needed(self) -> int:
+        """Return the number of nodes that must have an upload before it is acknowledged."""
+        return ENOUGH if self._partners() else 1
+
+    async def prepare(self, log: Log) -> bool:
+        """Wait briefly for new nodes to become voters. Return whether the logs have two voters, or need none.
+
+        Raises:
+            UnavailableError: No second node is available; nothing was changed.
+        """
+        if all(len(_voters(each)) >= COPIES for each in self._logs(log)):
+            return True
+        until = trio.current_time() + JOIN_S
+        while self._lacks_partner(joining=True) or self._awaits_voters(log):
+            if trio.current_time() >= until:
+                break
+            await trio.sleep(JOIN_POLL_S)  # gossip and both logs are watched, and they share no event
+        if self._is_replicated(log):
+            return True
+        if self._lacks_partner(joining=False):
+            raise UnavailableError(
+                "cannot store a second copy",
+                why=f"no other trusted node is reachable ({self._names()})",
+                hint="start that node, or run `freecloud nodes remove NAME` if it is gone for good",
+            )
+        return False
+
+    async def confirm(self, log: Log, index: int, *, was_replicated: bool, deadline: float) -> None:
+        """Wait until two nodes have the committed entry at `index`, and the cluster state with its bucket's key.
+
+        Args:
+            was_replicated: The result of `prepare`, from before the entry was proposed.
+
+        Raises:
+            OutcomeUnknown: The entry is applied, but no second node confirmed it in time.
+        """
+        if was_replicated and self._is_replicated(log):
+            return
+        with trio.move_on_at(deadline):
+            for each, wanted in {self._ledger: self._ledger.state.applied, log: index}.items():
+                while partners := self._partners():
+                    if await self._is_on_two(each, wanted, partners):
+                        break
+                    await trio.sleep(JOIN_POLL_S)
+            return
+        raise OutcomeUnknown(
+            "the change was written, but may be stored on one node only",
+            why=f"no second node confirmed a copy in time ({self._names()})",
+            hint="check `freecloud status`, then try again",
+        )
+
+    def warning(self) -> str:
+        """Describe why stored files may have one copy although the mesh has several trusted nodes, or return ""."""
+        state = self._ledger.state
+        if sum(member.trusted for member in state.active_members().values()) < ENOUGH:
+            return ""
+        if not self._partners():
+            return "only one trusted node is running: new files are stored without a second copy"
+        table = state.layout.table
+        if table is not None and any(len(place.holders) < ENOUGH for place in table.places):
+            return "older files may have only one copy until replication finishes; see `freecloud storage status`"
+        return ""
+
+    def _partners(self) -> list[NodeId]:
+        """List the other nodes that are expected to hold a second copy."""
+        state = self._ledger.state
+        counted = counted_in(state, is_away=lambda node_id: node_id in state.outs or not self._is_here(node_id))
+        return [holder.node_id for holder in counted if holder.node_id != self._me]
+
+    def _names(self) -> str:
+        return ", ".join(sorted(self._ledger.state.members[node_id].name for node_id in self._partners()))
+
+    def _lacks_partner(self, *, joining: bool) -> bool:
+        """Check whether a second node is needed and none is alive; with `joining`, only while one is still starting."""
+        partners = self._partners()
+        if not partners or any(map(self._is_here, partners)):
+            return False
+        return not joining or has_newcomers(self._ledger.state)
+
+    def _logs(self, log: Log) -> Sequence[Log]:
+        return (log,) if log is self._ledger else (self._ledger, log)
+
+    def _is_replicated(self, log: Log) -> bool:
+        return all(len(_voters(each)) >= ENOUGH for each in self._logs(log))
+
+    def _awaits_voters(self, log: Log) -> bool:
+        """Check whether a log is about to gain voters. A node that does not become one delays uploads only once."""
+        members = self._ledger.state.members
+        able = {
+            node_id
+            for node_id in (self._me, *filter(self._is_here, self._partners()))
+            if node_id in members and members[node_id].status is MemberStatus.ACTIVE and members[node_id].may_vote
+        }
+        now, is_waiting = trio.current_time(), False
+        for each in self._logs(log):
+            number, voters = _number(each), _voters(each)
+            if len(voters) >= min(COPIES, len(able)):
+                self._waits.pop(number, None)
+                continue
+            awaited = frozenset(able - voters)
+            if number not in self._waits or not awaited <= self._waits[number][0]:
+                self._waits[number] = awaited, now + JOIN_S
+            if isinstance(each, HostedGroup):
+                each.rouse()
+            is_waiting = is_waiting or now < self._waits[number][1]
+        return is_waiting
+
+    async def _is_on_two(self, log: Log, index: int, partners: Sequence[NodeId]) -> bool:
+        """Ask the live nodes how far they have applied the log. A node applies only what is durable on its disk."""
+        status, number = _status(log), _number(log)
+        copies = int(status.applied >= index)
+        request = PullRequest(status.mesh_id, number, status.epoch, PAST_THE_END, 0, 0)
+        for node_id in filter(self._is_here, partners):
+            if number != LEDGER_GROUP:
+                self._peers.notify(node_id, NOTICE, Notice(Rouse((number,))))  # an idle observer copies nothing
+            with suppress(FreecloudError):  # the node is asked again, and `confirm` names it if it never answers
+                answer = await self._peers.call(node_id, PULL_LOG, request, deadline=trio.current_time() + ASK_S)
+                copies += answer.commit >= index and answer.heard_ms_ago <= STALE_S * 1000
+            if copies >= ENOUGH:
+                return True
+        return False
+
+
+def _voters(log: Log) -> frozenset[NodeId]:
+    return (log.group.configuration if isinstance(log, HostedGroup) else log.configuration).voters
+
+
+def _status(log: Log) -> GroupStatus:
+    return log.group.status() if isinstance(log, HostedGroup) else log.status()
+
+
+def _number(log: Log) -> int:
+    return log.number if isinstance(log, HostedGroup) else LEDGER_GROUP

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.db import migrate
 from cli.db.dialects import takes_dialect, translated
+from cli.db.formulas import escape_formulas
 from cli.db.statements import check_text, common_to_sql, mistake_in, place_of
-from cli.formulas import escape_formulas
+from cli.db.text_input import stdin_lines
 from cli.options import client_of, verb, verbs
-from cli.text_input import stdin_lines
 from mesh.errors import FreecloudError, UnreachableError, UsageError
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from cli import output
 from cli.db.dumping import AS_CSV, END, NO_ROWS_MORE
 from cli.db.scripts import Statement, statements_in
 from cli.db.statements import mistake_at
-from cli.text_input import as_utf8
+from cli.db.text_input import as_utf8
 from mesh.errors import DamagedError, FreecloudError, UsageError
 
 if TYPE_CHECKING:

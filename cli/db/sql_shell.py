@@ -22,8 +22,8 @@ from cli.db.commands import TABLES
 from cli.db.result_table import ResultTable
 from cli.db.scripts import statements_in
 from cli.db.statements import check_text, mistake_in
+from cli.db.text_input import stdin_lines
 from cli.options import home_of
-from cli.text_input import stdin_lines
 from daemon.config.home import Home
 from daemon.sql.query_parts import READERS, Parts
 from daemon.sql.sql_session import SqlSession

@@ -19,7 +19,7 @@ from pathlib import Path
 from secrets import token_hex
 from typing import BinaryIO
 
-from cli import file_names
+from cli.storage import file_names
 from mesh.errors import ProtocolError
 
 _NAME = re.compile(r"\.freecloud-[0-9a-f]{16}-[0-9a-f]{32}\.part")

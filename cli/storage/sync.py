@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from cli import file_names, output
+from cli import output
 from cli.options import client_of
 from cli.storage import commands as storage
-from cli.storage import partials, transfers
+from cli.storage import file_names, partials, transfers
 from cli.storage.parallel import Reached, in_parallel
 from daemon.client import Client
 from mesh.errors import FailedError, FreecloudError, MissingError, NoQuorumError, UsageError

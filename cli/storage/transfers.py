@@ -16,9 +16,9 @@ from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, BinaryIO
 
-from cli import file_names, output
+from cli import output
 from cli.options import client_of
-from cli.storage import buckets, partials
+from cli.storage import buckets, file_names, partials
 from cli.storage import commands as storage
 from cli.storage.parallel import Reached, in_parallel
 from daemon.client import Client, segment

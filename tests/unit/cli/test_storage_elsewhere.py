@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from cli import file_names
 from cli.main import main
+from cli.storage import file_names
 from tests.unit.cli.memory_bucket import Bucket, put_in_place
 
 DOWN = [["storage", "download", "mine"], ["storage", "sync", "mine", "--down"]]

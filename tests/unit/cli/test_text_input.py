@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from cli.db.formulas import escape_formulas
 from cli.db.migrate import steps_in
-from cli.formulas import escape_formulas
+from cli.db.text_input import as_utf8
 from cli.main import run
-from cli.text_input import as_utf8
 from mesh.errors import UsageError
 
 TEXT = "SELECT '上\u0a0a😀';\r\n\nSELECT 2"

@@ -14,7 +14,7 @@ from collections import Counter
 
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import mesh, moment, scratch, unmeasured
-from cli.storage.commands import path_of
+from cli.storage.paths import path_of
 from daemon.cluster.quarantine import kept_damaged
 from daemon.config.home import Home
 from mesh.errors import FreecloudError

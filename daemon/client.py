@@ -29,7 +29,7 @@ CONNECT_TIMEOUT_S = 5.0
 DEFAULT_TIMEOUT_S = 30.0
 DEFAULT_PORT = 6780
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
-LOOK_THERE = "`freecloud status` on that node says where its API listens, as http"
+LOOK_THERE = "run `freecloud status` on that node to see its API address"
 TOKEN = re.compile(r"fct_[0-9a-f]+_[A-Za-z0-9-]+_([0-9a-f]{64})")
 
 
@@ -62,9 +62,9 @@ class _PinnedConnection(http.client.HTTPConnection):
         if not hmac.compare_digest(hashlib.sha256(certificate).digest(), self._pin):
             wrapped.close()
             raise UnreachableError(
-                f"{self.host}:{self.port} is not the node that the token was made for",
-                why="its certificate is another one",
-                hint="make a new token there with `freecloud auth tokens create`",
+                f"{self.host}:{self.port} is not the node that issued the API token",
+                why="its TLS certificate does not match the token",
+                hint="create a token on that node with `freecloud auth tokens create`",
             )
         self.sock = wrapped
 
@@ -199,7 +199,7 @@ class Client:
         connection, response = self._request("GET", path, None, headers, timeout)
         with connection:
             if first and not response.headers.get("Content-Range", "").startswith(f"bytes {first}-"):
-                raise ProtocolError("the daemon's answer is not the part that was asked for")
+                raise ProtocolError("the daemon did not return the requested byte range")
             yield from _pieces_of(response)
 
     def _request(
@@ -220,7 +220,7 @@ class Client:
             raise
         except ValueError as error:  # of http.client and the codecs: a host that no header and no resolver can hold
             connection.close()
-            raise UsageError("this cannot be asked of a daemon", why=str(error)) from error
+            raise UsageError("invalid request", why=str(error)) from error
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             raise self._unreachable(error) from error
@@ -241,11 +241,11 @@ class Client:
             return _UnixConnection(self._socket_path, CONNECT_TIMEOUT_S)
         scheme, host, port = _parts_of(self._node)
         if self._token is None:
-            raise UsageError("a node elsewhere needs an API token", hint="set FREECLOUD_TOKEN")
+            raise UsageError("connecting to a remote node requires an API token", hint="set FREECLOUD_TOKEN")
         pin = _pin_of(self._token)
         if scheme == "http":
             if host not in LOOPBACK:
-                raise UsageError("plain http is for this machine only", hint="use https://")
+                raise UsageError("plain http:// is allowed only for localhost", hint="use https://")
             return http.client.HTTPConnection(host, port, timeout=CONNECT_TIMEOUT_S)
         return _PinnedConnection(host, port, pin, CONNECT_TIMEOUT_S)
 
@@ -253,16 +253,16 @@ class Client:
         if self._node is not None:
             return _unreachable_elsewhere(self._node, error)
         if isinstance(error, TimeoutError):
-            return UnreachableError("the daemon did not answer in time", hint="look at `freecloud doctor`")
+            return UnreachableError("timed out waiting for the daemon", hint="run `freecloud doctor`")
         if isinstance(error, FileNotFoundError | ConnectionRefusedError):
             return UnreachableError(
-                f"no daemon runs in {self._socket_path.parent.parent}",
-                hint="start it with `freecloud up`, or name its --home",
+                f"no daemon is running in {self._socket_path.parent.parent}",
+                hint="start it with `freecloud up`, or select another state directory with --home",
                 code="daemon.absent",
             )
         if isinstance(error, PermissionError):
-            return UnreachableError(f"not allowed to use {self._socket_path}", why="it belongs to another user")
-        return UnreachableError("cannot talk to the daemon", why=str(error))
+            return UnreachableError(f"permission denied for {self._socket_path}", why="it belongs to another user")
+        return UnreachableError("cannot connect to the daemon", why=str(error))
 
     @staticmethod
     def _document(response: http.client.HTTPResponse) -> Any:
@@ -271,7 +271,7 @@ class Client:
         except (OSError, http.client.HTTPException) as error:
             raise _gone(error) from error
         if len(content) > ANSWER_BYTES_MAX:
-            raise ProtocolError("the daemon's answer is too large", why=f"the limit is {ANSWER_BYTES_MAX} bytes")
+            raise ProtocolError("the daemon's response is too large", why=f"the limit is {ANSWER_BYTES_MAX} bytes")
         return _parsed(content) if content else None
 
 
@@ -279,13 +279,13 @@ def _unreachable_elsewhere(node: str, error: Exception) -> FreecloudError:
     """Most often it is the wrong port, or the wrong of the two schemes."""
     hint = LOOK_THERE
     if isinstance(error, TimeoutError):
-        why = "no answer in time"
+        why = "timed out"
     elif isinstance(error, ssl.SSLError):
-        why = "it does not speak TLS as a node does"
+        why = "the TLS handshake failed"
         if _parts_of(node)[1] in LOOPBACK:
-            hint = "to its own machine a node speaks plain http://"
+            hint = "use http:// for a node that listens on localhost"
     elif isinstance(error, http.client.HTTPException):
-        why = "what listens there is no API"
+        why = "the server at that address is not a freecloud API"
     else:
         why = (getattr(error, "strerror", None) or str(error)).lower()
     return UnreachableError(f"cannot reach {node}", why=why, hint=hint)
@@ -293,8 +293,8 @@ def _unreachable_elsewhere(node: str, error: Exception) -> FreecloudError:
 
 def _gone(error: Exception) -> FreecloudError:
     why = "" if isinstance(error, http.client.IncompleteRead) else str(error)
-    hint = "look at `freecloud status`, and at daemon.log in its home"
-    return UnreachableError("the daemon went away in the middle of its answer", why=why, hint=hint)
+    hint = "check `freecloud status` and daemon.log in the state directory"
+    return UnreachableError("lost the connection to the daemon during its response", why=why, hint=hint)
 
 
 def _pieces_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
@@ -304,9 +304,9 @@ def _pieces_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
         if response.length:
             raise http.client.IncompleteRead(b"", response.length)
     except (OSError, http.client.HTTPException) as error:
-        why = "the daemon went away, or could not read the rest"
+        why = "the daemon stopped, or could not read the remaining data"
         hint = "try again; see `freecloud status` and `freecloud storage check`"
-        raise UnreachableError("the answer broke off", why=why, hint=hint) from error
+        raise UnreachableError("the response ended early", why=why, hint=hint) from error
 
 
 def _lines_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
@@ -319,7 +319,9 @@ def _lines_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
             rest.clear()
         rest += begun
         if len(rest) > LINE_BYTES_MAX:
-            raise ProtocolError("a line of the daemon's answer is too long", why=f"the limit is {LINE_BYTES_MAX} bytes")
+            raise ProtocolError(
+                "a line of the daemon's response is too long", why=f"the limit is {LINE_BYTES_MAX} bytes"
+            )
     if rest:
         yield bytes(rest)
 
@@ -344,7 +346,7 @@ def segment(text: str) -> str:
     try:
         return quote(text, safe="")
     except UnicodeEncodeError as error:
-        raise UsageError(f"{text!r} is not in this terminal's encoding", hint="look at LANG and LC_ALL") from error
+        raise UsageError(f"{text!r} is not valid in this terminal's encoding", hint="check LANG and LC_ALL") from error
 
 
 def problem_to_error(problem: Mapping[str, Any]) -> FreecloudError:
@@ -373,9 +375,9 @@ def _error_of(response: http.client.HTTPResponse) -> FreecloudError:
     try:
         problem = _parsed(content)
     except ProtocolError:
-        return FailedError(f"the daemon answered {response.status} {response.reason}")
+        return FailedError(f"the daemon returned HTTP {response.status} {response.reason}")
     if str(problem.get("code")).startswith("ingress."):
-        return UnreachableError("apps are served at this address, not the API", hint=LOOK_THERE)
+        return UnreachableError("this address serves apps, not the API", hint=LOOK_THERE)
     return problem_to_error(problem)
 
 
@@ -383,9 +385,9 @@ def _parsed(content: bytes) -> dict[str, Any]:
     try:
         document = json.loads(content)
     except (ValueError, RecursionError) as error:
-        raise ProtocolError("the daemon's answer is cut short, or no JSON", why=str(error)) from error
+        raise ProtocolError("the daemon's response is incomplete or not valid JSON", why=str(error)) from error
     if not isinstance(document, dict):
-        raise ProtocolError("the daemon's answer is no JSON object")
+        raise ProtocolError("the daemon's response is not a JSON object")
     return document
 
 
@@ -397,8 +399,8 @@ def _parts_of(node: str) -> tuple[str, str, int]:
     except ValueError:
         host = None
     if host is None or parts.scheme not in ("http", "https"):
-        hint = "http://127.0.0.1:PORT for one on this machine"
-        raise UsageError(f"--node takes https://HOST:PORT, not {node!r}", hint=hint)
+        hint = "use http://127.0.0.1:PORT for a node on this machine"
+        raise UsageError(f"invalid node URL {node!r}", why="--node expects https://HOST:PORT", hint=hint)
     return parts.scheme, host, port
 
 
@@ -413,5 +415,7 @@ def _pin_of(token: str) -> bytes:
     """The certificate hash inside fct_ID_SECRET_PIN; what is no token is told without showing it."""
     found = TOKEN.fullmatch(token)
     if found is None:
-        raise UsageError("what was given as token is not an API token", hint="it looks like fct_…")
+        raise UsageError(
+            "invalid API token", hint="API tokens start with fct_; create one with `freecloud auth tokens create`"
+        )
     return bytes.fromhex(found[1])

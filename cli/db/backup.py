@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.db.dumping import AS_CSV, BEGIN, END, Contents, Dump, between_statements
 from cli.db.restoring import restore_from
-from cli.options import home_of
+from cli.options import LINUX_ONLY, home_of, is_linux
 from daemon.sql.csv_lines import csv_line
 from mesh.errors import ConflictError, MissingError, UsageError
 
@@ -36,8 +36,11 @@ def session_of(options: argparse.Namespace) -> SqlSession:
         UsageError: Another node was named.
     """
     if options.node:
-        hint = "PostgreSQL's own programs reach others at the address that `freecloud db url --tcp` prints there"
-        raise UsageError("this is for the node of this machine", hint=hint)
+        hint = "run it on the node, or use psql or pg_dump with the URL that `freecloud db url --tcp` prints there"
+        raise UsageError(f"`freecloud db {options.verb}` does not support --node", hint=hint)
+    if not is_linux():
+        hint = "run it on a node, or use psql or pg_dump with the URL that `freecloud db url --tcp` prints there"
+        raise UsageError(f"cannot run `freecloud db {options.verb}` on this system", why=LINUX_ONLY, hint=hint)
     from daemon.config.home import Home
     from daemon.sql.sql_session import SqlSession
 
@@ -46,7 +49,7 @@ def session_of(options: argparse.Namespace) -> SqlSession:
 
 def backup(options: argparse.Namespace) -> int:
     if options.file == "-" and options.csv:
-        raise UsageError("--csv needs a folder", why="each table is a file")
+        raise UsageError("--csv needs a folder", why="each table is written to its own file")
     if options.file == "-" and options.json:
         raise UsageError("--json needs a file", why="the backup itself goes to stdout")
     path, progress = Path(options.file), output.Progress()
@@ -64,19 +67,23 @@ def backup(options: argparse.Namespace) -> int:
     if options.json:
         output.result(told)
     else:
-        output.note(f"{dump.rows} rows of {dump.tables} tables; roles and grants are not part of it")
+        output.note(f"backed up {_totals(told)}; roles and grants are not included")
     return 0
+
+
+def _totals(backup: Backup) -> str:
+    return f"{output.count(backup['rows'], 'row')} in {output.count(backup['tables'], 'table')}"
 
 
 def save(dump: Dump, path: Path, *, as_csv: bool) -> None:
     """For its owner's eyes alone; it gets its name when all of it is on the disk."""
     if as_csv and path.exists() and (not path.is_dir() or any(path.iterdir())):
-        raise ConflictError(f"{path} is there already", hint="name a new folder")
+        raise ConflictError(f"{path} already exists", hint="choose a new or empty folder")
     if not as_csv and path.exists() and not path.is_file():
-        raise UsageError(f"{path} is no plain file", hint='--csv makes a folder, and "-" writes to stdout')
+        raise UsageError(f"{path} is not a regular file", hint='use --csv to write a folder, or "-" for stdout')
     path = path.resolve()
     if not path.parent.is_dir():
-        raise MissingError(f"there is no folder {path.parent}")
+        raise MissingError(f"folder {path.parent} does not exist")
     with tempfile.TemporaryDirectory(".part", ".backup-", path.parent) as beside:
         unfinished = Path(beside, path.name)
         if as_csv:
@@ -135,10 +142,10 @@ def restore(options: argparse.Namespace) -> int:
                 with script.open("rb") as file:
                     tables, rows = restore_from(file, session, folder)
             except FileNotFoundError as error:
-                raise MissingError(f"there is no {script}") from error
+                raise MissingError(f"{script} does not exist") from error
     told: Backup = {"path": options.file, "tables": tables, "rows": rows}
     if options.json:
         output.result(told)
     else:
-        output.note(f"{rows} rows of {tables} tables are there")
+        output.note(f"restored {_totals(told)}")
     return 0

@@ -12,9 +12,9 @@ from cli import output
 from cli.db import migrate
 from cli.db.dialects import takes_dialect, translated
 from cli.db.formulas import escape_formulas
-from cli.db.statements import check_text, common_to_sql, mistake_in, place_of
+from cli.db.statements import TABLES, TABLES_IN_DETAIL, check_text, common_to_sql, mistake_in, place_of
 from cli.db.text_input import stdin_lines
-from cli.options import client_of, verb, verbs
+from cli.options import client_of, verb, verbose, verbs
 from mesh.errors import FreecloudError, UnreachableError, UsageError
 
 if TYPE_CHECKING:
@@ -26,12 +26,6 @@ URL_EXAMPLE = 'psql "$(freecloud db url)"'
 
 MIGRATE_EXAMPLE = "freecloud db migrate ./migrations"
 
-TABLES = """\
-WITH placed AS MATERIALIZED (SELECT * FROM pg_catalog.freecloud_tables)
-SELECT table_schema AS schema, table_name AS name, lower(table_type) AS type, strategy, slot_map
-FROM information_schema.tables LEFT JOIN placed USING (table_schema, table_name)
-WHERE table_schema NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2"""
-
 OWN_PASSWORD = """\
 SET freecloud.read_level = local;
 SELECT 1 FROM pg_catalog.pg_authid WHERE rolname = session_user AND rolpassword IS NOT NULL"""
@@ -39,9 +33,9 @@ SELECT 1 FROM pg_catalog.pg_authid WHERE rolname = session_user AND rolpassword 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, QUERY_EXAMPLE)
-    ask = verb(place, "query", "carry out SQL", query, QUERY_EXAMPLE)
-    ask.add_argument("sql", metavar="SQL", help='one statement, or several without parameters; "-" reads it from stdin')
-    ask.add_argument("parameters", nargs="*", metavar="VALUE", help="of $1, $2 …")
+    ask = verb(place, "query", "run SQL statements", query, QUERY_EXAMPLE)
+    ask.add_argument("sql", metavar="SQL", help='SQL to run, or "-" for stdin; one statement if there are VALUEs')
+    ask.add_argument("parameters", nargs="*", metavar="VALUE", help="values for the parameters $1, $2, ...")
     takes_dialect(ask)
     ask.add_argument("--csv", action="store_true", help="print CSV with a header")
     ask.add_argument(
@@ -50,27 +44,33 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         help="with --csv: put ' before text that a spreadsheet would run as a formula (starts with = + - @, tab or CR)",
     )
     common_to_sql(ask)
-    url = verb(place, "url", "the address for PostgreSQL's clients", print_url, URL_EXAMPLE)
-    url.add_argument("--tcp", action="store_true", help="for clients that know no unix sockets")
-    common_to_sql(verb(place, "tables", "every table and view", list_tables, "freecloud db tables"))
-    steps = verb(place, "migrate", "do those of a folder's files that were not done yet", migrate.run, MIGRATE_EXAMPLE)
+    url = verb(place, "url", "print a connection URL for PostgreSQL clients", print_url, URL_EXAMPLE)
+    url.add_argument("--tcp", action="store_true", help="print a TCP URL instead of a Unix socket URL")
+    tables = verb(place, "tables", "list tables and views", list_tables, "freecloud db tables")
+    common_to_sql(tables)
+    verbose(tables)
+    steps = verb(place, "migrate", "apply pending migrations from a folder", migrate.run, MIGRATE_EXAMPLE)
     migrate.configure(steps)
     common_to_sql(steps)
     for name, what, run in (
-        ("backup", "write all of it to a file of SQL, or a folder of CSV", _backup),
-        ("restore", "have what a backup holds, in an empty database", _restore),
+        ("backup", "back up a database to a SQL file or a folder of CSV files", _backup),
+        ("restore", "restore a backup into an empty database", _restore),
     ):
         file = verb(place, name, what, run, f"freecloud db {name} guests.sql")
-        file.add_argument("file", metavar="FILE", help='"-" is stdout, or stdin; for CSV a folder')
+        file.add_argument(
+            "file", metavar="FILE", help=f'SQL file, CSV folder, or "-" for {"stdout" if name == "backup" else "stdin"}'
+        )
         if name == "backup":
-            file.add_argument("--csv", action="store_true", help="a new folder: schema.sql, and a file for each table")
+            file.add_argument(
+                "--csv", action="store_true", help="write a new folder with schema.sql and a CSV file per table"
+            )
         common_to_sql(file)
-    common_to_sql(verb(place, "shell", "ask one thing after the other", shell, "freecloud db shell"))
+    common_to_sql(verb(place, "shell", "open an interactive SQL shell", shell, "freecloud db shell"))
 
 
 def query(options: argparse.Namespace) -> int:
     if options.csv and options.json:
-        raise UsageError("--csv and --json exclude each other")
+        raise UsageError("--csv cannot be used with --json")
     if options.escape_formulas and not options.csv:
         raise UsageError("--escape-formulas requires --csv")
     given = "".join(stdin_lines()) if options.sql == "-" else options.sql.removeprefix("\ufeff")
@@ -90,19 +90,21 @@ def _print_csv(options: argparse.Namespace, text: str) -> int:
     except UnreachableError as error:
         if not written:
             raise
-        why = "the statement failed at a later row, or the daemon went away"
-        raise UnreachableError("the answer broke off", why=why, hint="without --csv the error is told") from error
+        why = "the statement failed at a later row, or the daemon stopped"
+        raise UnreachableError(
+            "the CSV output is incomplete", why=why, hint="run it without --csv to see the error"
+        ) from error
     except FreecloudError as error:
         if error.stable_code == "sql.42601" and "multiple commands" in error.what:
-            hint = "nothing was done; give each to a command of its own, or leave --csv out"
-            raise UsageError("--csv takes one statement", hint=hint) from error
+            hint = "nothing was run; run the statements one at a time, or omit --csv"
+            raise UsageError("--csv accepts only one statement", hint=hint) from error
         raise
     sys.stdout.buffer.flush()
     return 0
 
 
 def list_tables(options: argparse.Namespace) -> int:
-    return _show(options, TABLES, None)
+    return _show(options, TABLES_IN_DETAIL if options.verbose or options.json else TABLES, None)
 
 
 def _show(options: argparse.Namespace, text: str, parameters: list[str] | None) -> int:
@@ -131,7 +133,7 @@ def print_url(options: argparse.Namespace) -> int:
     answer: DatabaseUrl = client_of(options).get("/v1/db/url")
     if options.tcp and _has_own_password(client_of(options)):
         answer["tcp"] = re.sub(r"passfile=[^&]*&?", "", answer["tcp"]).rstrip("?")
-        output.note("the role freecloud has a password of its own: give the client that one")
+        output.note("the role freecloud has its own password; enter it when the client asks")
     if options.json:
         output.result(answer)
     else:

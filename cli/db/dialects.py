@@ -15,9 +15,9 @@ def takes_dialect(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--from",
         dest="dialect",
-        metavar="DATABASE",
+        metavar="DIALECT",
         default="",
-        help="the SQL is written for this one: mysql, sqlite …",
+        help="translate the SQL from this dialect, such as mysql or sqlite",
     )
 
 
@@ -34,7 +34,7 @@ def translated(text: str, dialect: str) -> str:
 
     if Dialect.get(dialect) is None:
         known = ", ".join(sorted(name for name in Dialect.classes if name))
-        raise UsageError(f"no database {dialect!r} is known", hint=f"one of {known}")
+        raise UsageError(f"unknown SQL dialect {dialect!r}", hint=f"choose one of {known}")
     try:
         statements = [statement for statement in parse(text, read=dialect) if statement is not None]
         for statement in statements:
@@ -43,5 +43,5 @@ def translated(text: str, dialect: str) -> str:
                 told.set("expressions", [each for each in told.expressions if isinstance(each, exp.TemporaryProperty)])
         found = [statement.sql("postgres", unsupported_level=ErrorLevel.RAISE) for statement in statements]
     except SqlglotError as error:
-        raise UsageError(f"this cannot be said in PostgreSQL's SQL, or is none of {dialect}", why=str(error)) from error
+        raise UsageError(f"cannot translate the SQL from {dialect} to PostgreSQL", why=str(error)) from error
     return ";\n".join(found)

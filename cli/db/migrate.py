@@ -48,9 +48,11 @@ class Step:
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("folder", metavar="DIR", type=Path, help="its files that end in .sql, by their names")
+    parser.add_argument("folder", metavar="DIR", type=Path, help="folder of .sql files, applied in name order")
     takes_dialect(parser)
-    parser.add_argument("--plan", "--dry-run", action="store_true", help="say what would be done")
+    parser.add_argument(
+        "--plan", "--dry-run", action="store_true", help="list pending migrations without applying them"
+    )
 
 
 def run(options: argparse.Namespace) -> int:
@@ -66,9 +68,9 @@ def run(options: argparse.Namespace) -> int:
         if options.json:
             output.result(told)
         else:
-            output.line(step.name, mark="would do" if options.plan else "done", colour="green")
+            output.line(output.one_line(step.name), mark="pending" if options.plan else "applied", colour="green")
     if not left and not options.json:
-        output.note(f"nothing to do: all {len(steps)} steps were done before")
+        output.note(f"nothing to do: {output.count(len(steps), 'migration')} already applied")
     return 0
 
 
@@ -82,7 +84,9 @@ def steps_in(folder: Path) -> list[Step]:
     names = sorted(path.name for path in folder.glob("*.sql") if path.name.endswith(".sql"))
     found = [Step(name, _text_of(folder / name)) for name in names]
     if not found:
-        raise UsageError(f"no .sql files in {folder}", hint="name them so that their order is right: 001_guests.sql")
+        raise UsageError(
+            f"no .sql files in {folder}", hint="add files whose names sort in order, such as 001_guests.sql"
+        )
     return found
 
 
@@ -107,20 +111,20 @@ def left_of(steps: list[Step], done: dict[str, str]) -> list[Step]:
     """
     names = {step.name for step in steps}
     if gone := [name for name in done if name not in names]:
-        raise MissingError(f"{gone[0]} was done, and is not in the folder", hint="bring it back: others may need it")
+        raise MissingError(f"migration {gone[0]} was applied but is missing from the folder", hint="restore the file")
     for step in steps:
         if done.get(step.name, step.checksum) != step.checksum:
-            hint = "bring back what it was, and write another step"
-            raise ConflictError(f"{step.name} was changed after it was done", hint=hint)
+            hint = "restore the original file and put the change in a new migration"
+            raise ConflictError(f"migration {step.name} was changed after it was applied", hint=hint)
     left = [step for step in steps if step.name not in done]
     for step in left:
         if step.name.endswith(".down.sql") or WAY_BACK.search(step.text):
-            why = "all of each file is carried out"
-            raise UsageError(f"{step.name} says how to undo a step", why=why, hint="keep that in another folder")
+            why = "every statement in the folder is run"
+            raise UsageError(f"{step.name} contains a down migration", why=why, hint="move it to another folder")
     if left and done and left[0].name < max(done):
-        why = f"{max(done)} was done before"
+        why = f"{max(done)} is already applied"
         raise ConflictError(
-            f"{left[0].name} comes too late", why=why, hint="give it a name that sorts behind the others"
+            f"migration {left[0].name} is out of order", why=why, hint="rename it to sort after the applied migrations"
         )
     return left
 
@@ -132,12 +136,12 @@ def as_one_transaction(name: str, text: str) -> tuple[str, str]:
         UsageError: It would mean something else as one transaction.
     """
     statements = list(statements_in(io.StringIO(text)))
-    why = "a step is one transaction"
+    why = "each migration runs as one transaction"
     if any(each.rolls_back for each in statements):
-        raise UsageError(f"{name} has a ROLLBACK", why=why, hint="use SAVEPOINT and ROLLBACK TO")
+        raise UsageError(f"{name} contains ROLLBACK", why=why, hint="use SAVEPOINT and ROLLBACK TO")
     modes = {each.modes for each in statements if each.begins and each.modes}
     if len(modes) > 1:
-        raise UsageError(f"{name} begins transactions of several kinds", why=why, hint="make a file of each")
+        raise UsageError(f"{name} uses several transaction modes", why=why, hint="split it into separate files")
     kept = (" " * len(each.text) if each.begins or each.commits else each.text for each in statements)
     return " ".join(("BEGIN", *next(iter(modes), ()))), "".join(kept)
 
@@ -168,7 +172,9 @@ def _do(options: argparse.Namespace, step: Step, begin: str, text: str) -> None:
         carry_out(options, f"{before}{text}\n; COMMIT")
     except FreecloudError as error:
         if error.stable_code == TAKEN and step.name in error.why:
-            raise ConflictError(f"somebody else does {step.name} now", hint="run it again when he is done") from error
+            raise ConflictError(
+                f"another client is applying {step.name}", hint="try again when it has finished"
+            ) from error
         output.note(f"in {step.name}:")
         if not options.dialect and (position := position_of(error)) > len(before):
             output.note(mistake_at(step.text, position - len(before)), as_is=True)

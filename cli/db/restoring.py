@@ -41,7 +41,7 @@ def restore_from(file: IO[bytes], session: SqlSession, folder: Path | None = Non
         if not words or not last.endswith(";") or (statement.begins and not statement.modes) or statement.commits:
             continue
         if statement.rolls_back:
-            raise DamagedError("this is no backup", why="it has a ROLLBACK", hint=UNCHANGED)
+            raise DamagedError("the file is not a valid backup", why="it contains ROLLBACK", hint=UNCHANGED)
         if words[:2] == ("\\", "copy"):
             counts.append(_copy_file(script, statement, folder))
         elif words[0] == "copy" and "stdin" in words:
@@ -60,7 +60,7 @@ def _give_back(owned: list[tuple[str, str]], script: _Script, session: SqlSessio
     if not owned:
         return
     if list(session.rows("SHOW is_superuser")) != [("on",)]:
-        output.note("the tables of apps belong to who restores them: only a superuser can give them back")
+        output.warn("app tables now belong to the restoring role; only a superuser can restore their owners")
         return
     roles = {name for (name,) in session.rows("SELECT rolname FROM pg_catalog.pg_roles")}
     for role in sorted({role for role, _ in owned} - roles):
@@ -70,21 +70,23 @@ def _give_back(owned: list[tuple[str, str]], script: _Script, session: SqlSessio
 
 
 def _cut_short() -> DamagedError:
-    return DamagedError("the backup was cut short", why="its last line is missing", hint=UNCHANGED)
+    return DamagedError("the backup is truncated", why="its end marker is missing", hint=UNCHANGED)
 
 
 def _copy_file(script: _Script, statement: Statement, folder: Path | None) -> int:
     if folder is None:
-        raise UsageError("the rows of this backup are in other files", hint="name the folder that has them all")
+        raise UsageError("this backup keeps its rows in CSV files", hint="pass the backup folder instead of one file")
     found = FROM_FILE.search(statement.text)
     if found is None:
-        raise DamagedError("a \\copy names no file of the backup's folder", why=statement.text.strip(), hint=UNCHANGED)
+        raise DamagedError(
+            "a \\copy command does not refer to a file in the backup folder", why=statement.text.strip(), hint=UNCHANGED
+        )
     size, table, path = found[1], found[2], folder / found[3]
     if not path.is_file():
         raise DamagedError(f"{path} is missing", hint=UNCHANGED)
     if size and int(size) != path.stat().st_size:
-        hint = f'{UNCHANGED}; if you have edited it, take the line "-- {size} bytes" out of the schema'
-        raise DamagedError(f"{path} is not as long as it was written", hint=hint)
+        hint = f'{UNCHANGED}; if you edited it, delete the line "-- {size} bytes" from schema.sql'
+        raise DamagedError(f"{path} has {path.stat().st_size} bytes, but the backup recorded {size}", hint=hint)
     with path.open("rb") as file:
         blocks = as_utf8(iter(lambda: file.read(BLOCK_BYTES), b""), str(path))
         return script.carry_out(f"COPY {table} FROM stdin {AS_CSV}", blocks)
@@ -110,7 +112,7 @@ class _Script:
             yield text
 
     def _no_text(self) -> DamagedError:
-        hint = f"{UNCHANGED}; unpack it if it is packed"
+        hint = f"{UNCHANGED}; if it is compressed, decompress it first"
         return DamagedError("the backup is not UTF-8 text", why=f"see line {self._line}", hint=hint)
 
     def rows(self) -> Iterator[bytes]:

@@ -18,23 +18,21 @@ from pathlib import Path
 
 from cli import output
 from cli.db.backup import OWNER, session_of
-from cli.db.commands import TABLES
 from cli.db.result_table import ResultTable
 from cli.db.scripts import statements_in
-from cli.db.statements import check_text, mistake_in
+from cli.db.statements import TABLES, TABLES_IN_DETAIL, check_text, mistake_in
 from cli.db.text_input import stdin_lines
 from cli.options import home_of
-from daemon.config.home import Home
 from daemon.sql.query_parts import READERS, Parts
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError, RefusedError, UsageError
 
 HISTORY_LINES = 2_000
 
-HELP = r"""A statement ends with a semicolon, and may have many lines. Ctrl-C ends what takes too long.
-  \d        every table and view
-  \d NAME   the columns of one
-  \q        leave; so does Ctrl-D"""
+HELP = r"""End each statement with a semicolon; it may span several lines. Press Ctrl-C to cancel it.
+  \d        list tables and views
+  \d NAME   list the columns of a table or view
+  \q        quit (or press Ctrl-D)"""
 
 COLUMNS = """\
 SELECT attname AS name, format_type(atttypid, atttypmod) AS type,
@@ -72,6 +70,8 @@ def run_shell(options: argparse.Namespace) -> int:
     if isinstance(sys.stdin, io.TextIOWrapper):
         sys.stdin.reconfigure(errors="surrogateescape")  # so that `check_text` reports undecodable input
     shell = _Shell(options)
+    from daemon.config.home import Home  # needs Linux, which opening the session has checked
+
     with _line_editing(Home(home_of(options)).sql / "history", shell) if sys.stdin.isatty() else nullcontext():
         return shell.run()
 
@@ -87,7 +87,7 @@ class _Shell:
 
     def run(self) -> int:
         if self._is_person:
-            output.note(r"\? says what there is")
+            output.note(r"Type \? for help.")
         text = ""
         while True:
             try:
@@ -112,7 +112,7 @@ class _Shell:
             self._ended_with(self._carry_out(text))
         self._session.close()
         if self._session.standing != "I":
-            raise RefusedError("the transaction was left open, and is rolled back", hint="end it with COMMIT")
+            raise RefusedError("the transaction was left open and has been rolled back", hint="end it with COMMIT")
         return self._status
 
     def _ended_with(self, status: int) -> None:
@@ -134,7 +134,10 @@ class _Shell:
     def _command(self, line: str) -> int:
         word, _, name = line.rstrip("; ").partition(" ")
         if word == "\\d":
-            return self._carry_out(COLUMNS.format(name.replace("'", "''")) if name else TABLES)
+            tables = TABLES_IN_DETAIL if self._options.json else TABLES
+            return self._carry_out(COLUMNS.format(name.replace("'", "''")) if name else tables)
+        if word != "\\?":
+            output.note(f"unknown command {word}")
         output.note(HELP, as_is=True)
         return 0 if word == "\\?" else 2
 
@@ -176,11 +179,11 @@ class _Shell:
             is_open = each.begins or (is_open and not ends)
         self._session.close()
         self._session = session_of(self._options)
-        output.note("a new session has begun; what was set, or not committed, is lost")
+        output.note("reconnected; session settings and uncommitted changes were lost")
         if is_open:
             for text in ("BEGIN", "no statement"):
                 list(self._session.ask(text))
-            output.note("the rest of the transaction is refused: end it with ROLLBACK")
+            output.note("the transaction is aborted; end it with ROLLBACK")
 
     def _tell(self, text: str, error: FreecloudError) -> int:
         if place := mistake_in(text, error):
@@ -222,7 +225,11 @@ def without_passwords(lines: Iterable[str]) -> Iterator[str]:
 @contextmanager
 def _line_editing(history: Path, shell: _Shell) -> Iterator[None]:
     """What was typed before comes back with the arrows, also the next time; Tab completes names and words."""
-    import readline  # some Pythons have none: then lines are typed in full
+    try:
+        import readline
+    except ImportError:  # some builds of Python lack it; the shell then works without history and completion
+        yield
+        return
 
     found: list[str] = []
 

@@ -10,13 +10,23 @@ from cli.layout import width
 from cli.options import client_of
 from mesh.errors import FreecloudError, UsageError
 
+TABLES = """\
+SELECT table_schema AS schema, table_name AS name, lower(table_type) AS type FROM information_schema.tables
+WHERE table_schema NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2"""
+
+TABLES_IN_DETAIL = """\
+WITH placed AS MATERIALIZED (SELECT * FROM pg_catalog.freecloud_tables)
+SELECT table_schema AS schema, table_name AS name, lower(table_type) AS type, strategy, slot_map
+FROM information_schema.tables LEFT JOIN placed USING (table_schema, table_name)
+WHERE table_schema NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2"""
+
 NOT_TEXT = re.compile(r"[\0\ud800-\udfff]")
 """Characters that the protocol cannot carry: NUL, and the surrogates that stand for undecodable bytes."""
 
 
 def common_to_sql(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--role", help="as whom (freecloud, who may do everything)")
-    parser.add_argument("--database", help="in which one (freecloud)")
+    parser.add_argument("--role", help="role to connect as (default: freecloud, a superuser)")
+    parser.add_argument("--database", help="database to connect to (default: freecloud)")
 
 
 def place_of(options: argparse.Namespace) -> dict[str, str]:

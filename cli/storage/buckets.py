@@ -21,26 +21,28 @@ VERSIONING_EXAMPLE = "freecloud storage versioning backups on"
 
 def configure(place: Any) -> None:
     """Add these verbs."""
-    make = verb(place, "mb", "make a bucket", make_bucket, "freecloud storage mb backups --quota 10Gi")
-    about(make, "bucket", "bucket", metavar="BUCKET", help="its name")
-    make.add_argument("--quota", default=NO_QUOTA, metavar="SIZE", help="how much it may hold, such as 10Gi (none)")
-    quota = verb(place, "quota", "change how much a bucket may hold", set_quota, "freecloud storage quota backups 20Gi")
-    about(quota, "bucket", "bucket", metavar="BUCKET", help="its name")
-    quota.add_argument("quota", metavar="SIZE", help="of all its objects together, such as 10Gi; or none")
-    keep = verb(place, "versioning", "keep what objects were, or no more", set_versioning, VERSIONING_EXAMPLE)
-    about(keep, "bucket", "bucket", metavar="BUCKET", help="its name")
-    keep.add_argument("versioning", choices=["on", "off"], help="off leaves the old versions that there are")
-    expire = verb(place, "expire", "show or set what goes by itself (hourly)", show_or_set_expiry, EXPIRE_EXAMPLE)
-    about(expire, "bucket", "bucket", metavar="BUCKET", help="its name")
-    expire.add_argument("--prefix", default="", metavar="KEY", help="only of objects whose keys begin so")
-    expire.add_argument("--after", metavar="TIME", help="since they were put, such as 30d (never)")
-    expire.add_argument("--old-after", metavar="TIME", help="the same of old versions, since they are that (never)")
-    expire.add_argument("--keep", type=int, metavar="N", help="so many old versions of each; alone: and no more")
-    expire.add_argument("--off", action="store_true", help="remove the rule of this prefix")
+    make = verb(place, "mb", "create a bucket", make_bucket, "freecloud storage mb backups --quota 10Gi")
+    about(make, "bucket", "bucket", metavar="BUCKET", help="bucket name")
+    make.add_argument("--quota", default=NO_QUOTA, metavar="SIZE", help="size limit, such as 10GB (default: none)")
+    quota = verb(place, "quota", "set the size limit of a bucket", set_quota, "freecloud storage quota backups 20Gi")
+    about(quota, "bucket", "bucket", metavar="BUCKET", help="bucket name")
+    quota.add_argument("quota", metavar="SIZE", help="total size limit, such as 10GB or 10Gi, or `none`")
+    keep = verb(place, "versioning", "turn object versioning on or off", set_versioning, VERSIONING_EXAMPLE)
+    about(keep, "bucket", "bucket", metavar="BUCKET", help="bucket name")
+    keep.add_argument("versioning", choices=["on", "off"], help="turning it off keeps existing old versions")
+    expire = verb(place, "expire", "show or set expiry rules (applied hourly)", show_or_set_expiry, EXPIRE_EXAMPLE)
+    about(expire, "bucket", "bucket", metavar="BUCKET", help="bucket name")
+    expire.add_argument("--prefix", default="", metavar="KEY", help="apply the rule only to keys with this prefix")
+    expire.add_argument("--after", metavar="TIME", help="delete objects this long after upload, such as 30d")
+    expire.add_argument("--old-after", metavar="TIME", help="delete old versions this long after they were replaced")
+    expire.add_argument(
+        "--keep", type=int, metavar="N", help="keep the N newest old versions; without --old-after, delete the rest"
+    )
+    expire.add_argument("--off", action="store_true", help="remove the rule for this prefix")
     remove = verb(place, "rb", "remove an empty bucket", remove_bucket, "freecloud storage rb backups")
-    about(remove, "bucket", "bucket", metavar="BUCKET", help="its name")
-    anew = verb(place, "rekey", "seal anew what a removed node could open", rekey, "freecloud storage rekey")
-    about(anew, "bucket", "bucket", nargs="?", metavar="BUCKET", help="which one (all)")
+    about(remove, "bucket", "bucket", metavar="BUCKET", help="bucket name")
+    anew = verb(place, "rekey", "re-encrypt objects after a node was removed", rekey, "freecloud storage rekey")
+    about(anew, "bucket", "bucket", nargs="?", metavar="BUCKET", help="bucket to re-encrypt (default: all)")
 
 
 def path_of(name: str) -> str:
@@ -62,33 +64,33 @@ def expiry_of(client: Client, name: str) -> list[Expiry]:
 
 
 def note_unavailable(answer: Buckets | FilesStatus | Rekeying) -> None:
-    for group in answer.get("unavailable_groups", []):
-        output.note(f"! the buckets of group {group} are left out: this node has no copy of their index for now")
+    if answer.get("unavailable_groups"):
+        output.warn("some buckets are not included because this node cannot read their metadata; try another node")
 
 
 def make_bucket(options: argparse.Namespace) -> int:
     quota = {"quota_bytes": _quota_of(options)}
     answer: BucketChanged = client_of(options).call("PUT", path_of(options.bucket), query=quota)
-    return _tell(options, answer, "is there")
+    return _tell(options, answer, "is ready")
 
 
 def set_quota(options: argparse.Namespace) -> int:
     quota = _quota_of(options)
     answer: BucketChanged = client_of(options).call("PATCH", path_of(options.bucket), body={"quota_bytes": quota})
-    return _tell(options, answer, f"may hold {options.quota}" if quota else "may hold as much as there is room for")
+    return _tell(options, answer, f"now has a quota of {options.quota}" if quota else "now has no quota")
 
 
 def set_versioning(options: argparse.Namespace) -> int:
     wanted = {"versioning": options.versioning}
     answer: BucketChanged = client_of(options).call("PATCH", path_of(options.bucket), body=wanted)
-    return _tell(options, answer, "keeps old versions" if options.versioning == "on" else "keeps no more old versions")
+    return _tell(options, answer, f"now has versioning {options.versioning}")
 
 
 def show_or_set_expiry(options: argparse.Namespace) -> int:
     """Show the rules; or set or remove that of one prefix, and those of others stay."""
     client, rule = client_of(options), _rule_of(options)
     if rule is not None and options.off:
-        raise UsageError("a rule is set or removed, not both", hint="--off goes with --prefix alone")
+        raise UsageError("--off cannot be used with --after, --old-after or --keep")
     bucket = find(client, options.bucket)
     if bucket is None:
         raise MissingError(f"no bucket {options.bucket!r}", hint="see `freecloud storage buckets`")
@@ -102,11 +104,11 @@ def show_or_set_expiry(options: argparse.Namespace) -> int:
         return 0
     for each in bucket["expiry"]:
         if each not in rules:
-            output.note(f"no longer in force for {_in_words(each)}")
+            output.note(f"removed the rule for {_in_words(each)}")
     for each in rules:
         output.line(_in_words(each))
     if not rules:
-        output.note(f"nothing expires in the bucket {options.bucket}")
+        output.note(f"bucket {options.bucket} has no expiry rules")
     return 0
 
 
@@ -119,16 +121,16 @@ def _rule_of(options: argparse.Namespace) -> Expiry | None:
 
 
 def _in_words(rule: Expiry) -> str:
-    whose = f"keys that begin with {rule['prefix']}" if rule["prefix"] else "all keys"
-    kept = f", but for the last {rule['old_kept']} of each" if rule["old_kept"] else ""
+    whose = f"keys with prefix {rule['prefix']}" if rule["prefix"] else "all keys"
+    kept = f", except the newest {rule['old_kept']}" if rule["old_kept"] else ""
     return f"{whose}: objects {_fate(rule['after_s'])}; old versions {_fate(rule['old_after_s'])}{kept}"
 
 
 def _fate(after_s: int | None) -> str:
     if not after_s:
-        return "stay" if after_s is None else "go"
+        return "never expire" if after_s is None else "expire immediately"
     unit, unit_s = next(each for each in (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)) if not after_s % each[1])
-    return f"go after {after_s // unit_s}{unit}"
+    return f"expire after {after_s // unit_s}{unit}"
 
 
 def _seconds(time: str | None) -> int | None:
@@ -140,7 +142,7 @@ def _quota_of(options: argparse.Namespace) -> int:
     if options.quota == NO_QUOTA:
         return 0
     if not (quota := size_bytes(options.quota)):
-        raise UsageError("a quota is more than 0", hint=f"write `{NO_QUOTA}` for no limit")
+        raise UsageError("the quota must be greater than 0", hint=f"use `{NO_QUOTA}` for no limit")
     return quota
 
 
@@ -154,9 +156,11 @@ def rekey(options: argparse.Namespace) -> int:
     if options.json:
         output.result(answer)
     elif answer["objects"]:
-        output.note(f"{answer['objects']} objects are sealed anew in the background; see `freecloud jobs`")
+        output.note(
+            f"re-encrypting {output.count(answer['objects'], 'object')} in the background; see `freecloud jobs`"
+        )
     else:
-        output.note("everything lies under the newest keys")
+        output.note("all objects are already encrypted with the current keys")
     note_unavailable(answer)
     return 0
 
@@ -165,5 +169,5 @@ def _tell(options: argparse.Namespace, answer: BucketChanged, what: str) -> int:
     if options.json:
         output.result(answer)
     else:
-        output.note(f"the bucket {answer['name']} {what}")
+        output.note(f"bucket {answer['name']} {what}")
     return 0

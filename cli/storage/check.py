@@ -21,7 +21,7 @@ def run(options: argparse.Namespace) -> int:
             "GET", "/v1/files/check", query={"read": "true"} if options.read else None
         ):
             if not found["done"]:
-                progress.show(f"{found['objects']} objects")
+                progress.show(f"checked {output.count(found['objects'], 'object')}")
     finally:
         progress.end()
     if options.json:
@@ -34,18 +34,18 @@ def run(options: argparse.Namespace) -> int:
 def _tell(found: FilesChecked) -> None:
     output.fields(
         {
-            "checked": f"{found['objects']} objects, {found['pieces']} pieces",
-            "short of copies": f"{found['short']} pieces",
-            "unreadable": f"{found['lost']} objects",
-            "no answer": ", ".join(found["silent"]) or "-",
+            "checked": f"{output.count(found['objects'], 'object')}, {output.count(found['pieces'], 'chunk')}",
+            "missing copies": output.count(found["short"], "chunk"),
+            "unreadable": output.count(found["lost"], "object"),
+            "not responding": ", ".join(found["silent"]) or "-",
         }
     )
     if found["unchecked"]:
-        output.note(f"! {found['unchecked']} objects could not be checked; try again, or through another node")
+        output.warn(f"could not check {output.count(found['unchecked'], 'object')}; try again, or use another node")
     if found["stale_groups"]:
-        output.note("! no quorum: there may be objects that this node does not know; see `freecloud status`")
+        output.warn("no quorum, so recent objects may not have been checked; see `freecloud status`")
     if found["lost"]:
         rows = [[each["bucket"], each["key"], each["version"] or "-"] for each in found["named"]]
         output.table(["bucket", "key", "old version"], rows, empty="")
-        first = "bring back the nodes that do not answer, or " if found["silent"] else ""
-        output.note(f"{first}put these again with `freecloud storage upload --force`, or remove them")
+        first = "restart the nodes that are not responding, or " if found["silent"] else ""
+        output.note(f"{first}upload these objects again with `freecloud storage upload --force`, or remove them")

@@ -6,12 +6,13 @@ import argparse
 import sys
 from base64 import b64encode
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.options import about, client_of, duration_ms, verb, verbs
+from cli.options import about, client_of, duration_ms, verb, verbose, verbs
 from cli.storage import buckets
+from cli.storage.paths import BUCKET, listed, path_of, size, tell
 from daemon.client import Client, segment
 from mesh.errors import MissingError, UsageError
 
@@ -24,67 +25,59 @@ if TYPE_CHECKING:
         ObjectPage,
         ObjectRemoved,
         Share,
-        StoredObject,
     )
 
-BUCKET = "files"
-"""Where what is put somewhere without a word goes; it is made when it is needed."""
 
-NO_BUCKETS = "no buckets; see `freecloud storage upload`"
-KEPT_VERSIONS = {"never": "-", "on": "{}", "off": "{}, no more"}
+NO_BUCKETS = "no buckets yet; create one with `freecloud storage mb` or `freecloud storage upload`"
+KEPT_VERSIONS = {"never": "-", "on": "{}", "off": "{} (versioning off)"}
 RESTORE_EXAMPLE = "freecloud storage restore notes.txt --version 00000000002a"
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud storage upload photos")
-    put = _in_bucket(place, "upload", "put files and folders in", upload, "freecloud storage upload photos notes.txt")
-    put.add_argument("paths", nargs="+", metavar="PATH", help="a folder with all that is in it, or a file")
-    put.add_argument("--force", action="store_true", help="also send what seems to be there")
-    get = _in_bucket(place, "download", "get files and folders back", download, "freecloud storage download photos")
-    about(get, "keys", "object", nargs="+", metavar="KEY", help="of an object, or of a folder of them")
-    get.add_argument("--to", default=".", metavar="DIR", help="where to (here)")
-    show = _in_bucket(place, "ls", "what is there", list_objects, "freecloud storage ls photos/")
-    about(show, "prefix", "object", nargs="?", default="", metavar="PREFIX", help="only keys that begin so")
-    show.add_argument("-r", "--recursive", action="store_true", help="all of it, not folder by folder")
-    both = _in_bucket(place, "sync", "make a folder here and one there the same", sync, "freecloud storage sync photos")
-    both.add_argument("folder", metavar="DIR", help="on this machine")
-    both.add_argument("--prefix", metavar="KEY", help="of the folder in the bucket; / for all (the name of DIR)")
-    both.add_argument("--down", action="store_true", help="make DIR as the bucket is, not the bucket as DIR is")
-    both.add_argument("--delete", action="store_true", help="remove what the other side does not have")
-    both.add_argument("--dry-run", action="store_true", help="print what it would do, and do nothing")
+    put = _in_bucket(place, "upload", "upload files and folders", upload, "freecloud storage upload photos notes.txt")
+    put.add_argument("paths", nargs="+", metavar="PATH", help="file or folder to upload")
+    put.add_argument("--force", action="store_true", help="upload files even if the bucket has identical copies")
+    get = _in_bucket(place, "download", "download objects and folders", download, "freecloud storage download photos")
+    about(get, "keys", "object", nargs="+", metavar="KEY", help="object or folder to download")
+    get.add_argument("--to", default=".", metavar="DIR", help="destination folder (default: the current folder)")
+    show = _in_bucket(place, "ls", "list objects", list_objects, "freecloud storage ls photos/")
+    about(show, "prefix", "object", nargs="?", default="", metavar="PREFIX", help="list only keys with this prefix")
+    show.add_argument("-r", "--recursive", action="store_true", help="also list the contents of folders")
+    both = _in_bucket(place, "sync", "sync a local folder to or from a bucket", sync, "freecloud storage sync photos")
+    both.add_argument("folder", metavar="DIR", help="local folder")
+    both.add_argument("--prefix", metavar="KEY", help="folder in the bucket, or / for all (default: name of DIR)")
+    both.add_argument("--down", action="store_true", help="sync from the bucket to DIR instead of uploading")
+    both.add_argument("--delete", action="store_true", help="delete files at the destination that the source lacks")
+    both.add_argument("--dry-run", action="store_true", help="show the changes without making them")
     cat = _in_bucket(place, "cat", "write an object to stdout", cat_object, "freecloud storage cat notes.txt")
-    about(cat, "key", "object", metavar="KEY", help="of the object")
-    cat.add_argument("--version", metavar="VERSION", help="what it was then (what it is)")
-    link = _in_bucket(place, "share", "a link that lets others read an object", share, "freecloud storage share a.jpg")
-    about(link, "key", "object", metavar="KEY", help="of the object")
-    link.add_argument("--expires", default="1d", metavar="TIME", help="how long it is good, such as 1h (1d)")
+    about(cat, "key", "object", metavar="KEY", help="key of the object")
+    cat.add_argument("--version", metavar="VERSION", help="version to read (default: the current one)")
+    link = _in_bucket(place, "share", "create a temporary download link", share, "freecloud storage share a.jpg")
+    about(link, "key", "object", metavar="KEY", help="key of the object")
+    link.add_argument("--expires", default="1d", metavar="TIME", help="lifetime of the link, such as 1h (default: 1d)")
     remove = _in_bucket(place, "rm", "remove objects", remove_objects, "freecloud storage rm notes.txt")
-    about(remove, "keys", "object", nargs="+", metavar="KEY", help="of an object")
-    remove.add_argument("-r", "--recursive", action="store_true", help="folders too, with all that is in them")
+    about(remove, "keys", "object", nargs="+", metavar="KEY", help="object or folder to remove")
+    remove.add_argument("-r", "--recursive", action="store_true", help="remove folders and their contents")
     which = remove.add_mutually_exclusive_group()
-    which.add_argument("--version", metavar="V", help="only what it was then, for good")
-    which.add_argument("--all-versions", action="store_true", help="all that it was, too, for good")
-    old = _in_bucket(place, "versions", "what objects were", show_versions, "freecloud storage versions notes.txt")
-    about(old, "prefix", "object", nargs="?", default="", metavar="PREFIX", help="only keys that begin so")
-    back = _in_bucket(place, "restore", "have an object be what it was", restore, RESTORE_EXAMPLE)
-    about(back, "key", "object", metavar="KEY", help="of the object")
-    back.add_argument("--version", required=True, metavar="VERSION", help="as `storage versions` tells it")
+    which.add_argument("--version", metavar="VERSION", help="permanently remove only this version")
+    which.add_argument("--all-versions", action="store_true", help="permanently remove every version")
+    old = _in_bucket(place, "versions", "list object versions", show_versions, "freecloud storage versions notes.txt")
+    about(old, "prefix", "object", nargs="?", default="", metavar="PREFIX", help="list only keys with this prefix")
+    back = _in_bucket(place, "restore", "restore an old version of an object", restore, RESTORE_EXAMPLE)
+    about(back, "key", "object", metavar="KEY", help="key of the object")
+    back.add_argument("--version", required=True, metavar="VERSION", help="version ID from `storage versions`")
     buckets.configure(place)
-    verb(place, "buckets", "every bucket", list_buckets, "freecloud storage buckets")
-    verb(place, "status", "how well files are kept", show_status, "freecloud storage status")
-    parser = verb(place, "check", "count all copies now, and name what is lost", check, "freecloud storage check")
-    parser.add_argument("--read", action="store_true", help="have each node read its copies, which finds rot")
+    verb(place, "buckets", "list buckets", list_buckets, "freecloud storage buckets")
+    verbose(verb(place, "status", "show replication status", show_status, "freecloud storage status"))
+    parser = verb(place, "check", "check all copies and list lost objects", check, "freecloud storage check")
+    parser.add_argument("--read", action="store_true", help="also read every copy to detect corruption")
 
 
 def _in_bucket(place: Any, name: str, summary: str, run: Any, example: str) -> argparse.ArgumentParser:
     parser = verb(place, name, summary, run, example)
-    about(parser, "--bucket", "bucket", default=BUCKET, metavar="BUCKET", help=f"which one ({BUCKET})")
+    about(parser, "--bucket", "bucket", default=BUCKET, metavar="BUCKET", help=f"bucket to use (default: {BUCKET})")
     return parser
-
-
-def path_of(bucket: str, key: str) -> str:
-    """Of an object; a slash in its key is one in the path."""
-    return f"/v1/buckets/{segment(bucket)}/{segment(key).replace('%2F', '/')}"
 
 
 # --- in and out -----------------------------------------------------------------------------------------------
@@ -126,20 +119,6 @@ def restore(options: argparse.Namespace) -> int:
     return restore(options)
 
 
-def make_if_missing(client: Client) -> None:
-    """The bucket for what is put somewhere without a word."""
-    if buckets.find(client, BUCKET) is None:
-        client.call("PUT", f"/v1/buckets/{BUCKET}")
-
-
-def listed(client: Client, bucket: str, prefix: str) -> Iterator[StoredObject]:
-    after: str | None = None
-    while after != "":
-        page: ObjectPage = client.get(f"/v1/buckets/{segment(bucket)}", prefix=prefix, after=after)
-        yield from page["objects"]
-        after = page["after"]
-
-
 def cat_object(options: argparse.Namespace) -> int:
     pieces = client_of(options).content("GET", path_of(options.bucket, options.key), version=options.version)
     if options.json:
@@ -159,7 +138,7 @@ def share(options: argparse.Namespace) -> int:
         output.result(answer)
     else:
         output.line(answer["url"])
-        output.note(f"whoever has it can read {options.key} until {answer['expires_at']}, or until a node is removed")
+        output.note(f"anyone with this link can read {options.key} until {answer['expires_at']} or a node is removed")
     return 0
 
 
@@ -181,7 +160,7 @@ def list_objects(options: argparse.Namespace) -> int:
         found += [[each["key"], size(each["size_bytes"]), each["modified_at"]] for each in page["objects"]]
         rows += sorted(found)
     if not options.json:
-        output.table(["key", "size", "modified"], rows, empty="nothing")
+        output.table(["key", "size", "modified"], rows, empty="no objects found")
     return 0
 
 
@@ -204,12 +183,12 @@ def list_buckets(options: argparse.Namespace) -> int:
         for bucket in answer["buckets"]
     ]
     output.table(
-        ["bucket", "objects", "size", "quota", "old versions", "expires", "made", "id"],
+        ["bucket", "objects", "size", "quota", "old versions", "expires", "created", "id"],
         rows,
         empty=NO_BUCKETS,
     )
     if stale := [each["name"] for each in answer["buckets"] if each.get("group") in answer.get("stale_groups", [])]:
-        output.note(f"! as this node last knew them: {', '.join(stale)}")
+        output.warn(f"no quorum; the figures for these buckets may be out of date: {', '.join(stale)}")
     buckets.note_unavailable(answer)
     return 0
 
@@ -219,45 +198,51 @@ def show_status(options: argparse.Namespace) -> int:
     if options.json:
         output.result(status)
         return 0
-    holders = ", ".join(f"{holder['node']} ({holder['zone'] or 'no zone'})" for holder in status["holders"])
+    output.fields(_status_fields(status, is_verbose=options.verbose))
+    if lost := status.get("lost"):
+        output.warn(f"the last check found {output.count(lost, 'unreadable object')}; run `freecloud storage check`")
+    if any(not (group["leader"] or group["asleep"]) for group in status.get("groups", [])):
+        output.warn("some buckets have no leader and cannot accept writes; use --verbose for details")
+    buckets.note_unavailable(status)
+    return 0
+
+
+def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
+    holders = status["holders"]
     moves = [
-        f"{holder['awaited']} partitions to {holder['node']}, about {size(holder['awaited_bytes'])}"
-        for holder in status["holders"]
-        if holder["awaited"]
+        f"about {size(each['awaited_bytes'])} to {each['node']}" + f" ({each['awaited']} partitions)" * is_verbose
+        for each in holders
+        if each["awaited"]
     ]
-    missing = [f"{each['missing']} copies on {each['node']}" for each in status["holders"] if each.get("missing")]
+    missing = [f"{each['missing']} on {each['node']}" for each in holders if each.get("missing")]
     missing += [
-        f"a copy of {each['partitions']} partitions on {each['node']}, which does not answer"
-        for each in status["holders"]
+        f"all on {each['node']}, which is not responding" + f" ({each['partitions']} partitions)" * is_verbose
+        for each in holders
         if each["partitions"] and not each.get("answers", True)
     ]
     left_s = status.get("done_in_s")  # a daemon that was not restarted since an upgrade tells none of these
-    short = len(status["holders"]) < status["copies"]
-    old = status["under_old_keys"]
-    output.fields(
-        {
-            "copies": f"{status['copies']} of each piece" + (", as soon as there are as many nodes" if short else ""),
-            "holders": holders or "-",
-            "index": _groups_text(status.get("groups", [])),
-            "here": f"{status['pieces_here']} pieces, {size(status['bytes_here'])}",
-            "moving": "; ".join(moves) or "nothing",
-            "missing": "; ".join(missing) or "0",
-            "done in": "not known" if left_s is None else f"about {output.age(left_s)}" if left_s else "-",
-            "on guests": f"{status['on_guests']} more copies, on nodes that are not trusted",
-            "damaged": f"{status['damaged']} pieces were found so here, and set aside" if status["damaged"] else "0",
-            "under old keys": f"{old} objects; see `freecloud storage rekey --help`" if old else "0",
-        }
-    )
-    if lost := status.get("lost"):
-        output.note(f"! {lost} objects could not be read at the last count; `freecloud storage check` names them")
-    buckets.note_unavailable(status)
-    return 0
+    short = f" once there are {status['copies']} trusted nodes" if len(holders) < status["copies"] else ""
+    old, damaged = status["under_old_keys"], status["damaged"]
+    fields = {
+        "copies": f"{status['copies']} of each chunk{short}",
+        "nodes": ", ".join(f"{each['node']} ({each['zone'] or 'no zone'})" for each in holders) or "-",
+        "on this node": f"{output.count(status['pieces_here'], 'chunk')}, {size(status['bytes_here'])}",
+        "rebalancing": "; ".join(moves) or "no",
+        "missing copies": "; ".join(missing) or "0",
+        "time remaining": "unknown" if left_s is None else f"about {output.age(left_s)}" if left_s else "-",
+        "extra copies": f"{status['on_guests']} on untrusted nodes",
+        "corrupt": f"{output.count(damaged, 'chunk')} found on this node and quarantined" if damaged else "0",
+        "using old keys": f"{output.count(old, 'object')}; see `freecloud storage rekey --help`" if old else "0",
+    }
+    if is_verbose:
+        fields["index"] = _groups_text(status.get("groups", []))
+    return fields
 
 
 def _groups_text(groups: Sequence[GroupState]) -> str:
     """How many agree on which objects there are, and what is out of the ordinary about them."""
     leaders = Counter(group["leader"] for group in groups if group["leader"])
-    told = [f"{len(groups)} of 16 groups in use, {sum(group['asleep'] for group in groups)} asleep"]
+    told = [f"{len(groups)} of 16 groups in use, {sum(group['asleep'] for group in groups)} idle"]
     if leaders:
         told.append("led by " + ", ".join(f"{name} ({count})" for name, count in sorted(leaders.items())))
     for group in groups:
@@ -265,18 +250,8 @@ def _groups_text(groups: Sequence[GroupState]) -> str:
         if not (group["leader"] or group["asleep"]):
             told.append(f"group {group['group']} has no leader among {voters}")
         elif group["moving"]:
-            told.append(f"group {group['group']} moves on from {voters}")
+            told.append(f"group {group['group']} is changing its voters (now {voters})")
     return "; ".join(told)
-
-
-def size(size_bytes: int) -> str:
-    """Bytes for people: 512 B, 3.4 KiB, 12 MiB."""
-    value, unit = float(size_bytes), "B"
-    for larger in ("KiB", "MiB", "GiB", "TiB"):
-        if value < 1000:
-            break
-        value, unit = value / 1024, larger
-    return f"{value:.0f} {unit}" if unit == "B" or value >= 9.95 else f"{value:.1f} {unit}"
 
 
 # --- changing -------------------------------------------------------------------------------------------------
@@ -300,7 +275,7 @@ def remove_objects(options: argparse.Namespace) -> int:
         return removed
 
     def tell_removed(removed: ObjectRemoved) -> None:
-        tell(options, removed, f"{removed['key']} was removed")
+        tell(options, removed, f"removed {removed['key']}")
 
     keys = list(options.keys)
     if options.recursive:
@@ -313,22 +288,14 @@ def _keys_under(client: Client, options: argparse.Namespace, key: str) -> list[s
     from cli.storage import versions
 
     if options.version is not None:
-        raise UsageError("a version is of one object", hint="leave --recursive out, or use --all-versions")
+        raise UsageError("--version cannot be used with --recursive", hint="omit --recursive, or use --all-versions")
     if not key.strip("/"):  # what a script makes of an empty variable
-        raise UsageError(f"{key!r} names no folder", hint="name each that is to go")
+        raise UsageError(f"refusing to remove the whole bucket ({key!r})", hint="name each folder to remove")
     if options.all_versions:
         keys = (each["key"] for page in versions.listed(client, options.bucket, key) for each in page["versions"])
     else:
         keys = (each["key"] for each in listed(client, options.bucket, key))
     found = [each for each in keys if each == key or each.startswith(key.removesuffix("/") + "/")]
     if not found:
-        raise MissingError(f"no object or folder {key!r} in {options.bucket}", hint="see `freecloud storage ls`")
+        raise MissingError(f"no object or folder {key!r} in bucket {options.bucket}", hint="see `freecloud storage ls`")
     return found
-
-
-def tell(options: argparse.Namespace, document: Any, text: str) -> None:
-    """One thing that was done, for a program or for a person."""
-    if options.json:
-        output.result(document)
-    else:
-        output.line(text)

@@ -11,7 +11,7 @@ from time import monotonic
 from typing import Generic, TypeVar
 
 from cli import output
-from cli.storage.commands import size
+from cli.storage.paths import size
 from mesh.errors import FailedError, FreecloudError
 
 AT_ONCE = 4

@@ -54,7 +54,7 @@ def found_in(folder: Path) -> list[Path]:
 def path_for(target: Path, etag: str) -> Path:
     path = Path(f"{stem_of(target)}-{etag}.part")
     if path.parent != target.parent or not is_partial(path.name):
-        raise ProtocolError("the daemon tells of an object whose tag is no MD5", why=repr(etag[:100]))
+        raise ProtocolError("the daemon returned an ETag that is not an MD5 checksum", why=repr(etag[:100]))
     return path
 
 

@@ -16,8 +16,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of
-from cli.storage import commands as storage
-from cli.storage import file_names, partials, transfers
+from cli.storage import file_names, partials, paths, transfers
 from cli.storage.parallel import Reached, in_parallel
 from daemon.client import Client
 from mesh.errors import FailedError, FreecloudError, MissingError, NoQuorumError, UsageError
@@ -43,17 +42,19 @@ class Step:
 
 def run(options: argparse.Namespace) -> int:
     if "" in (options.folder, options.prefix):  # as an unset variable of a script gives it
-        raise UsageError("a name is empty", hint="this folder is `.`, and the whole bucket `--prefix /`")
+        raise UsageError(
+            "DIR or --prefix is empty", hint="use `.` for the current folder, `--prefix /` for the whole bucket"
+        )
     client, folder = client_of(options), Path(options.folder)
     if not options.down and not folder.is_dir():
-        raise UsageError(f"{folder} is no folder here", hint="name one, or get one with --down")
+        raise UsageError(f"{folder} is not a folder", hint="check the path, or use --down to download it")
     prefix = ((options.prefix or folder.resolve().name).strip("/") + "/").lstrip("/")
-    if options.bucket == storage.BUCKET:
-        storage.make_if_missing(client)
-    objects = {each["key"]: each for each in storage.listed(client, options.bucket, prefix)}
+    if options.bucket == paths.BUCKET:
+        paths.make_if_missing(client)
+    objects = {each["key"]: each for each in paths.listed(client, options.bucket, prefix)}
     if options.down and not objects:  # a slip of the finger must not empty the folder
         hint = f"see `freecloud storage ls --bucket {options.bucket}`"
-        raise MissingError(f"there is nothing under {prefix or '/'!r} in {options.bucket}", hint=hint)
+        raise MissingError(f"no objects under {prefix or '/'!r} in bucket {options.bucket}", hint=hint)
     places = {key: folder / transfers.place_of(objects[key], prefix) for key in objects} if options.down else {}
     begun: list[Path] = []
     is_old = client.was_stale
@@ -67,15 +68,18 @@ def run(options: argparse.Namespace) -> int:
         steps += _links_to(steps, objects, places)
         _spare_homes(steps)
     elif options.delete and steps and not any(names for _, _, names in os.walk(folder)):  # a disk that is not mounted
-        raise UsageError(f"there are no files in {folder}", hint="to remove all, `freecloud storage rm --recursive`")
+        raise UsageError(
+            f"refusing to sync with --delete: {folder} has no files",
+            hint="to remove every object, use `freecloud storage rm --recursive`",
+        )
     if options.dry_run:
         for step in steps:
             _tell(options, step, done=False)
         return 0
     if is_old and (options.delete or (options.down and any(step.action == "replace" for step in steps))):
-        why = "what this node knows of the bucket may be old"
-        hint = "nothing was changed; --down into an empty folder, without --delete, gets what it has"
-        raise NoQuorumError("no quorum: nothing is removed or replaced", why=why, hint=hint)
+        why = "this node has no quorum, so its listing of the bucket may be out of date"
+        hint = "nothing was changed; to download what it has, use --down with an empty folder and without --delete"
+        raise NoQuorumError("refusing to delete or replace files", why=why, hint=hint)
 
     if options.down and options.delete:
         status = _mirror(client, options, steps, objects, places, begun)
@@ -88,7 +92,7 @@ def run(options: argparse.Namespace) -> int:
                 if partials.stem_in(path) in here:
                     partials.remove_unused(path)
     if not steps and not options.json:
-        output.note("nothing differs")
+        output.note("already up to date")
     return status
 
 
@@ -130,7 +134,11 @@ def _spare_homes(steps: list[Step]) -> None:
     folders = {each.resolve() for each in {step.path.parent for step in steps if step.action != "download"}}
     for above in {above for folder in folders for above in (folder, *folder.parents)}:
         if os.access(above / NODE_KEY, os.F_OK):
-            raise UsageError(f"{above} is the home of a node", hint="nothing was changed; name a folder without it")
+            raise UsageError(
+                f"refusing to change {above}",
+                why="it is a node's state directory",
+                hint="nothing was changed; choose a folder that does not contain it",
+            )
 
 
 def _mirror(
@@ -219,7 +227,7 @@ def _down(
 
 def _remove(client: Client, options: argparse.Namespace, step: Step) -> None:
     if not options.down:
-        client.delete(storage.path_of(options.bucket, step.key))
+        client.delete(paths.path_of(options.bucket, step.key))
         return
     try:
         step.path.unlink(missing_ok=True)
@@ -238,4 +246,4 @@ def _tell(options: argparse.Namespace, step: Step, *, done: bool) -> None:
     if options.json:
         output.result(told)
     else:
-        output.line(str(step.path) if options.down else step.key, mark=SIGNS[step.action])
+        output.line(output.one_line(str(step.path) if options.down else step.key), mark=SIGNS[step.action])

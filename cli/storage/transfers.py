@@ -18,8 +18,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from cli import output
 from cli.options import client_of
-from cli.storage import buckets, file_names, partials
-from cli.storage import commands as storage
+from cli.storage import buckets, file_names, partials, paths
 from cli.storage.parallel import Reached, in_parallel
 from daemon.client import Client, segment
 from mesh.errors import ConflictError, DamagedError, FailedError, FreecloudError, MissingError, UsageError
@@ -41,8 +40,8 @@ def upload(options: argparse.Namespace) -> int:
     client = client_of(options)
     files = [pair for path in options.paths for pair in _files_under(Path(path))]
     check_apart((key, str(path)) for path, key in files)
-    if options.bucket == storage.BUCKET:
-        storage.make_if_missing(client)
+    if options.bucket == paths.BUCKET:
+        paths.make_if_missing(client)
     expiring = _expiring_in(client, options.bucket)
 
     def put(pair: tuple[Path, str], reached: Reached) -> StoredObject:
@@ -55,7 +54,7 @@ def upload(options: argparse.Namespace) -> int:
 
     sizes = [_size_of(path) for path, _ in files]
     keys = [key for _, key in files]
-    return in_parallel(files, put, "uploaded", lambda stored: storage.tell(options, stored, stored["key"]), sizes, keys)
+    return in_parallel(files, put, "uploaded", lambda stored: paths.tell(options, stored, stored["key"]), sizes, keys)
 
 
 def _expiring_in(client: Client, bucket: str) -> tuple[str, ...]:
@@ -65,7 +64,7 @@ def _expiring_in(client: Client, bucket: str) -> tuple[str, ...]:
 
 def put_file(client: Client, bucket: str, path: Path, key: str, reached: Reached) -> StoredObject:
     """Store a file of this machine under a key."""
-    place = storage.path_of(bucket, key)
+    place = paths.path_of(bucket, key)
     try:
         with path.open("rb") as content:
             stored: StoredObject = client.send_file("PUT", place, content, kind=_kind_of(path), on_sent=reached)
@@ -94,14 +93,14 @@ def _files_under(path: Path) -> Iterator[tuple[Path, str]]:
             yield path, path.name
         return
     if not path.is_dir():
-        raise UsageError(f"there is no {path}", hint="name files and folders of this machine")
+        raise UsageError(f"cannot upload {path}", why="no such file or folder")
     top = path.resolve()
     for file in files_in(top):
         yield file, PurePosixPath(top.name, *file.relative_to(top).parts).as_posix()
 
 
 def _leave_out(partial: Path) -> None:
-    output.note(f"{partial} was left out: it is a download that has not ended")
+    output.warn(f"skipped {output.one_line(str(partial))}: it is an unfinished download")
 
 
 # --- both ways ------------------------------------------------------------------------------------------------
@@ -129,7 +128,9 @@ def files_in(
             elif file.is_file():
                 yield file
             else:
-                output.note(f"{file} was left out: it is no file, and no folder of its own")
+                output.warn(
+                    f"skipped {output.one_line(str(file))}: it is a special file, a broken link or a link to a folder"
+                )
                 on_other(file)
 
 
@@ -138,7 +139,9 @@ def check_apart(pairs: Iterable[tuple[str, str]], fold: Callable[[str], str] = s
     known: dict[str, str] = {}
     for place, source in pairs:
         if (first := known.setdefault(fold(place), source)) != source:
-            raise UsageError(f"{first} and {source} would both become {place}", hint="one command for each")
+            raise UsageError(
+                f"{first} and {source} would both be saved as {place}", hint="transfer them to separate destinations"
+            )
 
 
 def is_same(path: Path, there: StoredObject) -> bool:
@@ -179,7 +182,7 @@ def download(options: argparse.Namespace) -> int:
     sizes = [there["size_bytes"] for there in wanted.values()]
     keys = [key for key, _ in wanted]
     return in_parallel(
-        list(wanted), get, "downloaded", lambda done: storage.tell(options, done, done["path"]), sizes, keys
+        list(wanted), get, "downloaded", lambda done: paths.tell(options, done, done["path"]), sizes, keys
     )
 
 
@@ -212,13 +215,15 @@ class Downloads:
                 there = now
         except OSError as error:
             raise FailedError(f"cannot write {path}", why=error.strerror or "") from error
-        raise ConflictError(f"{there['key']!r} is another object each time it is asked for", hint="try again later")
+        raise ConflictError(f"{there['key']!r} was replaced during each of {TRIES} downloads", hint="try again later")
 
     def _make_way(self, path: Path) -> None:
         """The folder that was named may be a link; one below it would let a key choose a place outside."""
         for above in path.relative_to(self._top).parents[:-1]:
             if (link := self._top / above).is_symlink():
-                raise FailedError(f"cannot write {path}", why=f"{link} is a link", hint="name where it leads instead")
+                raise FailedError(
+                    f"cannot write {path}", why=f"{link} is a symbolic link", hint="download to its target instead"
+                )
         path.parent.mkdir(parents=True, exist_ok=True)
 
     def _tidy(self, path: Path, *, but: Path | None = None) -> None:
@@ -238,8 +243,8 @@ class Downloads:
             try:
                 # What lay here may have been damaged, so that deserves a second try; what came in one go does not.
                 if not (self._fill(there, file, reached) or (was_begun and self._fill(there, file, reached))):
-                    why = f"its MD5 is not {there['etag']}"
-                    raise DamagedError(f"{there['key']!r} did not arrive as it was put", why=why, hint="try again")
+                    why = f"its MD5 checksum does not match {there['etag']}"
+                    raise DamagedError(f"the download of {there['key']!r} is corrupt", why=why, hint="try again")
             except FreecloudError as error:
                 if error.stable_code != "precondition":
                     raise
@@ -258,7 +263,7 @@ class Downloads:
             digest.update(piece)
             reached(file.tell())
         if file.tell() < there["size_bytes"]:
-            place = storage.path_of(self._bucket, there["key"])
+            place = paths.path_of(self._bucket, there["key"])
             with closing(self._client.rest(place, there["etag"], file.tell())) as pieces:
                 for piece in pieces:
                     file.write(piece)
@@ -283,7 +288,7 @@ def _objects_under(client: Client, bucket: str, key: str) -> Iterator[tuple[Stor
     folder = key.rstrip("/")
     before = folder.rpartition("/")[0]
     found = False
-    for each in storage.listed(client, bucket, folder):
+    for each in paths.listed(client, bucket, folder):
         if each["key"] == key or each["key"].startswith(folder + "/"):
             found = True
             yield each, str(place_of(each, before))
@@ -292,7 +297,7 @@ def _objects_under(client: Client, bucket: str, key: str) -> Iterator[tuple[Stor
 
 
 def _missing(bucket: str, key: str) -> MissingError:
-    return MissingError(f"no object {key!r} in {bucket}", hint=f"see `freecloud storage ls --bucket {bucket}`")
+    return MissingError(f"no object {key!r} in bucket {bucket}", hint=f"see `freecloud storage ls --bucket {bucket}`")
 
 
 def is_folder(there: StoredObject) -> bool:
@@ -307,5 +312,8 @@ def place_of(there: StoredObject, prefix: str) -> PurePosixPath:
     place = PurePosixPath(key.removeprefix(prefix).lstrip("/"))
     is_valid = all(map(file_names.is_valid, place.parts)) and "\0" not in key and not partials.is_partial(place.name)
     if not is_valid or not (place.parts or is_folder(there)):
-        raise UsageError(f"{key!r} is no path for this machine", hint="write it with `storage cat`")
+        raise UsageError(
+            f"key {key!r} is not a safe file path on this system",
+            hint="save it with `freecloud storage cat KEY > FILE`",
+        )
     return place

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of
-from cli.storage import commands as storage
+from cli.storage import paths
 from daemon.client import Client, segment
 from mesh.errors import MissingError
 
@@ -38,7 +38,9 @@ def of_one(client: Client, bucket: str, key: str) -> list[str]:
     each = (version for page in listed(client, bucket, key) for version in page["versions"])
     found = [version["version"] for version in takewhile(lambda version: version["key"] == key, each)]
     if not found:
-        raise MissingError(f"no object {key!r} in {bucket}, and none that it was", hint="see `freecloud storage ls`")
+        raise MissingError(
+            f"no current or old version of {key!r} in bucket {bucket}", hint="see `freecloud storage ls`"
+        )
     return found
 
 
@@ -50,13 +52,13 @@ def show(options: argparse.Namespace) -> int:
         else:
             rows += map(_row, page["versions"])
     if not options.json:
-        output.table(["key", "version", "size", "modified", ""], rows, empty="nothing")
+        output.table(["key", "version", "size", "modified", ""], rows, empty="no versions found")
     return 0
 
 
 def _row(version: ObjectVersion) -> list[str]:
-    size = "removed" if version["size_bytes"] is None else storage.size(version["size_bytes"])
-    return [version["key"], version["version"], size, version["modified_at"], "now" if version["is_newest"] else ""]
+    size = "removed" if version["size_bytes"] is None else paths.size(version["size_bytes"])
+    return [version["key"], version["version"], size, version["modified_at"], "current" if version["is_newest"] else ""]
 
 
 def restore(options: argparse.Namespace) -> int:
@@ -65,5 +67,5 @@ def restore(options: argparse.Namespace) -> int:
     if options.json:
         output.result(answer)
     else:
-        output.note(f"{answer['key']} is again what it was")
+        output.note(f"restored {answer['key']} to version {options.version}")
     return 0

@@ -128,7 +128,7 @@ def test_a_query_tells_of_rows_that_it_does_not_show(mesh: Cluster) -> None:
     assert run("db", "query", "CREATE TEMP TABLE made AS SELECT 1").err == "SELECT 1\n"
     late = "SELECT repeat('x', 100), 1 / (9000 - n) FROM generate_series(1, 9000) n"
     assert "failed at a later row" in run("db", "query", late, "--csv").err
-    assert "leave --csv out" in run("db", "query", "SELECT 1; SELECT 2", "--csv").err
+    assert "omit --csv" in run("db", "query", "SELECT 1; SELECT 2", "--csv").err
 
 
 def test_psql_copies_a_file_in_through_one_node_and_out_through_another(mesh: Cluster, tmp_path: Path) -> None:
@@ -241,7 +241,7 @@ def test_steps_stay_done_when_one_puts_a_schema_first_in_the_search_path(mesh: C
     ask(mesh.nodes[0], "CREATE DATABASE stepped")
     (tmp_path / "1.sql").write_text("CREATE SCHEMA IF NOT EXISTS freecloud")
     told = [mesh.nodes[0].run("db", "migrate", str(tmp_path), "--database", "stepped") for _ in range(2)]
-    assert [(each.status, each.out) for each in told] == [(0, "done 1.sql\n"), (0, "")]
+    assert [(each.status, each.out) for each in told] == [(0, "applied 1.sql\n"), (0, "")]
 
 
 def test_migrations_through_two_nodes_at_once_are_done_once_and_a_dry_run_not_at_all(
@@ -252,11 +252,11 @@ def test_migrations_through_two_nodes_at_once_are_done_once_and_a_dry_run_not_at
     ask(mesh.nodes[0], "CREATE TABLE runs (n int)", *place)
     (tmp_path / "1.sql").write_text("INSERT INTO runs SELECT 1 FROM pg_sleep(0.3)", "utf-8-sig")
     words = "db", "migrate", str(tmp_path), *place
-    assert mesh.nodes[0].run(*words, "--dry-run").out == "would do 1.sql\n"
+    assert mesh.nodes[0].run(*words, "--dry-run").out == "pending 1.sql\n"
     runs = [node.begin(*words) for node in mesh.nodes]
     loser, winner = sorted(run.communicate(timeout=WAIT_S) for run in runs)
-    assert winner[0] == "done 1.sql\n"
-    assert "somebody else does 1.sql" in loser[1] or "nothing to do" in loser[1]
+    assert winner[0] == "applied 1.sql\n"
+    assert "another client is applying 1.sql" in loser[1] or "nothing to do" in loser[1]
     assert ask(mesh.nodes[1], "TABLE runs", "--csv", *place) == "n\n1\n"
 
 
@@ -277,7 +277,7 @@ def test_a_backup_makes_the_same_database_again(mesh: Cluster, shop: str, tmp_pa
     assert list(tmp_path.iterdir()) == [path]
     assert not [each for each in tmp_path.rglob("*") if each.stat().st_mode & 0o077]
     ask(node, f"CREATE DATABASE {form}")
-    file, told = (path / "public.orders.csv", "not as long") if form == "csv" else (path, "not UTF-8")
+    file, told = (path / "public.orders.csv", "but the backup recorded") if form == "csv" else (path, "not UTF-8")
     whole = file.read_bytes()
     file.write_bytes(whole[:-3] + b"\xff")
     assert told in node.run("db", "restore", str(path), "--database", form).err
@@ -299,7 +299,7 @@ def test_pg_dump_reads_one_node_and_pg_restore_fills_another(mesh: Cluster, post
     restore = [str(postgres.programs / "pg_restore"), "-d", f"{target}&dbname=filled"]
     subprocess.run(restore, input=dump, check=True, timeout=60)
     assert ask(second, "TABLE t", "--csv", "--database", "filled") == "id\n1\n"
-    assert second.run("db", "tables", "--database", "filled").out.split()[-2:] == ["whole", "{0}"]
+    assert second.run("db", "tables", "--verbose", "--database", "filled").out.split()[-2:] == ["whole", "{0}"]
 
 
 def test_what_pg_dump_wrote_is_a_database_again(mesh: Cluster, postgres: Postgres) -> None:

@@ -126,12 +126,12 @@ def test_wrong_use_is_answered_with_the_right_word(mesh: Cluster, tmp_path: Path
         (("mb", "Big_Name"), 2, "cannot be a bucket's name"),
         (("mb", "files"), 1, "there is a bucket files already"),
         (("rb", "files"), 1, "1 objects are in it"),
-        (("upload", str(tmp_path / "none")), 2, "there is no"),
+        (("upload", str(tmp_path / "none")), 2, "no such file"),
         (("download", "b"), 3, "no object 'b'"),
         (("mb", "small", "--quota", "much"), 2, "invalid size"),
-        (("mb", "small", "--quota", "1Ki"), 0, "is there"),
+        (("mb", "small", "--quota", "1Ki"), 0, "is ready"),
         (("upload", str(tmp_path / "large"), "--bucket", "small"), 1, "its quota is 1 KiB"),
-        (("quota", "small", "2Ki"), 0, "may hold 2Ki"),
+        (("quota", "small", "2Ki"), 0, "quota of 2Ki"),
         (("upload", str(tmp_path / "large"), "--bucket", "small"), 0, ""),
         (("rm", "large", "--bucket", "small"), 0, ""),
         (("rb", "small"), 0, ""),
@@ -258,7 +258,7 @@ def test_a_removed_nodes_keys_open_nothing_that_is_written_after(mesh: Cluster, 
     # What it could read is sealed anew when somebody asks for it.
     assert robbed.up().status == 0
     assert [node.client.get("/v1/files")["under_old_keys"] for node in staying] == [2] * 3
-    assert "2 objects are sealed anew" in robbed.run("storage", "rekey").err
+    assert "re-encrypting 2 objects" in robbed.run("storage", "rekey").err
     wait_until("nothing to be old", lambda: not any(node.client.get("/v1/files")["under_old_keys"] for node in staying))
     assert [staying[1].run("storage", "cat", name).out.encode() for name in ("before", "after")] == [before, after]
 

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from cli.storage.commands import path_of
+from cli.storage.paths import path_of
 from mesh.errors import FreecloudError
 from tests.e2e import mounts, rivals
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
@@ -106,7 +106,7 @@ def test_two_nodes_of_different_zones_go_for_good_at_once_and_all_has_three_copi
         for node in lost:
             node.signal_daemon(signal.SIGKILL)
         told = rest[0].run("storage", "status").out
-        assert all(f"on {node.name}, which does not answer" in told for node in lost) and "not known" in told
+        assert all(f"on {node.name}, which is not responding" in told for node in lost) and "unknown" in told
         for key, content in objects.items():
             assert b"".join(rng.choice(rest).client.content("GET", path_of(BUCKET, key))) == content
         wait_until("all of it on each", lambda: all(pieces([node]) == len(objects) for node in rest))
@@ -164,9 +164,9 @@ def test_an_object_whose_end_is_gone_is_told_so_and_named_in_no_log(folder: Path
         node.client.send_file("PUT", path_of(BUCKET, "novel"), io.BytesIO(random.Random(5).randbytes(41 << 19)))
         min(node.home.glob("chunks/??/*"), key=lambda file: file.stat().st_size).unlink()
         assert node.run("storage", "check", "--read").status == 1
-        assert "1 objects could not be read" in node.run("storage", "status").err
+        assert "1 unreadable object" in node.run("storage", "status").err
         done = node.run("storage", "download", "novel", "--bucket", BUCKET, "--to", str(folder))
-        assert done.status == 5 and "broke off" in done.err, done.err
+        assert done.status == 5 and "ended early" in done.err, done.err
         log = (node.home / "daemon.log").read_text()
         assert "novel" not in log and BUCKET not in log
 

@@ -55,7 +55,7 @@ def test_idle_groups_have_no_timer_and_no_open_file_and_get_other_leaders_when_a
     assert {each["group"] for each in nodes[1].client.get("/v1/buckets")["buckets"]} == set(SLOTS)
     assert open_indexes(nodes[1])
     wait_until("all to close their files", lambda: not any(map(open_indexes, nodes)), limit_s=300)
-    assert "16 of 16 groups in use" in nodes[0].run("storage", "status").out
+    assert "16 of 16 groups in use" in nodes[0].run("storage", "status", "--verbose").out
     for death in (signal.SIGSTOP, signal.SIGKILL):  # without a word, and with its kernel's
         wait_until("all groups to sleep", lambda: are_at_rest(nodes))
         victim = max(nodes, key=list(led_by(nodes).values()).count)
@@ -125,7 +125,7 @@ def check_old_copies_say_so(node: Daemon, lost: set[int]) -> None:
         found, missing, listed = pool.map(lambda words: node.run("storage", *words), asked)
     assert found.out == bucket and "no object" in missing.err and bucket in listed.out
     assert all("warning: no quorum" in each.err for each in (found, missing, listed))
-    assert f"last knew them: {', '.join(sorted(BUCKETS[slot] for slot in lost))}\n" in listed.err
+    assert f"may be out of date: {', '.join(sorted(BUCKETS[slot] for slot in lost))}\n" in listed.err
     elsewhere = node.run("storage", "upload", __file__, "--bucket", BUCKETS[min(set(SLOTS) - lost)])
     assert elsewhere.status == 0 and "no quorum" not in elsewhere.err, elsewhere.err
 

@@ -71,7 +71,7 @@ def test_what_was_written_over_or_removed_can_be_had_again(mesh: Cluster, tmp_pa
     assert storage(third, "cat", key) == "one"
     assert len(versions(third, key)) == 4
     told = storage(third, "versions", "mine")
-    assert [line.split()[-1] == "now" for line in told.splitlines()] == [False, True, False, False, False]
+    assert [line.split()[-1] == "current" for line in told.splitlines()] == [False, True, False, False, False]
 
     # One dies; what old versions need has been kept as well as all else.
     wait_until("three copies of each", lambda: all(node.client.get("/v1/files")["pieces_here"] == 3 for node in nodes))
@@ -116,9 +116,9 @@ def test_a_bucket_goes_only_with_all_that_its_objects_were(mesh: Cluster, tmp_pa
     storage(node, "versioning", "files", "off")
     storage(node, "rm", "a")
     assert "3 old versions" in storage(node, "rb", "files", status=1)
-    assert storage(node, "ls") == "nothing\n"
+    assert storage(node, "ls") == "no objects found\n"
     storage(node, "rm", "a", "--version", newest)
     storage(node, "rm", "a", "--all-versions")
-    assert "none that it was" in storage(node, "rm", "a", "--all-versions", status=3)
+    assert "no current or old version" in storage(node, "rm", "a", "--all-versions", status=3)
     storage(node, "rb", "files")
     assert "no bucket" in storage(node, "versions", status=3)

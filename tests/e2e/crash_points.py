@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from cli.storage.commands import path_of
+from cli.storage.paths import path_of
 from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from tests.e2e import strace

@@ -12,7 +12,7 @@ import random
 import time
 from collections.abc import Sequence
 
-from cli.storage.commands import path_of
+from cli.storage.paths import path_of
 from consensus.groups.directory import SLOTS
 from mesh.errors import ConflictError, ExhaustedError, FreecloudError, MissingError, NoQuorumError
 from tests.e2e.at_work import AtWork

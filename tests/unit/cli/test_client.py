@@ -107,13 +107,13 @@ def test_what_cannot_be_asked_safely_is_not_asked(node: str, token: str, tmp_pat
     ("scheme", "answer", "says"),
     [
         ("http", None, "connection refused"),
-        ("http", b"", "no API"),
-        ("http", b"\x16\x03\x01 no http\r\n\r\n", "no API"),
-        ("https", b"HTTP/1.1 400 Bad Request\r\n\r\n", "plain http://"),
+        ("http", b"", "not a freecloud API"),
+        ("http", b"\x16\x03\x01 no http\r\n\r\n", "not a freecloud API"),
+        ("https", b"HTTP/1.1 400 Bad Request\r\n\r\n", "use http://"),
         (
             "http",
             b'HTTP/1.1 404 Not Found\r\nContent-Length: 44\r\n\r\n{"title": "no app", "code":"ingress.no-app"}',
-            "apps are served at this address",
+            "this address serves apps",
         ),
     ],
     ids=["nothing", "hangs up", "another protocol", "no TLS", "the ingress"],
@@ -167,6 +167,6 @@ def test_a_daemon_that_dies_while_it_tells_something_is_no_end_of_it(
         if is_whole:
             assert list(told) == [{"kind": "x"}]
         else:
-            with pytest.raises(UnreachableError, match="in the middle"):
+            with pytest.raises(UnreachableError, match="during its response"):
                 list(told)
         thread.join()

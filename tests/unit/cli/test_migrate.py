@@ -24,12 +24,12 @@ def test_what_was_not_done_yet_is_left_in_its_order() -> None:
 def test_a_step_that_was_done_stays_as_it_was() -> None:
     with pytest.raises(ConflictError, match=r"001\.sql was changed"):
         left_of([Step("001.sql", "SELECT 7"), *STEPS[1:]], DONE)
-    with pytest.raises(MissingError, match=r"001\.sql was done"):
+    with pytest.raises(MissingError, match=r"001\.sql was applied"):
         left_of(STEPS[1:], DONE)
 
 
 def test_a_step_that_sorts_before_one_that_was_done_is_refused() -> None:
-    with pytest.raises(ConflictError, match=r"001b\.sql comes too late"):
+    with pytest.raises(ConflictError, match=r"001b\.sql is out of order"):
         left_of([STEPS[0], Step("001b.sql", ""), *STEPS[1:]], DONE)
 
 
@@ -84,5 +84,5 @@ def test_it_goes_on_if_another_run_has_just_made_its_table(tmp_path: Path, monke
     ("name", "mark"), [("1.down.sql", ""), ("1.sql", "-- migrate:down"), ("1.sql", "-- +goose Down")]
 )
 def test_what_other_programs_keep_for_going_back_is_no_step(name: str, mark: str) -> None:
-    with pytest.raises(UsageError, match="undo"):
+    with pytest.raises(UsageError, match="down migration"):
         left_of([Step(name, f"SELECT 1;\n{mark}\nDROP TABLE guests;")], {})

@@ -24,7 +24,7 @@ def test_two_files_of_one_name_do_not_replace_each_other(
         (tmp_path / folder).mkdir()
         (tmp_path / folder / "notes").write_text(folder)
     assert main(["storage", "upload", str(tmp_path / "one" / "notes"), str(tmp_path / "other" / "notes")]) == 2
-    assert "would both become notes" in capsys.readouterr().err
+    assert "would both be saved as notes" in capsys.readouterr().err
     assert not bucket.objects
     bucket.objects = {"one/notes": b"1", "other/notes": b"2", "a//b": b"3", "a/b": b"4"}
     for keys in (["one/notes", "other/notes"], ["a"]):
@@ -42,7 +42,7 @@ def test_what_is_no_file_is_told(bucket: Bucket, tmp_path: Path, capsys: pytest.
     assert main(["storage", "upload", str(mine)]) == 0
     told = capsys.readouterr()
     assert told.out == "mine/a\n"
-    assert "link was left out" in told.err and "pipe was left out" in told.err
+    assert f"skipped {mine / 'link'}:" in told.err and f"skipped {mine / 'pipe'}:" in told.err
 
 
 def test_a_folder_that_cannot_be_read_is_not_taken_for_an_empty_one(
@@ -95,11 +95,11 @@ def test_a_rule_is_told_in_words_and_goes_only_when_that_is_said(
     expire = ["storage", "expire", "files"]
     for more in (["--after", "36h"], []):
         assert main([*expire, *more]) == 0
-        assert capsys.readouterr().out == "all keys: objects go after 36h; old versions stay\n"
+        assert capsys.readouterr().out == "all keys: objects expire after 36h; old versions never expire\n"
     assert main([*expire, "--keep", "3"]) == 0
     told = capsys.readouterr()
-    assert told.out == "all keys: objects stay; old versions go, but for the last 3 of each\n"
-    assert "no longer in force for all keys: objects go after 36h" in told.err
+    assert told.out == "all keys: objects never expire; old versions expire immediately, except the newest 3\n"
+    assert "removed the rule for all keys: objects expire after 36h" in told.err
     assert (main([*expire, "--off", "--keep", "1"]), main(["storage", "expire", "typo"])) == (2, 3)
     assert (main([*expire, "--off"]), bucket.expiry) == (0, [])
 

@@ -77,9 +77,7 @@ def test_windows_resumes_replaces_and_cleans_up(windows: None, bucket: Bucket, d
 
 
 @pytest.mark.parametrize("down", DOWN)
-@pytest.mark.parametrize(
-    ("system", "other", "status"), [("win32", "É", 2), ("darwin", "e\u0301", 2), ("linux", "É", 0)]
-)
+@pytest.mark.parametrize(("system", "name", "status"), [("win32", "É", 2), ("darwin", "e\u0301", 2), ("linux", "É", 0)])
 def test_keys_that_would_share_a_file_are_refused(
     bucket: Bucket, monkeypatch: pytest.MonkeyPatch, down: list[str], system: str, name: str, status: int
 ) -> None:

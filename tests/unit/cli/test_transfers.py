@@ -125,7 +125,7 @@ def test_nothing_is_written_through_a_link(bucket: Bucket, down: list[str], caps
     Path("mine/link").symlink_to("../theirs")
     bucket.objects["mine/link/b"] = b"ours"
     assert main(down) == 1
-    assert "mine/link is a link" in capsys.readouterr().err
+    assert "mine/link is a symbolic link" in capsys.readouterr().err
     assert (Path("mine/a").read_bytes(), Path("theirs/b").read_bytes()) == (CONTENT, b"theirs")
 
 

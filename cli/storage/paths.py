@@ -1,0 +1,54 @@
+"""Object paths, listings and formatting shared by the storage commands."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from cli import output
+from cli.storage import buckets
+from daemon.client import Client, segment
+
+if TYPE_CHECKING:
+    from daemon.documents.files import ObjectPage, StoredObject
+
+BUCKET = "files"
+"""Where what is put somewhere without a word goes; it is made when it is needed."""
+
+
+def path_of(bucket: str, key: str) -> str:
+    """Of an object; a slash in its key is one in the path."""
+    return f"/v1/buckets/{segment(bucket)}/{segment(key).replace('%2F', '/')}"
+
+
+def make_if_missing(client: Client) -> None:
+    """The bucket for what is put somewhere without a word."""
+    if buckets.find(client, BUCKET) is None:
+        client.call("PUT", f"/v1/buckets/{BUCKET}")
+
+
+def listed(client: Client, bucket: str, prefix: str) -> Iterator[StoredObject]:
+    after: str | None = None
+    while after != "":
+        page: ObjectPage = client.get(f"/v1/buckets/{segment(bucket)}", prefix=prefix, after=after)
+        yield from page["objects"]
+        after = page["after"]
+
+
+def size(size_bytes: int) -> str:
+    """Bytes for people: 512 B, 3.4 KiB, 12 MiB."""
+    value, unit = float(size_bytes), "B"
+    for larger in ("KiB", "MiB", "GiB", "TiB"):
+        if value < 1000:
+            break
+        value, unit = value / 1024, larger
+    return f"{value:.0f} {unit}" if unit == "B" or value >= 9.95 else f"{value:.1f} {unit}"
+
+
+def tell(options: argparse.Namespace, document: Any, text: str) -> None:
+    """One thing that was done, for a program or for a person."""
+    if options.json:
+        output.result(document)
+    else:
+        output.line(output.one_line(text))

@@ -33,7 +33,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "auth": ("cli.commands.auth", "manage API tokens for remote access"),
     "doctor": ("cli.commands.doctor", "check this node for problems and suggest fixes"),
     "recover": ("cli.commands.recover", "restore quorum after most voters are permanently lost"),
-    "demo": ("cli.demo.demo", "run a five-node failover demo on this machine"),
+    "demo": ("cli.demo.commands", "run a five-node failover demo on this machine"),
     "version": ("cli.commands.version", "show the version"),
     "completion": ("cli.completion", "generate a shell completion script"),
 }

@@ -9,7 +9,6 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import threading
@@ -22,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.demo import demo_database, demo_files
+from cli.demo.child import freecloud
 from daemon.client import Client
 from daemon.config.home import Home, daemon_pid
 from mesh.errors import FailedError, FreecloudError, UsageError
@@ -35,18 +35,12 @@ if TYPE_CHECKING:
 NODES = ("alpha", "bravo", "charlie", "delta", "echo")
 ZONES = ("attic", "attic", "cellar", "cellar", "office")
 APP = "guestbook"
+GUESTBOOK = Path(__file__).with_name(APP)
+"""Package data. In a checkout it is a symbolic link to examples/guestbook."""
+
 STEP_TIMEOUT_S = 120.0
 POLL_S = 0.2
 REQUESTS_A_SECOND = 20
-
-
-def configure(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("--keep", action="store_true", help="leave it running, and say how to look and how to stop it")
-    parser.add_argument("--folder", metavar="DIR", help="where the five homes go (a temporary folder)")
-    parser.add_argument("--data", metavar="DIR", type=Path, help="more to load: schema.sql, and TABLE.csv.gz for each")
-    parser.add_argument("--json", action="store_true", help="print the final table as JSON")
-    parser.epilog = "example:\n  freecloud demo --keep"
-    parser.set_defaults(run=run)
 
 
 @dataclass(slots=True)
@@ -65,7 +59,7 @@ class Node:
 
 def run(options: argparse.Namespace) -> int:
     data = demo_database.read_data_set(options.data) if options.data else None
-    folder = Path(options.folder) if options.folder else Path(tempfile.mkdtemp(prefix="freecloud-demo-"))
+    folder = Path(options.folder).absolute() if options.folder else Path(tempfile.mkdtemp(prefix="freecloud-demo-"))
     folder.mkdir(parents=True, exist_ok=True)
     if any(folder.iterdir()):
         raise UsageError(f"{folder} is not empty", hint="choose another --folder")
@@ -94,33 +88,35 @@ def play(nodes: list[Node], data: demo_database.DataSet | None) -> Demo:
     for number, node in enumerate(nodes):
         start(node, ZONES[number], nodes[0] if number else None)
         output.note(f"{'joined' if number else 'started'}  {node.name.ljust(8)} {node.addresses['mesh']}")
-    _wait("five nodes alive", lambda: _alive(nodes[0]) == len(nodes))
+    _wait("five live nodes", lambda: _alive(nodes[0]) == len(nodes))
     rows = demo_database.load(nodes) + (demo_database.load_data_set(nodes, data) if data else 0)
     _deploy(nodes)
     answers = {node.name: get(node) for node in nodes}
-    output.note("opened through every node: " + ", ".join(f"{name} → {answer}" for name, answer in answers.items()))
+    output.note(
+        f"requested {APP} through every node: " + ", ".join(f"{name} → {answer}" for name, answer in answers.items())
+    )
     copies = demo_files.upload(nodes, _wait)
     leader = _leader_with_replica(nodes)
     rest = [node for node in nodes if node is not leader]
     load, visitors = Load(rest), demo_database.Visitors(rest)
     with load, visitors:
-        _wait("rows through every node", visitors.are_busy)
+        _wait("an insert through every node", visitors.are_busy)
         pid = daemon_pid(Home(leader.home))
         if pid is None:
             raise FailedError(f"{leader.name} is not running")
-        output.note(f"kill -9 the leader, {leader.name} (pid {pid})")
+        output.note(f"killing the leader, {leader.name} (kill -9 {pid})")
         kill_tree(leader, pid)
         killed_at = time.monotonic()
         new_leader = _wait("a new leader", lambda: _new_leader(rest, leader.name))
         leader_s = time.monotonic() - killed_at
         output.note(f"new leader: {new_leader} after {leader_s:.1f} s")
-        _wait("three healthy replicas on living nodes", lambda: _moved_away(rest[0], leader.name))
+        _wait("three healthy replicas on the remaining nodes", lambda: _moved_away(rest[0], leader.name))
         moved_s = time.monotonic() - killed_at
-        output.note(f"the replica that was on {leader.name} runs elsewhere, healthy after {moved_s:.1f} s")
+        output.note(f"the replica from {leader.name} is healthy on another node after {moved_s:.1f} s")
         files = demo_files.download(rest[-1])
         demo_files.wait_whole(rest, copies, _wait)
         whole_s = time.monotonic() - killed_at
-        output.note(f"the copies that were on {leader.name} are made anew after {whole_s:.1f} s")
+        output.note(f"the chunks from {leader.name} have 3 copies again after {whole_s:.1f} s")
     inserted = visitors.check(rest[-1])
     output.note(load.summary())
     return {
@@ -139,21 +135,14 @@ def play(nodes: list[Node], data: demo_database.DataSet | None) -> Demo:
 
 def start(node: Node, zone: str, via: Node | None) -> None:
     """Start one daemon, the first as a mesh of its own, the others with a fresh token each."""
-    command = [sys.executable, "-P", "-m", "cli.main"]
     node.home.mkdir(mode=0o700)
     (node.home / "freecloud.toml").write_text(demo_files.SETTINGS)
-    flags = ["--home", str(node.home), "--name", node.name, "--zone", zone, "--detach", "--json"]
-    token = ""
-    if via is None:
-        command += ["up", *flags]
-    else:
-        answer = via.client.post("/v1/invites", {"uses": 1, "life_ms": 600_000, "labels": []})
-        token = answer["token"]
-        command += ["join", "-", *flags]
-    done = subprocess.run(command, input=token + "\n", capture_output=True, text=True, timeout=STEP_TIMEOUT_S)
-    if done.returncode != 0:
-        raise FailedError(f"{node.name} did not start", why=done.stderr.strip())
-    ready: Ready = json.loads(done.stdout)
+    words, token = ["up"], ""
+    if via is not None:
+        words = ["join", "-"]
+        token = via.client.post("/v1/invites", {"uses": 1, "life_ms": 600_000, "labels": []})["token"]
+    words += ["--name", node.name, "--zone", zone, "--detach", "--json"]
+    ready: Ready = json.loads(freecloud(node.home, *words, timeout_s=STEP_TIMEOUT_S, stdin=token + "\n"))
     node.node_id = ready["id"]
     node.addresses = {name: str(address) for name, address in ready["addresses"].items()}
 
@@ -167,10 +156,12 @@ def get(node: Node) -> str:
         response = connection.getresponse()
         content = response.read()
         if response.status != 200:
-            raise FailedError(f"{node.name} answered {response.status}", why=content[:200].decode(errors="replace"))
+            raise FailedError(
+                f"{node.name} returned HTTP {response.status}", why=content[:200].decode(errors="replace")
+            )
         return str(json.loads(content)["replica"])
     except (OSError, http.client.HTTPException) as error:
-        raise FailedError(f"no answer through {node.name}", why=str(error)) from error
+        raise FailedError(f"no response from {node.name}", why=str(error)) from error
     finally:
         connection.close()
 
@@ -205,7 +196,7 @@ class Load:
 
     def summary(self) -> str:
         total = sum(self.by_replica.values())
-        text = f"meanwhile {total + len(self.failures)} requests through the other nodes: {len(self.failures)} failed"
+        text = f"HTTP requests during the failover: {total + len(self.failures)} sent, {len(self.failures)} failed"
         return text + (f" (first: {self.failures[0]})" if self.failures else "")
 
 
@@ -253,23 +244,12 @@ def remove_groups(node_id: str) -> None:
 
 
 def _deploy(nodes: list[Node]) -> None:
-    manifest = Path(__file__).resolve().parents[2] / "examples" / APP / "app.yaml"
-    command = [
-        sys.executable,
-        "-P",
-        "-m",
-        "cli.main",
-        "deploy",
-        "--manifest",
-        str(manifest),
-        "--home",
-        str(nodes[0].home),
-    ]
     began = time.monotonic()
-    done = subprocess.run(command, capture_output=True, text=True, timeout=STEP_TIMEOUT_S * 2)
-    if done.returncode != 0:
-        raise FailedError(f"{APP} was not deployed", why=done.stderr.strip())
-    output.note(f"deployed {APP}, three replicas healthy after {time.monotonic() - began:.1f} s")
+    # Deploy a copy: the package may be installed below a .gitignore that excludes everything.
+    with tempfile.TemporaryDirectory() as folder:
+        app = shutil.copytree(GUESTBOOK, Path(folder, APP))
+        freecloud(nodes[0].home, "deploy", "--manifest", str(app / "app.yaml"), timeout_s=STEP_TIMEOUT_S * 2)
+    output.note(f"deployed {APP}: 3 replicas healthy after {time.monotonic() - began:.1f} s")
 
 
 def _wait(what: str, reached: Callable[[], Any]) -> Any:
@@ -283,7 +263,7 @@ def _wait(what: str, reached: Callable[[], Any]) -> Any:
         except FreecloudError as error:
             last = str(error)
         time.sleep(POLL_S)
-    raise FailedError(f"waited {STEP_TIMEOUT_S:.0f} s for {what}", why=last)
+    raise FailedError(f"timed out after {STEP_TIMEOUT_S:.0f} s waiting for {what}", why=last)
 
 
 def _alive(node: Node) -> int:
@@ -307,7 +287,7 @@ def _leader_with_replica(nodes: list[Node]) -> Node:
     drained = [spare, holders[0]]
     for other in drained:
         client.post(f"/v1/nodes/{other}/drain", {"on": True})
-    output.note(f"draining {' and '.join(drained)}: a replica moves to {name}")
+    output.note(f"draining {' and '.join(drained)} to move a replica to the leader, {name}")
     _wait(f"a replica on {name}", lambda: name in _settled_holders(nodes[0]))
     for other in drained:
         client.post(f"/v1/nodes/{other}/drain", {"on": False})
@@ -360,14 +340,14 @@ def _table(document: Demo) -> None:
         [row["name"], row["state"], row["role"], row["zone"], ", ".join(row["runs"]) or "-", str(row["answers"])]
         for row in document["nodes"]
     ]
-    output.table(["node", "state", "role", "zone", "runs", "answers"], rows)
+    output.table(["node", "state", "role", "zone", "replicas", "requests"], rows)
 
 
 def _how_to_look(nodes: list[Node], folder: Path) -> None:
     living = next(node for node in nodes if daemon_pid(Home(node.home)) is not None)
     port = living.addresses["ingress"].rpartition(":")[2]
-    output.note(f"\nlook:  http://{APP}.localhost:{port}/")
+    output.note(f"\napp:     http://{APP}.localhost:{port}/")
     command = sys.argv[0] if Path(sys.argv[0]).name == "freecloud" else "freecloud"
-    output.note(f"ask:   {command} status --home {living.home}")
-    output.note(f'data:  psql "$({command} db url --home {living.home})"')
-    output.note(f"stop:  for home in {folder}/*; do {command} down --now --home $home; done")
+    output.note(f"status:  {command} status --home {living.home}")
+    output.note(f'sql:     psql "$({command} db url --home {living.home})"')
+    output.note(f"stop:    for home in {folder}/*; do {command} down --now --home $home; done")

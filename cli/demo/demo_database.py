@@ -5,8 +5,6 @@ from __future__ import annotations
 import csv
 import gzip
 import io
-import subprocess
-import sys
 import threading
 import unicodedata
 import zlib
@@ -17,6 +15,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from cli import output
+from cli.demo.child import freecloud
 from daemon.config.home import Home
 from daemon.sql.sql_session import SqlSession
 from mesh.dataclass import dataclass
@@ -66,17 +65,17 @@ def load(nodes: Sequence[Node]) -> int:
         _tell(session, TABLES, "".join(f"{letter}\t{word}\n" for letter, word in KINDS.items()))
         lines = "".join("\t".join(map(str, row)) + "\n" for row in characters)
         _tell(session, "COPY characters FROM STDIN", lines)
-    output.note(f"loaded {len(characters)} rows through {nodes[0].name}, by PostgreSQL's own protocol")
+    output.note(f"loaded {len(characters)} rows through {nodes[0].name} over the PostgreSQL protocol")
     counts = Counter(KINDS[kind] for _, _, kind, _ in characters)
     wanted = sorted(((word, str(count)) for word, count in counts.items()), key=lambda row: (-int(row[1]), row[0]))
     for node in nodes:
         with _session(node) as session:
             if list(session.rows(QUESTION)) != wanted:
-                raise FailedError(f"the database answers otherwise through {node.name}")
+                raise FailedError(f"the database returned a wrong result through {node.name}")
         if _query(node, QUESTION) != [list(row) for row in wanted]:
-            raise FailedError(f"`freecloud db query` answers otherwise through {node.name}")
+            raise FailedError(f"`freecloud db query` returned a wrong result through {node.name}")
     most, many = wanted[0]
-    output.note(f"asked through every node, by that protocol and by `freecloud db query`: {many} are {most}s")
+    output.note(f"queried every node with that protocol and `freecloud db query`: all count {many} {most}s")
     return len(characters)
 
 
@@ -96,7 +95,7 @@ def read_data_set(folder: Path) -> DataSet:
         return DataSet(decode_text((folder / "schema.sql").read_bytes()), tables)
     except (OSError, EOFError, ValueError, zlib.error) as error:
         hint = "it needs a schema.sql, and a TABLE.csv.gz for each table"
-        raise UsageError(f"{folder} is no data set", why=str(error), hint=hint) from error
+        raise UsageError(f"cannot read a data set from {folder}", why=str(error), hint=hint) from error
 
 
 def load_data_set(nodes: Sequence[Node], data: DataSet) -> int:
@@ -112,8 +111,8 @@ def load_data_set(nodes: Sequence[Node], data: DataSet) -> int:
         with _session(node) as session:
             for table, count in counts.items():
                 if list(session.rows(f"SELECT count(*) FROM {table}")) != [(str(count),)]:  # noqa: S608 (it is quoted)
-                    raise FailedError(f"{table} has not its {count} rows through {node.name}")
-    output.note(f"loaded {sum(counts.values())} rows of {', '.join(counts)}; every node counts as many")
+                    raise FailedError(f"{table} does not have {count} rows through {node.name}")
+    output.note(f"loaded {sum(counts.values())} rows of {', '.join(counts)}; every node returns the same count")
     return sum(counts.values())
 
 
@@ -152,14 +151,14 @@ class Visitors:
             found = Counter((name, int(number or "")) for name, number in session.rows("SELECT * FROM visits"))
         told = {(name, number) for name, numbers in self.acknowledged.items() for number in numbers}
         if missing := told - found.keys():
-            raise FailedError(f"{len(missing)} acknowledged rows are lost", why=f"such as {min(missing)}")
+            raise FailedError(f"{len(missing)} acknowledged rows were lost", why=f"such as {min(missing)}")
         if twice := [row for row, count in found.items() if count > 1]:
-            raise FailedError(f"{len(twice)} rows are there twice", why=f"such as {min(twice)}")
+            raise FailedError(f"{len(twice)} rows were stored twice", why=f"such as {min(twice)}")
         if strange := found.keys() - told - set(self.unknown):
-            raise FailedError(f"{len(strange)} rows are there that were refused", why=f"such as {min(strange)}")
+            raise FailedError(f"{len(strange)} rejected rows were stored", why=f"such as {min(strange)}")
         output.note(
-            f"meanwhile {len(told)} rows were inserted and acknowledged: all are there, none twice "
-            f"({self.refused} were refused, of {len(self.unknown)} nobody could say)"
+            f"inserts during the failover: {len(told)} acknowledged, none lost or duplicated "
+            f"({self.refused} rejected, {len(self.unknown)} with unknown outcome)"
         )
         return len(told)
 
@@ -207,11 +206,8 @@ def _tell(session: SqlSession, script: str, rows: str = "") -> None:
 
 
 def _query(node: Node, text: str) -> list[list[str]]:
-    command = [sys.executable, "-P", "-m", "cli.main", "db", "query", text, "--csv", "--home", str(node.home)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=COMMAND_S)
-    if done.returncode != 0:
-        raise FailedError(f"`db query` failed through {node.name}", why=done.stderr.strip())
-    return list(csv.reader(io.StringIO(done.stdout)))[1:]
+    printed = freecloud(node.home, "db", "query", text, "--csv", timeout_s=COMMAND_S)
+    return list(csv.reader(io.StringIO(printed)))[1:]
 
 
 def _characters() -> Iterator[tuple[int, str, str, str]]:

@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 import tempfile
 from collections.abc import Callable, Sequence
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 from cli import output
+from cli.demo.child import freecloud
 from daemon.client import Client
 from mesh.errors import FailedError
 
 if TYPE_CHECKING:
     from daemon.documents.files import FilesStatus
 
-FOLDER = Path(__file__).resolve().parents[2] / "docs"
-"""Real files that every copy of this program has."""
+SOURCE = Path(output.__file__).parent
+"""The command's own source code serves as sample files, because every installation has it."""
+
+FOLDER = "sources"
 
 SETTINGS = "[limits]\nfiles_moved_after_s = 5\n"
 """Else nobody would see how the copies of a lost node are made anew: a machine may be away for ten minutes."""
@@ -39,8 +41,13 @@ class Node(Protocol):
 
 def upload(nodes: Sequence[Node], wait: Wait) -> int:
     """Put the folder in through the first node; returns how many copies lie on all of them."""
-    wait("every node to hold its share of the files", lambda: _is_shared_out(nodes))
-    done = _storage(nodes[0], "upload", str(FOLDER))
+    wait("storage to be balanced across all nodes", lambda: _is_shared_out(nodes))
+    with tempfile.TemporaryDirectory() as folder:
+        for path, content in _samples().items():
+            copy = Path(folder, FOLDER, path)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            copy.write_bytes(content)
+        done = freecloud(nodes[0].home, "storage", "upload", str(Path(folder, FOLDER)), timeout_s=COMMAND_S)
     output.note(f"uploaded {len(done.splitlines())} files through {nodes[0].name}")
 
     def settled() -> int:
@@ -48,27 +55,31 @@ def upload(nodes: Sequence[Node], wait: Wait) -> int:
         held = [_held(node) for node in nodes]
         return sum(held) if sum(held) and sum(held) % 3 == 0 else 0
 
-    copies: int = wait("three copies of each piece", settled)
-    output.note("copies: " + ", ".join(f"{node.name} holds {_held(node)}" for node in nodes))
+    copies: int = wait("three copies of each chunk", settled)
+    output.note("chunks per node: " + ", ".join(f"{node.name} {_held(node)}" for node in nodes))
     return copies
 
 
 def download(node: Node) -> int:
     """Get the folder back through this node, and compare it; returns how many files it has."""
+    files = _samples()
     with tempfile.TemporaryDirectory() as folder:
-        _storage(node, "download", FOLDER.name, "--to", folder)
-        back = Path(folder, FOLDER.name)
-        files = [path.relative_to(FOLDER) for path in FOLDER.rglob("*") if path.is_file()]
-        changed = [str(path) for path in files if (back / path).read_bytes() != (FOLDER / path).read_bytes()]
+        freecloud(node.home, "storage", "download", FOLDER, "--to", folder, timeout_s=COMMAND_S)
+        changed = [str(path) for path, content in files.items() if Path(folder, FOLDER, path).read_bytes() != content]
     if changed:
-        raise FailedError("files came back changed", why=", ".join(changed))
-    output.note(f"downloaded {len(files)} files through {node.name}, bit for bit the same")
+        raise FailedError("downloaded files differ from the originals", why=", ".join(changed))
+    output.note(f"downloaded {len(files)} files through {node.name}; all match the originals")
     return len(files)
 
 
 def wait_whole(nodes: Sequence[Node], copies: int, wait: Wait) -> None:
     """Until as many copies as before lie on those that are left."""
-    wait("three copies of each piece again", lambda: sum(map(_held, nodes)) >= copies)
+    wait("three copies of each chunk again", lambda: sum(map(_held, nodes)) >= copies)
+
+
+@cache
+def _samples() -> dict[Path, bytes]:
+    return {path.relative_to(SOURCE): path.read_bytes() for path in SOURCE.rglob("*.py")}
 
 
 def _is_shared_out(nodes: Sequence[Node]) -> bool:
@@ -79,11 +90,3 @@ def _is_shared_out(nodes: Sequence[Node]) -> bool:
 def _held(node: Node) -> int:
     status: FilesStatus = node.client.get("/v1/files")
     return status["pieces_here"]
-
-
-def _storage(node: Node, *words: str) -> str:
-    command = [sys.executable, "-P", "-m", "cli.main", "storage", *words, "--home", str(node.home)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=COMMAND_S)
-    if done.returncode != 0:
-        raise FailedError(f"`storage {words[0]}` failed through {node.name}", why=done.stderr.strip())
-    return done.stdout

@@ -1,9 +1,9 @@
-# A guestbook whose guests are in the mesh's SQL database: `freecloud deploy --manifest app.yaml`, and it is there.
+# A guestbook that stores its entries in the mesh's SQL database. Deploy it with `freecloud deploy --manifest app.yaml`.
 name: guestbook
 source: ./src
 command: python app.py
 install: requirements.txt
-database: true               # a role and a schema of its own, at DATABASE_URL
+database: true               # creates a role and a schema for the app, and sets DATABASE_URL
 replicas: 3
 health: {path: /health}
 spread: node

@@ -34,7 +34,7 @@ def mesh(folder: Path) -> Iterator[Cluster]:
 
 
 def test_demo_kills_the_leader_and_the_app_answers_throughout(uplink: None, folder: Path) -> None:
-    assert "is no data set" in freecloud("demo", "--data", str(folder)).err
+    assert "cannot read a data set" in freecloud("demo", "--data", str(folder)).err
     (folder / "schema.sql").write_text("CREATE TABLE words (word text)")
     (folder / "words.csv.gz").write_bytes(gzip.compress(b'word\none\n"two\nlines"\n'))
     done = freecloud("demo", "--json", "--folder", str(folder / "demo"), "--data", str(folder), timeout=400)

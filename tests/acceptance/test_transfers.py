@@ -11,6 +11,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 from base64 import b64decode
 from collections.abc import Iterator
@@ -21,7 +22,7 @@ from typing import Any
 
 import pytest
 
-from cli.storage.commands import listed, path_of
+from cli.storage.paths import listed, path_of
 from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import WAIT_S, Daemon, cluster, wait_until
@@ -171,6 +172,41 @@ def test_a_file_that_grows_is_not_kept_and_one_that_lies_is(nodes: list[Daemon],
     assert not list(listed(client, "files", "growing"))
 
 
+def test_a_file_that_is_rewritten_leaves_the_object_as_it_was(nodes: list[Daemon], tmp_path: Path) -> None:
+    client, path = nodes[0].client, tmp_path / "rewritten"
+    client.send_file("PUT", path_of("files", "rewritten"), io.BytesIO(b"last good copy"))
+    path.write_bytes(LARGE)
+    with path.open("rb") as file, path.open("r+b", 0) as writer, pytest.raises(FreecloudError, match="changed while"):
+        client.send_file("PUT", path_of("files", "rewritten"), file, on_sent=lambda sent: writer.write(b"x"))
+    assert b"".join(client.content("GET", path_of("files", "rewritten"))) == b"last good copy"
+
+
+@pytest.mark.parametrize("system", ["macos", "windows"])
+def test_other_systems_are_remote_clients(nodes: list[Daemon], tmp_path: Path, system: str) -> None:
+    token = nodes[0].client.post("/v1/tokens", {"name": system, "scopes": ["admin"], "life_ms": 600_000})["token"]
+    remote = os.environ | {"FREECLOUD_NODE": f"http://{nodes[0].addresses['http']}", "FREECLOUD_TOKEN": token}
+
+    def run(*words: str | Path, status: int = 0) -> bytes:
+        command = [sys.executable, "-m", "tests.tools.other_system", system, *words]
+        done = subprocess.run(command, capture_output=True, env=remote, cwd=Path(__file__).parents[2], timeout=WAIT_S)
+        assert done.returncode == status, done.stderr
+        return done.stderr if status else done.stdout
+
+    mine, back = tmp_path / system, tmp_path / "back" / system
+    mine.mkdir()
+    (mine / "a").write_bytes(LARGE)
+    run("storage", "upload", mine)
+    run("storage", "download", system, "--to", back.parent)
+    assert (back / "a").read_bytes() == LARGE
+    (back / "a").write_bytes(b"one\r\ntwo\n")
+    run("storage", "sync", back)
+    run("storage", "sync", mine, "--down", "--delete")
+    assert (mine / "a").read_bytes() == b"one\r\ntwo\n"
+    assert run("db", "query", "SELECT 42 AS n", "--csv") == b"n\n42\n"
+    for words in (["demo"], ["db", "shell"], ["db", "backup", "-"]):
+        assert b"Linux only" in run(*words, status=2)
+
+
 def lines_of(name: str) -> list[dict[str, Any]]:
     """Of the outside data; without it the test skips."""
     if not (DATA / name).exists():
@@ -211,7 +247,9 @@ def test_hostile_names_come_back_or_are_refused(nodes: list[Daemon], tmp_path: P
     got = second.run("storage", "download", "good", "--to", str(tmp_path / "back"))
     assert got.status == 0, got.err
     assert files_below(tmp_path / "back" / "good") == files_below(tmp_path / "good") != {}
-    assert "nothing differs" in second.run("storage", "sync", str(tmp_path / "back" / "good"), "--down", "--delete").err
+    assert (
+        "already up to date" in second.run("storage", "sync", str(tmp_path / "back" / "good"), "--down", "--delete").err
+    )
     bad = first.run("storage", "upload", str(tmp_path / "bad"))
     assert (bad.status != 0, bad.out) == (True, ""), bad.err
     assert "there is nothing at" not in bad.err

@@ -1,4 +1,4 @@
-"""A guestbook: whoever comes leaves a line, whichever node answers. Any PostgreSQL would do, at DATABASE_URL."""
+"""A guestbook web app. It works with any PostgreSQL-compatible database at DATABASE_URL."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ input, button {{ font: inherit }}</style>
 <h1>Guestbook</h1>
 <form method="post"><input type="hidden" name="token" value="{token}">
 <input name="name" placeholder="Name" aria-label="Name" maxlength="100" required>
-<input name="line" placeholder="A line" aria-label="A line" maxlength="1000" required>
+<input name="line" placeholder="Message" aria-label="Message" maxlength="1000" required>
 <button>Sign</button></form>
-<ul>{lines}</ul><p><small>{replica} on {node} answered.</small></p></html>"""
+<ul>{lines}</ul><p><small>Served by {replica} on {node}.</small></p></html>"""
 
 LINES = "SELECT name, line FROM guests ORDER BY at DESC, id DESC LIMIT 100"
 SIGN = "INSERT INTO guests (name, line) VALUES (%s, %s)"
@@ -45,7 +45,7 @@ class Guestbook(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         path = self.path.partition("?")[0]
         if path == "/health":  # of this program; the database has its own
-            self._answer(200, "well", "text/plain")
+            self._answer(200, "ok", "text/plain")
             return
         try:
             with connect() as connection:
@@ -62,23 +62,23 @@ class Guestbook(BaseHTTPRequestHandler):
             cookie = f"{COOKIE}={token}; HttpOnly; SameSite=Strict; Path=/"
             self._answer(200, page, "text/html; charset=utf-8", {"Set-Cookie": cookie})
         else:
-            self._answer(404, "no such page", "text/plain")
+            self._answer(404, "page not found", "text/plain")
 
     def do_POST(self) -> None:
         length = self.headers.get("Content-Length", "")
         if not length.isdecimal() or int(length) > BODY_BYTES_MAX:
-            self._answer(413, "too long", "text/plain")
+            self._answer(413, "request body too large", "text/plain")
             return
         form = parse_qs(self.rfile.read(int(length)).decode(errors="replace"))
         token, name, line = (form.get(field, [""])[0].replace("\0", "")[:1000] for field in ("token", "name", "line"))
         if not token or not hmac.compare_digest(token.encode(), self._cookie().encode()):
-            self._answer(403, "this form is not from here: open the guestbook and sign there", "text/plain")
+            self._answer(403, "invalid form token; reload the guestbook and try again", "text/plain")
             return
         try:
             with connect() as connection:
                 connection.execute(SIGN, (name, line))
         except psycopg.errors.CheckViolation:
-            self._answer(400, "a guest has a name and a line", "text/plain")
+            self._answer(400, "name and message are required", "text/plain")
         except psycopg.Error as error:
             self._apologize(error)
         else:
@@ -93,7 +93,7 @@ class Guestbook(BaseHTTPRequestHandler):
 
     def _apologize(self, error: psycopg.Error) -> None:
         print(type(error).__name__, error, flush=True)  # for `freecloud apps logs`
-        self._answer(503, "the database does not answer: look whether your line is there, and try again", "text/plain")
+        self._answer(503, "database unavailable; check whether your message was saved, then retry", "text/plain")
 
     def _answer(self, status: int, text: str, kind: str, more: dict[str, str] | None = None) -> None:
         body = text.encode()

@@ -36,7 +36,7 @@ class Handler(BaseHTTPRequestHandler):
         elif path == "/health":
             self.answer(200, "text/plain", b"ok\n")
         else:
-            self.answer(404, "text/plain", b"not here\n")
+            self.answer(404, "text/plain", b"not found\n")
 
     def answer(self, status: int, media_type: str, body: bytes) -> None:
         self.send_response(status)
@@ -64,7 +64,7 @@ def main() -> None:
         threading.Thread(target=server.shutdown).start()
 
     signal.signal(signal.SIGTERM, stop)
-    print(f"{HERE['replica']} serves on {os.environ['PORT']}", flush=True)
+    print(f"{HERE['replica']} listening on port {os.environ['PORT']}", flush=True)
     server.serve_forever(poll_interval=0.1)
     server.server_close()
 

@@ -1,0 +1,34 @@
+"""A wheel built from the source distribution contains every file that an installation needs."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+from tests.unit.test_house import PACKAGES, ROOT
+
+
+def files_in(folder: Path) -> dict[str, Path]:
+    paths = (path for path in folder.rglob("*") if path.is_file() and "__pycache__" not in path.parts)
+    return {path.relative_to(folder).as_posix(): path for path in paths if not path.name.startswith(".")}
+
+
+def test_the_wheel_has_all_modules_all_data_and_the_demo_app(tmp_path: Path) -> None:
+    source = tmp_path / "source"  # a copy, because building writes into the source tree
+    for name in (*PACKAGES, "examples"):
+        shutil.copytree(ROOT / name, source / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("pyproject.toml", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, source)
+    wanted = {f"{package}/{name}": path for package in PACKAGES for name, path in files_in(source / package).items()}
+    wanted |= {f"cli/demo/guestbook/{name}": path for name, path in files_in(source / "examples/guestbook").items()}
+
+    command = [sys.executable, "-P", "-m", "build", "--no-isolation", "--outdir", str(tmp_path), str(source)]
+    built = subprocess.run(command, capture_output=True, text=True, timeout=300)
+    assert built.returncode == 0, built.stderr
+
+    with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
+        assert {name for name in wheel.namelist() if ".dist-info/" not in name} == wanted.keys()
+        assert [name for name, path in wanted.items() if wheel.read(name) != path.read_bytes()] == []

@@ -8,7 +8,7 @@ import sys
 AT_START = "daemon.__main__, daemon.supervisor, daemon.app_wiring"
 FOR_APPS = "scheduler.manifest.manifest_reader, scheduler.bundles.archive_entries"
 
-OF_NO_USE = {"difflib", "email.message", "http.client", "pyarrow", "scheduler.runtimes.shim_run", "zipfile"}
+OF_NO_USE = {"difflib", "pyarrow", "scheduler.runtimes.shim_run", "zipfile"}
 
 TO_KEEP_TABLES = {
     *("catalog", "catalog.definitions", "context", "context.settings", "context.function_context"),

@@ -39,11 +39,10 @@ _UPPER = (
     "A.D. A.M. AD AM B.C. BC CC DAY DDD DD DY D FF1 FF2 FF3 FF4 FF5 FF6 FX HH24 HH12 HH IDDD ID IW IYYY IYY IY I J MI "
     "MM MONTH MON MS OF P.M. PM Q RM SSSSS SSSS SS TZH TZM TZ US WW W Y,YYY YYYY YYY YY Y"
 )
-_UPPER_ONLY = {"OF", "TZH", "TZM"}
 _NAMES = [
     *_UPPER.split(),
     *("Day", "Dy", "Month", "Mon"),
-    *(name.lower() for name in _UPPER.split() if name not in _UPPER_ONLY),
+    *(name.lower() for name in _UPPER.split()),
 ]
 _PIECE = re.compile(
     r"(?P<prefix>FM|fm|TM|tm)?(?:"

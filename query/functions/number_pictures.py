@@ -100,7 +100,7 @@ class _Reader:
                 raise wrong('cannot use "S" and "PL"/"MI"/"SG"/"PR" together')
             case "PR" if seen & {"S", "PL", "MI", "SG"}:
                 raise wrong('cannot use "PR" and "S"/"PL"/"MI"/"SG" together')
-            case "EEEE" if seen & {"FM", "S", "PR", "MI", "PL", "SG", "RN", "V"}:
+            case "EEEE" if seen & {"B", "FM", "S", "PR", "MI", "PL", "SG", "RN", "V"}:
                 detail = '"EEEE" may only be used together with digit and decimal point patterns.'
                 raise wrong('"EEEE" is incompatible with other formats', detail)
         seen.add(pattern)

@@ -123,6 +123,6 @@ def to_number(text: str, format_text: str) -> str | None:
     number = parsed(reader.read())
     precision = shown.before + shown.shift + reader.behind
     number = fitted(number, (precision << 16 | reader.behind) + 4)
-    if shown.shift:
+    if shown.has("V"):
         number = EXACT.multiply(number, power(Decimal(10), Decimal(-shown.shift)))
     return printed(number)

@@ -62,10 +62,10 @@ class Search:
 
     def has(self, node: Node, current: Json) -> bool:
         """Whether there is anything; a strict path looks at all, for there may be something wrong."""
-        if node.kind.startswith("unary") and not node.steps:  # what is no number doesn't count here
-            return any(_number(value) for value in self.unwrapped(node.operands[0], current))
         if self.strict:
             return bool(list(self.values(node, current)))
+        if node.kind.startswith("unary") and not node.steps:  # what is no number doesn't count here
+            return any(_number(value) for value in self.unwrapped(node.operands[0], current))
         return any(True for _ in self.values(node, current))
 
     def _start(self, node: Node, current: Json) -> Iterable[Json]:

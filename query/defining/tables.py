@@ -116,8 +116,13 @@ def add_column(draft: Draft, table: Table, clause: ColumnClause) -> Table:
     column = new_column(draft, len(table.columns) + 1, clause)
     table = with_column(table, column)
     if serial_type(clause) is not None:
-        if clause.default is not None:
-            raise SqlError("42601", f'multiple default values specified for column "{clause.name}"')
+        for what, given in (
+            ("multiple default values", clause.default),
+            ("both default and identity", clause.identity),
+            ("both default and generation expression", clause.generated),
+        ):
+            if given is not None:  # serial is a default already
+                raise SqlError("42601", f'{what} specified for column "{clause.name}" of table "{table.name}"')
         sequence = sequence_for(draft, table, column, column.type)
         draft.put(sequence)
         column = replace(column, default=f"nextval('{sequence.oid}'::regclass)")

@@ -19,11 +19,11 @@ FAMILIES: dict[str, str] = {
     "query.system.views": "pg_tables pg_views pg_indexes pg_sequences pg_stat_user_tables pg_stat_sys_tables "
     "pg_stat_all_tables pg_statio_user_tables pg_statio_sys_tables pg_statio_all_tables freecloud_tables",
     "query.system.standard_tables": "information_schema_catalog_name schemata tables views view_table_usage columns "
-    "element_types sequences",
+    "column_column_usage element_types sequences",
     "query.system.standard_constraints": "table_constraints key_column_usage referential_constraints "
     "check_constraints constraint_column_usage constraint_table_usage",
     "query.system.standard_privileges": "table_privileges role_table_grants column_privileges enabled_roles "
-    "applicable_roles",
+    "applicable_roles role_column_grants",
 }
 """Which module has which tables."""
 
@@ -39,9 +39,9 @@ EMPTY = frozenset(
     pg_stat_progress_vacuum pg_stat_replication pg_stat_replication_slots pg_stat_ssl pg_stat_subscription
     pg_stat_user_functions pg_stat_wal_receiver pg_statistic pg_statistic_ext pg_statistic_ext_data pg_stats
     pg_stats_ext pg_subscription pg_subscription_rel pg_transform pg_trigger pg_user_mapping pg_user_mappings
-    attributes check_constraint_routine_usage column_column_usage column_domain_usage column_options
+    attributes check_constraint_routine_usage column_domain_usage column_options
     domain_constraints domain_udt_usage domains foreign_data_wrapper_options foreign_data_wrappers
-    foreign_server_options foreign_servers foreign_table_options foreign_tables role_column_grants transforms
+    foreign_server_options foreign_servers foreign_table_options foreign_tables transforms
     triggered_update_columns triggers user_defined_types user_mapping_options user_mappings
     """.split()  # noqa: SIM905  # a list of words is read as one
 )

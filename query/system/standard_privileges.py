@@ -32,8 +32,8 @@ def _name(seen: Seen, role: int) -> str:
 
 def _concerns(seen: Seen, grant: Grant, *, with_public: bool) -> bool:
     """Whether the one who asks has given it, or was given it."""
-    if grant.role == PUBLIC:
-        return with_public
+    if grant.role == PUBLIC and with_public:
+        return True
     roles = (seen.catalog.find(oid) for oid in (grant.role, grant.grantor))
     return any(role is not None and is_member(seen.catalog, seen.role, role) for role in roles)  # type: ignore[arg-type]
 
@@ -72,15 +72,24 @@ def role_table_grants(seen: Seen) -> Iterator[Record]:
 
 @TABLES.table("column_privileges")
 def column_privileges(seen: Seen) -> Iterator[Record]:
+    return _column_privileges(seen, with_public=True)
+
+
+@TABLES.table("role_column_grants")
+def role_column_grants(seen: Seen) -> Iterator[Record]:
+    return _column_privileges(seen, with_public=False)
+
+
+def _column_privileges(seen: Seen, *, with_public: bool) -> Iterator[Record]:
     """Those of a table are those of each of its columns."""
-    whole = [each for each in _privileges(seen, with_public=True) if each[1] in OF_COLUMNS]
+    whole = [each for each in _privileges(seen, with_public=with_public) if each[1] in OF_COLUMNS]
     for relation, _, found in whole:
         for column in relation.columns:
             if getattr(column, "is_visible", True):
                 yield found | {"column_name": column.name}
     for schema, relation in relations_seen(seen):
         for column in relation.columns if isinstance(relation, Table) else ():
-            for _, found in _of_grants(seen, relation, grants_on(relation, column.number), with_public=True):
+            for _, found in _of_grants(seen, relation, grants_on(relation, column.number), with_public=with_public):
                 told = found | place(seen, schema, relation.name) | {"column_name": column.name}
                 if told not in (each | {"column_name": column.name} for _, _, each in whole):
                     yield told

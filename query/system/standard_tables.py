@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from query import types
-from query.catalog.definitions import Column, Sequence, Table, View, ViewColumn
+from query.catalog.definitions import Column, Role, Sequence, Table, View, ViewColumn
 from query.catalog.privileges import is_member
+from query.defining.expressions import columns_in
 from query.parse.simple_views import is_simple
-from query.parse.statement import parse
+from query.parse.statement import parse, parse_expression
 from query.parse.tree import Query
 from query.resolution.system_rows import SystemRelation, system_relations
 from query.resolution.system_tables import INFORMATION_SCHEMA
@@ -218,6 +219,20 @@ def _columns_of_system(seen: Seen, relation: SystemRelation) -> Iterator[Record]
     where = place(seen, relation.schema, relation.name)
     for number, column in enumerate(relation.columns, 1):
         yield where | _column(seen, column.name, number, column.type) | {"is_nullable": NO if column.not_null else YES}
+
+
+@TABLES.table("column_column_usage")
+def columns_of_generated_columns(seen: Seen) -> Iterator[Record]:
+    """List the columns that each generated column depends on, for the tables that the role owns."""
+    for schema, table in relations_seen(seen):
+        owner = seen.catalog.find(table.owner)
+        if not (isinstance(table, Table) and isinstance(owner, Role) and is_member(seen.catalog, seen.role, owner)):
+            continue
+        for column in table.columns:
+            if column.generated and column.is_visible:
+                for number in columns_in(table, parse_expression(column.generated)):
+                    used = table.columns[number - 1].name
+                    yield place(seen, schema, table.name) | {"column_name": used, "dependent_column": column.name}
 
 
 @TABLES.table("element_types")

@@ -136,6 +136,7 @@ class Calls(Expressions):
 
     def _function(self, name: str, call: tree.Call, scope: Scope) -> Bound:
         inner = scope.clause
+        rows_before = 0 if scope.rows is None else len(scope.rows)
         arguments = [self.bind(each, scope) for each in call.arguments]
         direct = [self.bind(key.expression, scope) for key in call.order] if call.within_group else []
         types = [argument.type for argument in (*arguments, *direct)]
@@ -147,6 +148,10 @@ class Calls(Expressions):
             return cast
         places = [each.at for each in (*call.arguments, *(key.expression for key in call.order))]
         given = self._given(function, [*arguments, *direct], scope, call.at, places)
+        if function.kind in "aohw" and scope.rows is not None and len(scope.rows) > rows_before:
+            kind = "aggregate" if call.over is None else "window"
+            what = f"{kind} function calls cannot contain set-returning function calls"
+            raise SqlError("0A000", what, position=call.at + 1)
         if function.kind in "ao":
             return self._aggregate(function, given, call, scope, inner)
         if function.kind == "h":
@@ -199,7 +204,7 @@ class Calls(Expressions):
         own = scope.rows.source
         if any(isinstance(part, ColumnOf) and part.source == own for each in arguments for part in all_parts(each)):
             raise unsupported("a function of rows within another one", position=at + 1)
-        call = scope.rows.again if scope.clause.name == "GROUP BY" else scope.rows.add
+        call = scope.rows.again if scope.rows.list_is_bound else scope.rows.add
         if len(function.columns) < 2:
             (column,) = call(function.function, arguments, (function.result,), at)
             return replace(column, typmod=width_of(function.result, arguments))
@@ -212,6 +217,7 @@ class Calls(Expressions):
         self, function: Function, arguments: tuple[Bound, ...], call: tree.Call, scope: Scope, clause: Clause
     ) -> Bound:
         _check_form(function, call)
+        rows_before = 0 if scope.rows is None else len(scope.rows)
         order = self.sorting(call.order, scope)
         written = (*arguments, *(each.operand for each in arguments if isinstance(each, Relabel)))  # varchar as text
         written += tuple(each.arguments[0] for each in arguments if isinstance(each, Apply) and each.function == PAD)
@@ -221,6 +227,8 @@ class Calls(Expressions):
         filtered = None
         if call.filter is not None:
             filtered = self.truth(self.bind(call.filter, scope), "FILTER", call.at)
+        if scope.rows is not None:
+            scope.rows.refuse_since(rows_before, "ORDER BY of an aggregate" if filtered is None else "FILTER")
         width = width_of(function.result, (*arguments, *(key.expression for key in order if call.within_group)))
         called = fitting(function.function, function.result, width)
         found = Aggregated(function.result, called, arguments, call.distinct, order, filtered, width)

@@ -52,6 +52,9 @@ class Context:
     seen: dict[int, int] = field(default_factory=dict)
     """Within a view: so many columns of these relations were there when it was made, and it knows no others."""
 
+    lenient: bool = False
+    """Within a stored view that only binds under the looser rules of an older version; see `Sources.within_view`."""
+
     has_failing: bool = False
     """Whether a constant could not be computed."""
 

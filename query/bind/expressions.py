@@ -144,8 +144,10 @@ class Expressions(Equalities):
             raise missing_relation(qualifiers[-1], found.at, scope, self.context)
         return column.value
 
-    def whole_row(self, relation: Relation) -> RowOf:
+    def whole_row(self, relation: Relation) -> Bound:
         """A relation's row as one value."""
+        if relation.is_scalar:
+            return relation.columns[0].value
         values = tuple(column.value for column in relation.columns)
         sources = {value.source if isinstance(value, ColumnOf) else 0 for value in values}
         return RowOf(
@@ -155,6 +157,9 @@ class Expressions(Equalities):
     def _field(self, found: tree.Field, scope: Scope) -> Bound:
         operand = self.bind(found.operand, scope)
         known = fields_of(operand) if isinstance(operand, RowOf) else self._fields(found.operand, scope)
+        if operand.type != RECORD:
+            what = f"column notation .{found.name} applied to type {format_type(operand.type)}"
+            raise SqlError("42809", f"{what}, which is not a composite type", position=found.operand.at + 1)
         if not known:
             raise unsupported("a field of such a value", position=found.at + 1)
         place = next((place for place, (name, *_) in enumerate(known) if name == found.name), None)

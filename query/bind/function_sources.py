@@ -5,6 +5,7 @@ Source: PostgreSQL 15, section 7.2.1.4; `transformRangeFunction` in `parse_claus
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -33,6 +34,7 @@ from query.bound.volatile import VOLATILE
 from query.errors import SqlError
 from query.parse import tree
 from query.resolution.functions import Function, find_function
+from query.resolution.system_tables import INFORMATION_SCHEMA
 from query.types import INT8, RECORD
 
 ORDINALITY = Output("ordinality", INT8)
@@ -59,26 +61,50 @@ class FunctionSources(Calls):
         inner.clause = Clause("functions in FROM")
         name = written.calls[0].name[-1].removeprefix("sql ")
         name = alias.name if alias is not None and alias.name else name
-        if len(calls) > 1:
-            parts = [self._scan(call, source, alias, inner) for call in calls]
+        strict = not self.context.lenient
+        if strict and alias is not None and alias.types:
+            self._check_definitions(written, alias, inner)
+        is_scalar = False
+        if len(calls) > 1:  # the alias names the relation, and each column is named after its function
+            parts = [self._scan(call, source, None if strict else alias, inner) for call in calls]
             outputs = [output for _, some in parts for output in some]
             found: FunctionScan | Zipped | Derived = Zipped(
                 source, tuple(scan for scan, _ in parts), written.ordinality
             )
         elif (value := self._value(written.calls[0], inner)) is not None:
-            outputs = [Output(name, value.type, value.typmod)]
+            outputs, is_scalar = [Output(name, value.type, value.typmod)], True
             targets = (value, Constant(INT8, 1)) if written.ordinality else (value,)
             body = BoundSelect(targets, None)
             shown = (*outputs, ORDINALITY) if written.ordinality else tuple(outputs)
             found = Derived(source, BoundQuery(body, shown), lateral=True)
         else:
             scan, outputs = self._scan(written.calls[0], source, alias, inner, ordinality=written.ordinality)
-            found = scan
+            found, is_scalar = scan, len(outputs) == 1 and not scan.defined
         if written.ordinality:
             outputs = [*outputs, ORDINALITY]
         if any(call.function in VOLATILE for call in within(found, Apply)) and not within(found, ColumnOf):
             found = self._called_once(found, tuple(outputs))
-        return found, self.named(source, outputs, alias, name, "", at)
+        namespace = self.named(source, outputs, alias, name, "", at)
+        if strict and is_scalar and not written.ordinality:
+            namespace = replace(namespace, relations=(replace(namespace.relations[0], is_scalar=True),))
+        return found, namespace
+
+    def _check_definitions(self, written: tree.CallSource, alias: tree.Alias, scope: Scope) -> None:
+        """Raise unless the function returns records whose columns only a list such as `AS t (a int)` can define."""
+        call, what = written.calls[0], ""
+        if len(written.calls) > 1:
+            what = "ROWS FROM() with multiple functions cannot have a column definition list"
+        elif len(_each_unnested(call)) > 1:
+            what = "UNNEST() with multiple arguments cannot have a column definition list"
+        elif self._value(call, scope) is not None or (function := self._found(call, scope)[0]).result != RECORD:
+            what = 'a column definition list is only allowed for functions returning "record"'
+        elif function.columns:
+            what = "a column definition list is redundant for a function with OUT parameters"
+        if what:
+            raise SqlError("42601", what, position=alias.types[0].at + 1)
+        for name, count in Counter(alias.columns).items():
+            if count > 1:
+                raise SqlError("42701", f'column "{name}" specified more than once')
 
     def _called_once(self, rows: FunctionScan | Zipped | Derived, outputs: tuple[Output, ...]) -> Derived:
         """The same rows, kept: SQLite would compute the arguments anew for each row that they are joined with."""
@@ -104,7 +130,8 @@ class FunctionSources(Calls):
         arguments = [self.bind(each, scope) for each in call.arguments]
         with located(call.at):
             types = [argument.type for argument in arguments]
-            return find_function(call.name[-1], types, names=call.names, variadic=call.variadic), arguments
+            name = ".".join(call.name) if call.name[:-1] == (INFORMATION_SCHEMA,) else call.name[-1]
+            return find_function(name, types, names=call.names, variadic=call.variadic), arguments
 
     def _scan(
         self, call: tree.Call, source: int, alias: tree.Alias | None, scope: Scope, *, ordinality: bool = False
@@ -124,7 +151,9 @@ class FunctionSources(Calls):
             what = 'a column definition list is required for functions returning "record"'
             raise SqlError("42601", what, position=call.at + 1)
         width = len(outputs) + ordinality
-        scan = FunctionScan(source, function.function, given, width, ordinality, function.returns_set, defined)
+        is_expanded = function.function == "array_unnest" and function.result == RECORD
+        called = "array_unnest_records" if is_expanded else function.function
+        scan = FunctionScan(source, called, given, width, ordinality, function.returns_set, defined)
         return scan, outputs
 
 

@@ -23,6 +23,8 @@ class ListedRows:
         self.source = source
         self._scans: list[FunctionScan] = []
         self._last_at = 0  # where it stands in the statement
+        self.list_is_bound = False
+        """Set after SELECT's list: a call in a later clause means the equal call of the list, if there is one."""
 
     def __len__(self) -> int:
         return len(self._scans)
@@ -53,6 +55,10 @@ class ListedRows:
         if len(self._scans) > count:
             what = f"set-returning functions are not allowed in {where}"
             raise SqlError("0A000", what, position=self._last_at + 1)
+
+    def arguments(self) -> list[Bound]:
+        """Return the arguments of all calls."""
+        return [argument for scan in self._scans for argument in scan.arguments]
 
     def together(self) -> FunctionScan | Zipped | None:
         """The relation; None: there are none."""

@@ -263,8 +263,11 @@ class Binder(Sources, Grouping):
         targets, outputs = self._targets(written.targets, scope, resolves=resolves or written.distinct is not None)
         if wrong is not None:
             raise wrong
+        rows.list_is_bound = True
         order = self._order(query.order, written, targets, outputs, scope)
         group, groups = self.group(written, targets, outputs, scope)
+        scope.clause = clause
+        distinct_on = self._distinct_on(written, targets, outputs, order, scope)
         scope.rows = None
         source, listed = rows.beside(source, group)
         having = None
@@ -275,9 +278,10 @@ class Binder(Sources, Grouping):
             if where is not None and not reads_rows and not within((*targets, *order, having), Aggregated):
                 where = Logic("and", (where, Constant(BOOL, 0)))  # one group whatever the rows are, so none can fail
         is_grouped = bool(group) or groups is not None or clause.has_aggregates or having is not None
-        distinct_on = self._distinct_on(written, targets, outputs, order, scope)
         if is_grouped:
             keys = [key.expression for key in order]
+            if not self.context.lenient:
+                keys += (*distinct_on, *(rows.arguments() if listed is not None else ()))
             self.check_grouped([*targets, *keys, *([having] if having else [])], group, scope, written)
         body = BoundSelect(
             tuple(targets), source, where, tuple(group), groups, is_grouped, having,
@@ -368,7 +372,6 @@ class Binder(Sources, Grouping):
     ) -> tuple[Bound, ...]:
         if not written.distinct:
             return ()
-        scope.clause = Clause("DISTINCT ON")
         found = []
         for each in written.distinct:
             place = self._place_of(each, outputs)

@@ -37,6 +37,8 @@ class Relation:
     columns: tuple[Visible, ...]
     hidden: tuple[Visible, ...] = ()
     """System columns, which `*` does not mean."""
+    is_scalar: bool = False
+    """Whether it is a single function with a scalar result: its name then means that value, not a record."""
 
 
 @dataclass(frozen=True, slots=True)

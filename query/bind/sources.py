@@ -5,8 +5,9 @@ Source: PostgreSQL 15, `parse_clause.c`, `parse_relation.c`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from typing import TypeVar
 
 from query.bind.blanks import width_of
 from query.bind.coercions import common_typmod, located
@@ -35,11 +36,16 @@ from query.errors import SqlError
 from query.parse import tree
 from query.parse.statement import parse
 from query.resolution.system_tables import OF_A_SEQUENCE, SEQUENCE, columns_of, system_table_named
-from query.types import INT8, OID, TID
+from query.resolution.types import type_of
+from query.types import INT8, OID, RECORD, TID
+
+T = TypeVar("T")
 
 
 class Sources(FunctionSources):
     """Binds FROM."""
+
+    _view_error: SqlError | None = None
 
     def sources(self, written: Sequence[tree.Source], scope: Scope) -> BoundSource | None:
         """All of FROM's list, each of which may speak of those before it if it is lateral."""
@@ -122,15 +128,44 @@ class Sources(FunctionSources):
         """What a view stands for, under the names and with the rights that it was made with."""
         written = parse(view.query)
         assert isinstance(written, tree.Query), "nothing else makes a view"
-        context = self.context
-        around = context.owner, context.seen
-        context.owner, context.seen = view.owner, dict(zip(view.needs, view.seen, strict=True))
-        query = self.query(written, None)
-        context.owner, context.seen = around
+        query = self.within_view(view, lambda: self.query(written, None), lambda found: found.outputs)
         outputs = (
             replace(output, name=column.name) for output, column in zip(query.outputs, view.columns, strict=True)
         )
         return replace(query, outputs=tuple(outputs))
+
+    def within_view(self, view: View, bind: Callable[[], T], columns: Callable[[T], Sequence[Output | Bound]]) -> T:
+        """Call `bind` with the owner and the known columns of a view.
+
+        A view is stored as text, and an older version may have accepted text that PostgreSQL rejects, such as
+        `(e).value` for the alias of a scalar function. Such a view is bound again under that version's rules.
+
+        Args:
+            columns: Returns the result columns of what `bind` returns.
+        """
+        context = self.context
+        around = context.owner, context.seen, context.lenient
+        context.owner, context.seen = view.owner, dict(zip(view.needs, view.seen, strict=True))
+        context.lenient = False
+        try:
+            try:
+                found = bind()
+            except SqlError as error:
+                if error is self._view_error:  # a view below has had both attempts
+                    raise
+                context.lenient = True
+                try:
+                    return bind()
+                except SqlError:
+                    self._view_error = error
+                    raise error from None
+            context.lenient = any(
+                RECORD in (now.type, type_of(now.type).element) and now.type != stored.type
+                for now, stored in zip(columns(found), view.columns, strict=True)
+            )
+            return bind() if context.lenient else found
+        finally:
+            context.owner, context.seen, context.lenient = around
 
     def _system_table(self, written: tree.TableSource) -> tuple[BoundSource, Namespace] | None:
         found = system_table_named(written.name, self.context.search_path)

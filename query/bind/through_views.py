@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 
 from mesh.dataclass import dataclass
 from query.bind.queries import Binder
@@ -65,11 +66,8 @@ class ThroughViews(Binder):
         if isinstance(relation, Table):
             columns_of = self.table_columns if kind == "insert" else self.row_columns
             return Changed(relation, relation, columns_of(relation, source, alias, schema, 0))
-        context = self.context
-        around = context.owner, context.seen
-        context.owner, context.seen = relation.owner, dict(zip(relation.needs, relation.seen, strict=True))
-        below, values = self._below(relation, source, kind, privileges)
-        context.owner, context.seen = around
+        bind = partial(self._below, relation, source, kind, privileges)
+        below, values = self.within_view(relation, bind, lambda found: found[1])
         visible, columns = [], []
         for place, (column, value) in enumerate(zip(relation.columns, values, strict=True), 1):
             output = Output(column.name, column.type, column.typmod, relation.oid, place)

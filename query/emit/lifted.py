@@ -179,6 +179,38 @@ def sorted_first(query: BoundQuery, body: BoundSelect, found: int, ordered: int)
     return BoundQuery(BoundSelect(targets, Derived(ordered, cut)), query.outputs, offset=Constant(INT8, 0))
 
 
+def expands_last(query: BoundQuery, body: BoundSelect) -> bool:
+    """Tell whether DISTINCT ON comes before the set-returning functions of SELECT's list.
+
+    It does if the query has ORDER BY, and neither clause uses the result of such a function.
+
+    Source: PostgreSQL 15, `make_sort_input_target` in `planner.c`.
+    """
+    if body.rows is None or not body.distinct_on or not query.order:
+        return False
+    return all(column.source != body.rows.source for column in within((body.distinct_on, query.order), ColumnOf))
+
+
+def expanded_last(query: BoundQuery, body: BoundSelect, source: int) -> BoundQuery:
+    """Apply DISTINCT ON in an inner query, and call the set-returning functions for the rows that remain.
+
+    Args:
+        source: A number that no relation has.
+    """
+    step = _Lifted(body, source, windows=True)
+    step.inner = list(dict.fromkeys(key.expression for key in query.order))
+
+    def column(value: Bound) -> Bound:
+        return ColumnOf(value.type, source, step.inner.index(value) + 1, value.typmod)
+
+    targets = tuple(column(each) if each in step.inner else rewritten(each, step) for each in body.targets)
+    rows = rewritten(body.rows, step)
+    order = tuple(replace(key, target=step.inner.index(key.expression) + 1) for key in query.order)
+    kept = replace(_query(replace(body, targets=tuple(step.inner), rows=None)), order=order)
+    outer_order = tuple(replace(key, expression=column(key.expression)) for key in query.order)
+    return replace(query, body=BoundSelect(targets, Derived(source, kept), rows=rows), order=outer_order)
+
+
 def with_aggregates_apart(query: BoundQuery, body: BoundSelect) -> BoundQuery:
     """Equal aggregates of what is volatile get filters that differ and always hold, so that each is computed."""
     seen: list[Aggregated] = []

@@ -41,6 +41,8 @@ from query.emit.functions import Functions, calls_volatile, sql_name
 from query.emit.guards import guarded
 from query.emit.lifted import (
     compares,
+    expanded_last,
+    expands_last,
     lifted,
     skipped_last,
     sorted_first,
@@ -114,7 +116,7 @@ class Emitter(RowsBeside):
         return common + body + self._limits(query)
 
     def _note_whole_rows(self, statement: object, source: BoundSource | None) -> None:
-        if isinstance(source, Joined) and any(isinstance(each, Derived | CommonScan) for each in relations_of(source)):
+        if isinstance(source, Joined) and not all(isinstance(each, TableScan) for each in relations_of(source)):
             self._whole_rows.update((row.source, len(row.items)) for row in within(statement, RowOf))
 
     def _in_steps(self, query: BoundQuery) -> BoundQuery:
@@ -122,6 +124,8 @@ class Emitter(RowsBeside):
         skips = query.offset is not None and query.offset != Constant(INT8, 0)
         if skips and not (query.with_ties or query.locked) and gives_volatile(query):
             return skipped_last(query, self._new_source())
+        if isinstance(query.body, BoundSelect) and expands_last(query, query.body):
+            query = expanded_last(query, query.body, self._new_source())
         if isinstance(query.body, BoundSelect) and query.body.is_grouped and gives_volatile(query):
             query = with_aggregates_apart(query, query.body)
         if isinstance(query.body, BoundSelect) and any(map(is_volatile, query.body.group)):
@@ -344,9 +348,8 @@ class Emitter(RowsBeside):
     def _source(self, source: BoundSource, *, is_joined: bool = False) -> str:
         if not isinstance(source, Joined):
             self._declared.add(source.source)
-        if isinstance(source, Derived | CommonScan) and source.source in self._whole_rows.keys() & self._nullable:
-            source = with_mark(source, self._whole_rows[source.source], self._new_source())
-            self._marked.add(source.source)
+            if source.source in self._whole_rows and source.source in self._nullable:
+                source = self._with_mark(source)
         match source:
             case Derived(lateral=True):
                 return self._lateral(source)
@@ -371,6 +374,16 @@ class Emitter(RowsBeside):
                 return f"{sql_name(source.name)} AS r{source.source}"
             case Joined():
                 return self._joined(source)
+
+    def _with_mark(self, source: BoundSource) -> BoundSource:
+        """Add a column that tells a row of NULLs from a row that an outer join did not find."""
+        if isinstance(source, Derived | CommonScan):
+            self._marked.add(source.source)
+            return with_mark(source, self._whole_rows[source.source], self._new_source())
+        if isinstance(source, FunctionScan | Zipped) and not source.ordinality:
+            self._marked.add(source.source)
+            return replace(source, ordinality=True)
+        return source
 
     def _joined(self, source: Joined) -> str:
         if source.kind == "right" and all(isinstance(side, TableScan) for side in (source.left, source.right)):
@@ -399,7 +412,8 @@ def _needs_steps(query: BoundQuery, body: BoundSelect) -> bool:
         return True
     if compares(query, body, Windowed):
         return True
-    return body.rows is not None and (body.is_grouped or any(map(_has_window, body.targets)))
+    values = (*body.targets, *body.distinct_on, *(key.expression for key in query.order))
+    return body.rows is not None and (body.is_grouped or any(map(_has_window, values)))
 
 
 def _goes_on(source: BoundSource) -> bool:

@@ -357,7 +357,7 @@ class Queries(Expressions):
         self.expect_mark("(")
         while True:
             names.append(self.name())
-            if not self.is_mark(",") and not self.is_mark(")"):
+            if types or (len(names) == 1 and not self.is_mark(",") and not self.is_mark(")")):  # all have one, or none
                 types.append(self.type_name())
             if not self.take_mark(","):
                 break

@@ -34,6 +34,7 @@ class Sources(Calls):
         self._names = {-1: "old", -2: "new"}  # of the relations in sight, by their numbers; each rule has these two
         self._own: set[int] | None = None  # the numbers of the present query's; None: there is no query
         self._common: set[str] = set()
+        self._scalars: dict[int, str] = {}  # the only column of each scalar function, which its alias also means
 
     @contextmanager
     def within(self, query: tree.Query) -> Iterator[None]:
@@ -45,6 +46,8 @@ class Sources(Calls):
             number, relation = self.relation(each)
             self._names[number] = _unlike(relation.name, self._names.values())
             self._own.add(number)
+            if relation.is_scalar:
+                self._scalars[number] = relation.columns[0].name
         yield
         self._names, self._own, self._common = around
 
@@ -61,6 +64,7 @@ class Sources(Calls):
         if isinstance(value, RowOf) and value.source in self._names:
             return Term(f"{quoted(self._names[value.source])}.*", value.type, Kind.COLUMN)
         if isinstance(value, ColumnOf) and value.source in self._names:
+            name = self._scalars.get(value.source, name)
             text = qualified((self._names[value.source], name))
         elif self._own is None or (
             found.parts == (name,) and all(each.source in self._own for each in within(value, ColumnOf))

@@ -33,8 +33,7 @@ def receive_append(core: Core, leader: NodeId, append: Append) -> None:
         core.append(append.entries[at:])
         break
     verified = append.prev_index + len(append.entries)
-    # Only what this very message verified may be committed: behind it may stand what the leader never sent
-    # .
+    # Only what this very message verified may be committed: behind it may stand what the leader never sent.
     core.verified = max(core.verified, verified)
     log.commit_to(min(append.commit, verified))
     core.acknowledge(leader, verified)

@@ -21,6 +21,7 @@ from mesh.loop import clock
 from tests.e2e.apart import can_be_apart, move_apart
 from tests.e2e.uplink import uplink as uplink
 from tests.postgres import postgres as postgres
+from tests.tiers import mark_slow
 
 TEST_DEADLINE_S = 300
 """A test that hangs fails here, long before the whole run would: tenfold what nearly all of them take."""
@@ -39,6 +40,12 @@ def pytest_configure(config: pytest.Config) -> None:
         move_apart()
     config.addinivalue_line("markers", "autojump: run under a clock that jumps to the next deadline when all wait")
     config.addinivalue_line("markers", "deadline(seconds): another deadline than the default one")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    for item in items:
+        mark_slow(item)
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -14,6 +14,7 @@ from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.cuts import WHEREAMI
 from tests.e2e.groups import get, put
 from tests.earlier import BEFORE_FILES, BEFORE_GROUPS, BEFORE_VERSIONS, NoHistory, unpack
+from tests.tiers import missing_data
 
 
 def older(folder: Path, commit: str) -> dict[str, str]:
@@ -21,7 +22,7 @@ def older(folder: Path, commit: str) -> dict[str, str]:
     try:
         return unpack(folder, commit)
     except NoHistory as error:
-        pytest.skip(str(error))
+        missing_data(str(error))
 
 
 @pytest.fixture

@@ -27,6 +27,7 @@ from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import WAIT_S, Daemon, cluster, wait_until
 from tests.e2e.terminal import in_terminal
+from tests.tiers import missing_data
 
 DATA = Path(__file__).parents[3] / "shared/data/files"
 MIB = 1024 * 1024
@@ -210,7 +211,7 @@ def test_other_systems_are_remote_clients(nodes: list[Daemon], tmp_path: Path, s
 def lines_of(name: str) -> list[dict[str, Any]]:
     """Of the outside data; without it the test skips."""
     if not (DATA / name).exists():
-        pytest.skip(f"no shared/data/files/{name} beside the checkout")
+        missing_data(f"no shared/data/files/{name} beside the checkout")
     return [json.loads(line) for line in (DATA / name).read_text().splitlines()]
 
 

@@ -14,17 +14,16 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-import pytest
-
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.statement import parse, split
 from query.parse.written_queries import written
+from tests.tiers import missing_data
 from tests.unit.query.parse.trees import without_places
 
 DATA = Path(__file__).resolve().parents[3] / "shared" / "data" / "postgres-regress" / "steps"
 if not DATA.is_dir():
-    pytest.skip(f"SKIPPED conformance grammar: no statements at {DATA}", allow_module_level=True)
+    missing_data(f"conformance grammar: no statements at {DATA}")
 
 RIGHT_MIN = 9541
 BY_NAME_MAX = 925

@@ -29,10 +29,11 @@ from tests.acceptance.test_who_may import ask
 from tests.conformance.doors import BUCKET, Door, transmit
 from tests.conformance.forwarded import whole_requests
 from tests.e2e.cluster import cluster
+from tests.tiers import missing_data
 
 DATA = Path(__file__).resolve().parents[3] / "shared" / "data" / "http-ws"
 if not DATA.is_dir():
-    pytest.skip(f"SKIPPED conformance http-ws: no cases at {DATA}", allow_module_level=True)
+    missing_data(f"conformance http-ws: no cases at {DATA}")
 
 READER_LIMITS = HttpLimits()
 

@@ -8,12 +8,11 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import pytest
-
 from tests.sim.checkers.violation import Violation
 from tests.sim.checkers.wgl import UNMET, Verdict, check_registers
 from tests.sim.checkers.witness import ABSENT
 from tests.sim.history import History, Operation, Outcome
+from tests.tiers import missing_data
 
 DATA = Path(__file__).resolve().parents[3] / "shared" / "data" / "linearizability"
 
@@ -52,7 +51,7 @@ def is_linearizable(log: Path) -> bool:
 
 def test_the_checker_finds_of_each_history_of_a_register_what_is_known_of_it() -> None:
     if not DATA.exists():
-        pytest.skip("no shared/data/linearizability beside the checkout")
+        missing_data("no shared/data/linearizability beside the checkout")
     known = [json.loads(line) for line in (DATA / "EXPECTED.jsonl").read_text().splitlines()]
     expected = {each["file"]: each["linearizable"] for each in known if each["model"] == "register"}
     assert set(expected.values()) == {True, False}

@@ -14,6 +14,7 @@ from tests.conformance import counts, data_sets, generated, regression, regressi
 from tests.conformance.clients import suites
 from tests.conformance.mirrored import Mirror
 from tests.postgres import Postgres
+from tests.tiers import missing_data
 
 SHARED = Path(__file__).parents[3] / "shared/data"
 
@@ -47,7 +48,7 @@ def outside(name: str) -> Path:
     """A folder of the outside data; without it the test skips."""
     folder = SHARED / name
     if not folder.exists():
-        pytest.skip(f"no shared/data/{name} beside the checkout")
+        missing_data(f"no shared/data/{name} beside the checkout")
     return folder
 
 

@@ -16,6 +16,7 @@ from storage.objects import service as files
 from tests.earlier import NoHistory
 from tests.sim.two_programs import TODAY, Program, before_files
 from tests.sim.upgrading import upgrade
+from tests.tiers import missing_data
 
 SEEDS = (1, 3)
 
@@ -25,7 +26,7 @@ def old() -> Program:
     try:
         return before_files()
     except NoHistory as error:
-        pytest.skip(str(error))
+        missing_data(str(error))
 
 
 def test_the_old_program_is_that_commit_and_has_nothing_of_todays(old: Program) -> None:

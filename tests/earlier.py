@@ -12,6 +12,9 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+RELEASED = "9701af0df39049877ba4f365546af05105291bdc"
+"""The released version, at feature level 12."""
+
 BEFORE_FILES = "cffb4766023f9848d8ee2846c6631d62030aabc1"
 """The last program that knows nothing of buckets."""
 

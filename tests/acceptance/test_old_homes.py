@@ -32,7 +32,7 @@ from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import EntryKind
 from consensus.replica.epochs import LEDGER_GROUP
 from daemon.cluster.membership import load_mesh_file
-from daemon.config.home import Home, load_ports, place_of
+from daemon.config.home import Home, load_ports
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.version import FEATURE_LEVEL
@@ -79,10 +79,7 @@ def home(fixture: Path) -> Iterator[Home]:
 @pytest.fixture
 def node(home: Home) -> Iterator[Daemon]:
     """Today's, started on it."""
-    disk = RealDisk(home.root)
-    counter, place, follows = boot._load(disk)
-    if place:
-        boot._save(disk, counter, place_of(home), follows)  # as if it had always lain here: a copy would not vote
+    homes.claim(home.root)
     node = Daemon("n1", home.root)
     try:
         done = node.up()

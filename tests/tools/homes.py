@@ -25,6 +25,9 @@ from pathlib import Path
 
 from nacl.signing import SigningKey
 
+from consensus.ledger import boot
+from consensus.log.disk import RealDisk
+from daemon.config.home import Home, place_of
 from mesh.names import node_id_of
 from mesh.security import identity
 from tests.e2e.cluster import Daemon, wait_until
@@ -53,8 +56,8 @@ BUCKETS = ("zebra", "gone", "avocet")
 """Not made in the order of their names, and one is removed again: no snapshot tells either."""
 
 CHANGES = {
-    "consensus/replica/group_effects.py": ("snapshot_entries: int = 10_000", "snapshot_entries: int = 12"),
-    "storage/maintenance/rekey.py": ("REST = 1.0", "REST = 1e9"),
+    "consensus/**/group_effects.py": ("snapshot_entries: int = 10_000", "snapshot_entries: int = 12"),
+    "storage/**/rekey.py": ("REST = 1.0", "REST = 1e9"),
 }
 """All that is changed of that program: a snapshot after ten thousand entries would come with a log of megabytes, and
 so few files would be sealed anew before anybody could stop it."""
@@ -69,13 +72,15 @@ STATEMENTS = (
 )
 
 CLOSE_INDEX = """
-import apsw, os, sys
+import apsw, importlib, os, sys
 from pathlib import Path
-from consensus.log.disk import RealDisk
-from consensus.log.log_store import LogStore
-from consensus.fsm.sealed_sqlite import connect
-from mesh.security.identity import load_identity
-from storage.index.index_tables import open_index
+def module(package, name):  # in whichever folder that version has it
+    root = Path(os.environ["PYTHONPATH"])
+    (path,) = root.glob(f"{package}/**/{name}.py")
+    return importlib.import_module(".".join(path.relative_to(root).with_suffix("").parts))
+RealDisk, LogStore = module("consensus", "disk").RealDisk, module("consensus", "log_store").LogStore
+connect, load_identity = module("consensus", "sealed_sqlite").connect, module("mesh", "identity").load_identity
+open_index = module("storage", "index_tables").open_index
 home = Path(sys.argv[1])
 me = load_identity(home / "identity")
 log = LogStore.open(RealDisk(home / "log"), me.derive_key("log"), random_bytes=os.urandom)
@@ -89,17 +94,25 @@ for folder in (home / "parts").glob("files*"):
 """For that program, too. The write-ahead log of the index would be half of the archive; that of SQL stays."""
 
 
-def key_text() -> str:
-    """The key file of the node of every one of these homes."""
-    seed = hashlib.sha256(b"the node whose homes are fixtures; this is no secret").digest()
+def key_text(node: str = "") -> str:
+    """Return the key file of a fixture's node. `node` names one of several in a mesh."""
+    seed = hashlib.sha256(b"the node whose homes are fixtures; this is no secret" + node.encode()).digest()
     key = SigningKey(seed)
     certificate = identity._self_signed(key, node_id_of(bytes(key.verify_key)), bytes(identity.SERIAL_BYTES))
     return identity._to_pem(certificate, seed)
 
 
-def give_key(home: Path) -> None:
+def give_key(home: Path, node: str = "") -> None:
     (home / "identity").mkdir(mode=0o700, parents=True)
-    identity._write_secret(home / "identity" / identity.KEY_FILE, key_text())
+    identity._write_secret(home / "identity" / identity.KEY_FILE, key_text(node))
+
+
+def claim(home: Path) -> None:
+    """Record that an unpacked home was written in its present place, because a copied home does not vote."""
+    disk = RealDisk(home)
+    counter, place, follows = boot._load(disk)
+    if place:
+        boot._save(disk, counter, place_of(Home(home)), follows)
 
 
 def level_of(fixture: Path) -> int:
@@ -181,8 +194,8 @@ def make(commit: str, kind: str = "level") -> Path:
         folder = Path(temporary)
         folder.chmod(0o711)
         node = Daemon("n1", folder / "n1", environment=unpack(folder / "program", commit))
-        for name, (before, now) in CHANGES.items():
-            if (path := folder / "program" / name).exists():
+        for pattern, (before, now) in CHANGES.items():
+            for path in (folder / "program").glob(pattern):
                 path.write_text(path.read_text().replace(before, now))
         (level,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (folder / "program/daemon/version.py").read_text(), re.M)
         give_key(node.home)

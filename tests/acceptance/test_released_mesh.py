@@ -1,0 +1,77 @@
+"""A three-node mesh that the released version filled keeps its apps, rows and files through an upgrade."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
+from tests.e2e.groups import get, put
+from tests.e2e.sql import ask
+from tests.earlier import RELEASED, NoHistory, unpack
+from tests.tiers import missing_data
+from tests.tools import homes, mesh_homes
+
+
+@pytest.fixture
+def mesh() -> Iterator[Cluster]:
+    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
+    with cluster(folder) as made:
+        yield made
+    shutil.rmtree(folder, ignore_errors=True)
+
+
+def upgrade(node: Daemon) -> None:
+    """Restart the daemon on the current version. SIGTERM leaves its apps running."""
+    node.signal_daemon(signal.SIGTERM)
+    wait_until("the old daemon has exited", lambda: node.pid is None)
+    node.environment = {}
+    done = node.up()
+    assert done.status == 0, done.err
+
+
+def test_a_rolling_upgrade_keeps_apps_rows_and_files_and_accepts_writes(mesh: Cluster, tmp_path: Path) -> None:
+    try:
+        mesh.environment = unpack(tmp_path / "released", RELEASED)
+    except NoHistory as error:
+        missing_data(str(error))
+    mesh_homes.fill(mesh, tmp_path)
+    nodes = mesh.nodes
+    ask(nodes[0], "CREATE TABLE steps (key text PRIMARY KEY)")
+    written = {}
+    for node, other in zip(nodes, [*nodes[1:], nodes[0]], strict=True):
+        upgrade(node)
+        wait_until("all nodes see each other", lambda: all(mesh.alive(each) == 3 for each in nodes))
+        mesh.wait_voters()
+        for writer in (node, other):
+            key = f"after-{node.name}-through-{writer.name}"
+            written[key] = key.encode() + homes.noise(20_000)
+            put(writer, "files", key, written[key])
+            ask(writer, "INSERT INTO steps VALUES ($1)", key)
+        mesh_homes.check(node, tmp_path)
+    for node in nodes:
+        assert {key: get(node, "files", key) for key in written} == written
+        assert ask(node, "SELECT key FROM steps ORDER BY key", "--csv").split() == ["key", *sorted(written)]
+        assert not list((node.home / "lost+found").iterdir())
+
+
+@pytest.mark.parametrize("fixture", sorted(mesh_homes.MESHES.glob("*.tar.xz")), ids=lambda path: path.name[:10])
+def test_the_stored_homes_of_a_released_mesh_open_whole(mesh: Cluster, fixture: Path, tmp_path: Path) -> None:
+    mesh_homes.give_keys(mesh.folder)
+    subprocess.run(["tar", "x", "--no-same-owner", "-f", fixture, "-C", mesh.folder], check=True)
+    mesh.nodes = [Daemon(name, mesh.folder / name) for name in mesh_homes.NAMES]
+    for node in mesh.nodes:
+        homes.claim(node.home)
+        done = node.up()
+        assert done.status == 0, done.err
+    mesh.leader()
+    mesh.wait_voters()
+    for node in mesh.nodes:
+        mesh_homes.check(node, tmp_path)
+        assert not list((node.home / "lost+found").iterdir())

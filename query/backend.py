@@ -8,25 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, MutableMapping, Sequence
 from enum import Enum
-from typing import Protocol, runtime_checkable
+from typing import Protocol
 
 from mesh.dataclass import dataclass
 from query.context.settings import Settings
-from query.errors import SqlError
+from query.prepared import Execution, Prepared, Row
 from query.types import Value
-
-Row = tuple[Value, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class ResultColumn:
-    """As a client is told of it."""
-
-    name: str
-    type: int
-    typmod: int = -1
-    table: int = 0  # whose column it is, if it is one
-    number: int = 0
 
 
 class Standing(Enum):
@@ -47,87 +34,6 @@ class Notice:
     detail: str = ""
     hint: str = ""
     position: int = 0  # in the statement, from 1
-
-
-class Prepared(Protocol):
-    """A statement that was understood; it may be executed many times, also after the catalog has changed."""
-
-    @property
-    def text(self) -> str: ...
-
-    @property
-    def parameter_types(self) -> tuple[int, ...]: ...
-
-    @property
-    def columns(self) -> tuple[ResultColumn, ...] | None:
-        """What its rows have; None: it gives none."""
-
-    @property
-    def source(self) -> str:
-        """What the client has said to prepare it."""
-
-    @property
-    def is_from_sql(self) -> bool:
-        """By PREPARE, and not by the protocol."""
-
-    @property
-    def is_binary(self) -> bool:
-        """Its rows go out in binary unless a client says otherwise: FETCH, from a BINARY cursor."""
-
-    @property
-    def failure(self) -> SqlError | None:
-        """It can only fail, with this."""
-
-
-class Execution(Protocol):
-    """A statement under way: a portal."""
-
-    @property
-    def columns(self) -> tuple[ResultColumn, ...] | None: ...
-
-    @property
-    def tag(self) -> str:
-        """Once there are no more rows: "SELECT 5", "INSERT 0 1". After COPY FROM it is `CopyIn.finish` that tells."""
-
-    @property
-    def copy(self) -> CopyIn | CopyOut | None:
-        """What COPY is to be given, or gives, instead of rows."""
-
-    async def fetch(self, limit: int) -> Sequence[Row]:
-        """The next rows, at most so many; fewer: there are no more, and `tag` is known."""
-
-    def close(self) -> None:
-        """No more is wanted of it."""
-
-
-class CopyIn(Protocol):
-    """COPY … FROM STDIN."""
-
-    binary: bool
-    columns: int
-
-    async def write(self, payload: bytes) -> None:
-        """What the client has sent, cut anywhere."""
-
-    async def finish(self) -> str:
-        """All was sent; returns the tag."""
-
-    def fail(self, why: str) -> None:
-        """The client has given up: raises 57014."""
-
-
-@runtime_checkable
-class CopyOut(Protocol):
-    """COPY … TO STDOUT."""
-
-    binary: bool
-    columns: int
-
-    async def read(self) -> Sequence[bytes]:
-        """Some rows, each as PostgreSQL sends it in a message of its own; none: that was all, and `tag` is known.
-
-        In the binary format the header stands before the first row, in one piece with it, and the end comes alone.
-        """
 
 
 Tell = Callable[[str | None], None]

@@ -21,8 +21,8 @@ from daemon.child_env import child_env
 from daemon.documents.database import QueryResult
 from daemon.sql.queries import Query, carry_out
 from mesh.errors import ExhaustedError, FailedError, UsageError
-from query.backend import ResultColumn
 from query.errors import SqlError
+from query.prepared import ResultColumn
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.sql.arrow_writer")
 WRITERS_MAX = 4

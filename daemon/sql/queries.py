@@ -16,10 +16,10 @@ from daemon.sql.query_parts import READERS, Parts, Readers
 from mesh.dataclass import dataclass
 from mesh.errors import UnavailableError
 from mesh.http.streams import SocketByteStream
-from query.backend import ResultColumn
 from query.errors import SqlError
 from query.pgwire.client import PgClient
 from query.pgwire.client_protocol import Columns
+from query.prepared import ResultColumn
 
 CONNECT_S = 30.0
 """For the process to start on a busy machine; it takes half a second."""

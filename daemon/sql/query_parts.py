@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from math import isfinite
 
 from daemon.documents.database import QueryResult
-from query.backend import ResultColumn
 from query.pgwire.client_protocol import Columns, CopiedRow, Done, TextRows, Told
+from query.prepared import ResultColumn
 from query.resolution.types import all_types
 from query.types import BOOL, FLOAT4, FLOAT8, INT2, INT4, INT8, OID
 

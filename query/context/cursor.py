@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from query.backend import CopyIn, CopyOut, Execution, ResultColumn, Row
 from query.errors import SqlError
+from query.prepared import CopyIn, CopyOut, Execution, ResultColumn, Row
 from query.spill.files import Spill
 from query.spill.rows import PORTION, KeptRows, Pace
 from query.types import Value
@@ -24,7 +24,7 @@ ALL = sys.maxsize
 
 
 class Cursor:
-    """See also `backend.Execution`, as which an edge has it.
+    """See also `prepared.Execution`, as which an edge has it.
 
     Args:
         rows: Of its query.

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Protocol
 from mesh.dataclass import dataclass
 
 if TYPE_CHECKING:
-    from query.backend import Prepared
     from query.catalog.catalog import Catalog
     from query.context.cursor import Cursor
+    from query.prepared import Prepared
     from query.types import Value
 
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from struct import Struct
 
-from query.backend import ResultColumn, Row
 from query.errors import SqlError
+from query.prepared import ResultColumn, Row
 from query.types import Value
 from query.values.codecs import codec_of
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from query.backend import ResultColumn, Row
 from query.context.settings import Settings
 from query.copying.options import CopyOptions
+from query.prepared import ResultColumn, Row
 from query.types import Value
 from query.values.codecs import codec_of
 

@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
-from query.backend import CopyIn, CopyOut, Execution, ResultColumn, Row
 from query.catalog.definitions import Column
 from query.context.settings import Settings
 from query.copying.binary import END, HEADER, BinaryReader, binary_writer
@@ -17,6 +16,7 @@ from query.copying.options import CopyOptions
 from query.copying.rows_in import Line, LineReader, shown
 from query.copying.rows_out import header, line_writer
 from query.errors import SqlError
+from query.prepared import CopyIn, CopyOut, Execution, ResultColumn, Row
 from query.types import Value
 from query.values.codecs import codec_of
 
@@ -35,7 +35,7 @@ Insert = Callable[[Sequence[Row], bool], Awaitable[int]]
 
 
 class FromClient:
-    """See `backend.CopyIn`.
+    """See `prepared.CopyIn`.
 
     Args:
         table: As messages call it.
@@ -131,7 +131,7 @@ class FromClient:
 
 
 class ToClient:
-    """See `backend.CopyOut`.
+    """See `prepared.CopyOut`.
 
     Args:
         source: The query whose rows are copied.
@@ -166,7 +166,7 @@ class ToClient:
 
 
 class CopyingOut:
-    """See `backend.Execution`."""
+    """See `prepared.Execution`."""
 
     columns: tuple[ResultColumn, ...] | None = None
 
@@ -187,7 +187,7 @@ class CopyingOut:
 
 
 class CopyingIn:
-    """See `backend.Execution`; its tag is that of `CopyIn.finish`."""
+    """See `prepared.Execution`; its tag is that of `CopyIn.finish`."""
 
     columns: tuple[ResultColumn, ...] | None = None
 

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TypeVar
 
 from mesh.dataclass import dataclass
-from query.backend import Notice, ResultColumn
+from query.backend import Notice
 from query.bind.columns_used import by_columns
 from query.bind.context import Context
 from query.bind.simplifying import simplified
@@ -41,6 +41,7 @@ from query.parse.command_tree import Speaking
 from query.parse.statement import Statement, parse
 from query.parse.tokens import cut_names
 from query.parse.tree import Delete, Insert, Query, Update
+from query.prepared import ResultColumn
 from query.types import INT2, INT4, INT8, TEXT, UNKNOWN, VARCHAR, Value
 
 T = TypeVar("T")
@@ -141,7 +142,7 @@ class Place:
 
 
 class PreparedStatement:
-    """See `backend.Prepared`."""
+    """See `prepared.Prepared`."""
 
     def __init__(self, text: str, types: tuple[int, ...], plan: Plan, catalog: Catalog, place: Place) -> None:
         self.text = self.source = text

@@ -1,13 +1,13 @@
-"""Statements under way, as an edge has them (`query.backend.Execution`)."""
+"""Statements under way, as an edge has them (`query.prepared.Execution`)."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 
-from query.backend import CopyIn, CopyOut, Execution, ResultColumn, Row
 from query.errors import SqlError
 from query.execution.runner import Runner
+from query.prepared import CopyIn, CopyOut, Execution, ResultColumn, Row
 from query.spill.files import Spill
 from query.spill.rows import PORTION, KeptRows
 

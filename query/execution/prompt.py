@@ -15,7 +15,6 @@ import apsw
 import trio
 
 from mesh.errors import FreecloudError
-from query.backend import Row
 from query.catalog.catalog import Catalog
 from query.context.settings import Moment
 from query.emit.changes import WrittenChange
@@ -37,6 +36,7 @@ from query.execution.short_reads import ShortRead
 from query.execution.small_changes import SmallChange
 from query.execution.table_locks import WRITING
 from query.execution.transaction import Transaction
+from query.prepared import Row
 from query.store.entries import CATALOG, SQL, Commit, RelyingCommit, TableRead
 from query.types import Value
 

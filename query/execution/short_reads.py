@@ -20,13 +20,13 @@ from trio.lowlevel import in_trio_run
 
 from mesh.dataclass import dataclass
 from query.access import Access
-from query.backend import Row
 from query.catalog.catalog import Catalog
 from query.catalog.catalog_reader import CatalogReader
 from query.context.settings import Moment
 from query.emit.queries import Written
 from query.execution.connection import Connection
 from query.execution.own_rows import Changed, with_own
+from query.prepared import Row
 from query.types import Value
 
 if TYPE_CHECKING:

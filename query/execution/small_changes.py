@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from query.backend import Row
 from query.emit.changes import WrittenChange
 from query.emit.queries import Written
 from query.execution.changed_rows import ChangedRow
 from query.execution.rules import is_plain, parents_of, scope_of, unique_keys
 from query.execution.settling import strength_of
 from query.execution.short_reads import ShortRead, ShortReads
+from query.prepared import Row
 
 
 class SmallChange:

@@ -14,7 +14,6 @@ from dataclasses import field
 from functools import partial
 
 from query.access import see_newest
-from query.backend import Row
 from query.bind.locking import STRENGTHS
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Object, Table
@@ -42,6 +41,7 @@ from query.execution.table_locks import WRITING
 from query.execution.taking import give_back_keys, is_late, take_changed, take_referred, take_rows, take_table, wait_for
 from query.execution.timing import Timing
 from query.execution.tools import Tools
+from query.prepared import Row
 from query.store.entries import Commit, SetSequence, TableRead
 from query.types import Value
 

@@ -12,11 +12,12 @@ from struct import Struct, unpack_from
 from struct import error as struct_error
 
 from mesh.dataclass import dataclass
-from query.backend import Notice, ResultColumn, Standing
+from query.backend import Notice, Standing
 from query.errors import SqlError, SqlUnavailable
 from query.pgwire import requests
 from query.pgwire.framing import MessageReader, broken
 from query.pgwire.scram import PLAIN, ScramClient
+from query.prepared import ResultColumn
 
 UNAVAILABLE = ("57P01", "57P03", "08007")
 """The node stops; no leader is reached; the outcome is unknown."""

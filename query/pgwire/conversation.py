@@ -14,7 +14,7 @@ from math import inf
 from typing import Any
 
 from mesh.errors import FreecloudError
-from query.backend import CopyIn, CopyOut, Execution, Prepared, Session, Standing
+from query.backend import Session, Standing
 from query.errors import SqlError, aborted, told_of, unsupported
 from query.limits import Limit
 from query.pgwire import messages, replies, requests, statements
@@ -26,6 +26,7 @@ from query.pgwire.protocol import ServerProtocol
 from query.pgwire.row_codecs import RowsWriter
 from query.pgwire.shortcut import Series, Shortcut
 from query.pgwire.statements import NOTHING, KnownWays, Portal, Statements, bind, executed_simply, no_portal, portal_of
+from query.prepared import CopyIn, CopyOut, Execution, Prepared
 from query.types import Value
 
 logger = logging.getLogger(__name__)

@@ -10,8 +10,9 @@ from struct import Struct
 
 from mesh.errors import ConflictError, DamagedError, DeadlineError, DiskError, FreecloudError, Kind, OutcomeUnknown
 from query import types
-from query.backend import Notice, ResultColumn, Standing
+from query.backend import Notice, Standing
 from query.errors import SqlError
+from query.prepared import ResultColumn
 
 INT32 = Struct("!i")
 HEAD = Struct("!ci")

@@ -10,10 +10,10 @@ from functools import partial
 from struct import Struct
 
 from query import types
-from query.backend import ResultColumn, Row
 from query.context.settings import Settings
 from query.errors import SqlError
 from query.pgwire.messages import malformed
+from query.prepared import ResultColumn, Row
 from query.types import Value
 from query.values.codecs import codec_of
 from query.values.texts import decoded

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sized
 from functools import cache, partial
 
-from query.backend import Prepared, Session, Standing
+from query.backend import Session, Standing
 from query.context.settings import Settings
 from query.errors import SqlError
 from query.pgwire import messages, replies, requests
@@ -18,6 +18,7 @@ from query.pgwire.client_line import Tell
 from query.pgwire.framing import INT32
 from query.pgwire.row_codecs import CellReader, RowsWriter
 from query.pgwire.statements import Statement
+from query.prepared import Prepared
 from query.types import Value
 
 PARSE, BIND = b"PB"

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from mesh.dataclass import dataclass
 from query import types
-from query.backend import Execution, Prepared, ResultColumn, Session
+from query.backend import Session
 from query.context.settings import Settings
 from query.errors import OTHER_RESULT, SqlError, other_types
 from query.pgwire import replies
@@ -22,6 +22,7 @@ from query.pgwire.row_codecs import (
     rows_writer,
     spread,
 )
+from query.prepared import Execution, Prepared, ResultColumn
 from query.types import NAMES_OBJECTS, Value
 
 

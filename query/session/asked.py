@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING
 import trio
 from trio.lowlevel import in_trio_run
 
-from query.backend import Prepared, Row, Standing
+from query.backend import Standing
 from query.context.cursor import Cursor
 from query.context.function_context import Activity
 from query.errors import SqlError
+from query.prepared import Prepared, Row
 from query.session import setting
 from query.store.entries import SetSequence
 

@@ -9,7 +9,7 @@ from functools import partial
 from math import inf
 
 from mesh.errors import FreecloudError
-from query.backend import Row, Standing, Tell
+from query.backend import Standing, Tell
 from query.catalog.catalog import Catalog
 from query.catalog.privileges import require_all
 from query.emit.changes import WrittenChange
@@ -24,6 +24,7 @@ from query.execution.small_changes import SmallChange, as_query, small_change
 from query.execution.transaction import READ_COMMITTED
 from query.parse.command_tree import Begin, Commit
 from query.parse.statement import Statement
+from query.prepared import Row
 from query.session import transactions
 from query.session.read_levels import QUORUM, STRONG
 from query.session.state import SessionState, now_us

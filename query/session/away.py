@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from query.backend import CopyIn, Execution, Prepared, Standing
+from query.backend import Standing
 from query.emit.changes import WrittenChange
 from query.execution.overlay import tables_of
 from query.execution.plans import PLAN_TEXT_MAX, OldPlan, Plan, PreparedStatement
@@ -14,6 +14,7 @@ from query.execution.prompt import PromptTransaction
 from query.execution.table_locks import WRITING
 from query.execution.taking import take_table
 from query.execution.transaction import READ_COMMITTED
+from query.prepared import CopyIn, Execution, Prepared
 from query.types import Value
 from query.worker.feeding import Feeding
 from query.worker.holding import HeldRows

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from query.backend import Execution, ResultColumn
 from query.errors import unsupported
 from query.execution.portals import Said
 from query.parse import command_tree as commands
@@ -12,6 +11,7 @@ from query.parse import tree
 from query.parse.definition_tree import Definition
 from query.parse.statement import Statement
 from query.parse.written_queries import written
+from query.prepared import Execution, ResultColumn
 from query.session import cursors, explaining, setting, statements, tables, transactions
 from query.session.copying import copy
 from query.session.definitions import define

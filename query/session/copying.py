@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from query.backend import Execution, Prepared, Row
 from query.bind.context import Context
 from query.catalog.definitions import Column, Table, View
 from query.catalog.definitions import Sequence as SequenceObject
@@ -20,6 +19,7 @@ from query.execution.rules import Rules
 from query.execution.timing import Reference
 from query.parse import command_tree as commands
 from query.parse.written import qualified, quoted
+from query.prepared import Execution, Prepared, Row
 from query.session import away
 from query.session.asked import require_changeable
 from query.session.told_types import wait_for_types

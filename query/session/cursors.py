@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from query.backend import Execution, Prepared, Standing
+from query.backend import Standing
 from query.bound.row_places import with_places
 from query.context.cursor import Cursor
 from query.errors import SqlError
@@ -15,6 +15,7 @@ from query.execution.portals import Kept, Said
 from query.parse import command_tree as commands
 from query.parse import tree
 from query.parse.written_queries import written
+from query.prepared import Execution, Prepared
 from query.spill.rows import KeptRows
 
 if TYPE_CHECKING:

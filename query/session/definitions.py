@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from query.backend import Execution, Standing
+from query.backend import Standing
 from query.catalog.definitions import Database, Index, Table
 from query.defining.ahead import ahead
 from query.defining.in_use import refuse_in_use
@@ -23,6 +23,7 @@ from query.execution.portals import Said
 from query.execution.sequences import AT_ONCE, NoValueLeft
 from query.parse.definition_tree import Alter, CreateDatabase, CreateIndex, Definition, Drop
 from query.pgwire.scram import make_verifier, read_verifier
+from query.prepared import Execution
 from query.session.cursors import read_by_them
 from query.session.new_rows import converted, fill
 from query.session.roles import SESSION

@@ -6,7 +6,6 @@ import re
 import time
 from typing import TYPE_CHECKING
 
-from query.backend import Execution, ResultColumn, Row
 from query.catalog.catalog import constraints_of
 from query.catalog.definitions import Table
 from query.errors import SqlError, unsupported
@@ -18,6 +17,7 @@ from query.parse import command_tree as commands
 from query.parse import tree
 from query.parse.statement import Statement, parse
 from query.parse.written_queries import written
+from query.prepared import Execution, ResultColumn, Row
 from query.session import statements
 from query.session.explain_text import FORMATS, Step, lines
 from query.types import JSON, TEXT

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from query.backend import Execution, Notice
+from query.backend import Notice
 from query.catalog.definitions import Relation
 from query.catalog.privileges import is_owner
 from query.defining.draft import Draft
 from query.errors import SqlError
 from query.execution.portals import Said
 from query.parse.command_tree import Maintain, Names
+from query.prepared import Execution
 from query.resolution.system_tables import system_table_named
 from query.session.definitions import context_of
 from query.session.roles import is_superuser

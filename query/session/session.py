@@ -10,7 +10,7 @@ from math import inf
 import trio
 
 from mesh.errors import OutcomeUnknown
-from query.backend import Execution, Notice, Prepared, Row, Standing, Tell
+from query.backend import Notice, Standing, Tell
 from query.catalog.catalog import Catalog
 from query.catalog.privileges import require_all
 from query.context.cursor import Cursor
@@ -25,6 +25,7 @@ from query.execution.transaction import Transaction
 from query.parse.command_tree import AboutTables, Copy, Fetch
 from query.parse.definition_tree import Definition
 from query.parse.statement import is_one, parse, split
+from query.prepared import Execution, Prepared, Row
 from query.session import at_once, away, commands, cursors, setting, transactions
 from query.session.read_levels import NEWEST, see
 from query.session.state import Arguments, SessionState, now_us

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from query.backend import Execution, Notice, ResultColumn, Standing
+from query.backend import Notice, Standing
 from query.context.parameter_values import parameter_named
 from query.context.parameters import OF_A_TRANSACTION, values_of
 from query.execution.portals import Given, Said
 from query.parse import command_tree as commands
 from query.parse import tokens
+from query.prepared import Execution, ResultColumn
 from query.session.modes import change_modes
 from query.session.roles import ROLE, SESSION, acting_role, check_role, is_superuser, told_who
 from query.types import TEXT

@@ -10,7 +10,7 @@ from weakref import WeakMethod
 
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
-from query.backend import Notice, Prepared, Standing, Tell
+from query.backend import Notice, Standing, Tell
 from query.catalog.catalog import PG_TEMP, Catalog
 from query.catalog.definitions import Role
 from query.catalog.privileges import Need, require_all
@@ -33,6 +33,7 @@ from query.execution.tools import Tools
 from query.execution.transaction import Transaction
 from query.functions.chance import Chance
 from query.parse.command_tree import Modes
+from query.prepared import Prepared
 from query.session.asked import Asked
 from query.session.bearings import bearings
 from query.session.read_levels import QUORUM

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from query.backend import Execution, Prepared, Row, Standing
+from query.backend import Standing
 from query.catalog.catalog import PG_TEMP
 from query.context.settings import Settings
 from query.defining.columns import type_named
@@ -19,6 +19,7 @@ from query.parse.rewriting import rewritten
 from query.parse.statement import parse, parse_expression
 from query.parse.written import qualified
 from query.parse.written_queries import written
+from query.prepared import Execution, Prepared, Row
 from query.resolution.types import format_type
 from query.session import cursors
 from query.session.definitions import define

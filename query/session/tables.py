@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from query.backend import Execution, Notice, Standing
+from query.backend import Notice, Standing
 from query.catalog.catalog import constraints_of
 from query.catalog.definitions import ForeignKey, Key, Table
 from query.catalog.privileges import may
@@ -18,6 +18,7 @@ from query.execution.table_locks import AGAINST_WRITING, WRITING
 from query.execution.taking import take_table
 from query.execution.transaction import Transaction
 from query.parse import command_tree as commands
+from query.prepared import Execution
 from query.session.definitions import context_of, verify
 from query.session.standstill import stop_writers
 

@@ -11,12 +11,12 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from query.access import see_newest
-from query.backend import Prepared
 from query.catalog.definitions import Table
 from query.errors import other_types
 from query.execution.plans import PreparedStatement
 from query.execution.table_locks import PARSING
 from query.execution.taking import take_table
+from query.prepared import Prepared
 from query.session.read_levels import NEWEST
 from query.session.standstill import is_retyped
 

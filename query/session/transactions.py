@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from query.backend import Execution, Notice, Standing
+from query.backend import Notice, Standing
 from query.errors import SqlError
 from query.execution.portals import Said
 from query.parse import command_tree as commands
+from query.prepared import Execution
 from query.session import away, cursors
 from query.session.modes import change_modes, check_modes, take_modes
 

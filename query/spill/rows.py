@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import msgpack
 
-from query.backend import Row
+from query.prepared import Row
 from query.spill.files import Spill, SpillFile
 
 PORTION = 1000

@@ -13,7 +13,7 @@ import trio
 from mesh.errors import ProtocolError
 from mesh.loop.allocator import Tidier, memory_in_use
 from mesh.loop.clock import run
-from query.backend import Execution, Row, Standing
+from query.backend import Standing
 from query.channel.lease import Lease
 from query.channel.lifeline import die_with
 from query.channel.line import Line
@@ -26,6 +26,7 @@ from query.execution.moving import Extent, MovedRow, Terms
 from query.execution.plans import LONG_PLANS, PreparedStatement, are_alike, refuse_other_types
 from query.execution.turns import lower_priority, spare_a_processor
 from query.parse.command_tree import Copy
+from query.prepared import Execution, Row
 from query.session.sessions import Sessions
 from query.worker import messages
 from query.worker.leaving import may_leave

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from query.backend import CopyIn
+from query.prepared import CopyIn
 from query.worker.asking import Statement
 from query.worker.holding import HeldRows
 from query.worker.messages import Feed, Found
 
 
 class Feeding:
-    """See `backend.CopyIn`.
+    """See `prepared.CopyIn`.
 
     Args:
         like: The same COPY, as it would be executed here.

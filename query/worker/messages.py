@@ -18,10 +18,11 @@ import msgpack
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, Kind, rebuild
 from mesh.versioned import Codec, Limits
-from query.backend import Notice, ResultColumn, Row
+from query.backend import Notice
 from query.channel.line import AnyLine
 from query.errors import SqlError
 from query.execution.moving import Extent, MovedRow, Terms
+from query.prepared import ResultColumn, Row
 
 BYTES_MAX = 1024 * 1024 * 1024
 """PostgreSQL's values are no larger; who sends one has had the memory for it."""

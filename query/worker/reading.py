@@ -5,10 +5,10 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 
-from query.backend import Row
 from query.errors import SqlError
 from query.execution.portals import Reading
 from query.execution.runner import Runner
+from query.prepared import Row
 from query.spill.rows import PORTION
 from query.worker.asking import Statement
 from query.worker.messages import Found, More, unpacked

@@ -20,8 +20,8 @@ import trio
 from bench.meshes import scratch
 from daemon.config.home import SQL_PORT, Home
 from daemon.sql.sql_access import OWNER
-from query.backend import Row
 from query.errors import SqlError
+from query.prepared import Row
 from query.types import Value
 from tests.acceptance.test_sql_promises import DONE, told
 from tests.e2e.cluster import Cluster, Daemon, cluster

@@ -9,7 +9,6 @@ import psycopg
 import pytest
 
 from query import types
-from query.backend import ResultColumn, Row
 from query.context.settings import DEFAULT_SETTINGS
 from query.copying.binary import END, HEADER, binary_writer
 from query.copying.options import read_options
@@ -18,6 +17,7 @@ from query.copying.rows_out import header, line_writer
 from query.errors import SqlError
 from query.parse.command_tree import Copy
 from query.parse.statement import parse
+from query.prepared import ResultColumn, Row
 from tests.postgres import Postgres
 
 TABLES = {"two": ("a", "b"), "one": ("a",), "none": ()}

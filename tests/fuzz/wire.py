@@ -6,7 +6,6 @@ import re
 from collections.abc import Coroutine, Sequence
 from typing import Any
 
-from query.backend import Execution, Prepared
 from query.errors import SqlError
 from query.pgwire import requests
 from query.pgwire.client_line import Answer, ClientGone
@@ -18,6 +17,7 @@ from query.pgwire.protocol import ServerProtocol, Startup
 from query.pgwire.replies import message
 from query.pgwire.scram import PLAIN, PLUS, ScramServer, make_verifier
 from query.pgwire.statements import KnownWays
+from query.prepared import Execution, Prepared
 from query.types import Value
 from tests.unit.query.pgwire.dialogues import DIALOGUES, heard
 from tests.unit.query.pgwire.memory_session import MemoryPrepared, MemorySession

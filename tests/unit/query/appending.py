@@ -15,8 +15,8 @@ from pathlib import Path
 import trio
 
 from mesh.errors import FreecloudError
-from query.backend import Prepared, Row
 from query.pgwire.replies import sqlstate_of
+from query.prepared import Prepared, Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.types import Value

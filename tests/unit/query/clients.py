@@ -9,9 +9,10 @@ from pathlib import Path
 import trio
 
 from mesh.errors import FreecloudError
-from query.backend import Prepared, Row, Standing
+from query.backend import Standing
 from query.errors import SqlError
 from query.pgwire.replies import sqlstate_of
+from query.prepared import Prepared, Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.store.alone import Alone

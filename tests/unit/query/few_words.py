@@ -20,11 +20,12 @@ import trio
 
 from mesh.dataclass import dataclass
 from query.access import Access
-from query.backend import Execution, Notice, Prepared, ResultColumn, Row, Standing
+from query.backend import Notice, Standing
 from query.context.settings import DEFAULT_SETTINGS
 from query.errors import SqlError
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession
+from query.prepared import Execution, Prepared, ResultColumn, Row
 from query.process import main
 from query.store.entries import SQL, Reserve
 from query.types import TEXT, Value

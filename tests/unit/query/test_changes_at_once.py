@@ -11,8 +11,9 @@ import trio
 import trio.testing
 
 from mesh.errors import OutcomeUnknown
-from query.backend import Prepared, Standing
+from query.backend import Standing
 from query.errors import SqlError
+from query.prepared import Prepared
 from query.session.asked import activity_of
 from query.session.session import SqlSession
 from query.session.sessions import Sessions

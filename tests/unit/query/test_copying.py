@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from query import types
-from query.backend import ResultColumn, Row
 from query.catalog.definitions import Column
 from query.context.settings import DEFAULT_SETTINGS
 from query.copying.binary import END, HEADER, BinaryReader, binary_writer
@@ -17,6 +16,7 @@ from query.copying.rows_in import LineReader
 from query.copying.transfer import FromClient, ToClient
 from query.errors import SqlError
 from query.execution.portals import Given
+from query.prepared import ResultColumn, Row
 from tests.unit.query.clients import say, sessions_at
 
 TARGETS = (Column(1, "id", types.INT4), Column(2, "name", types.TEXT))

@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from query import types
-from query.backend import ResultColumn, Row
 from query.context.cursor import KEPT_MAX, Cursor
 from query.errors import SqlError
 from query.execution.portals import Given
+from query.prepared import ResultColumn, Row
 from query.spill.files import Spill, SpillLimits
 
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from query.backend import Row
 from query.channel.messages import AboutLocks
 from query.errors import SqlError
+from query.prepared import Row
 from query.session.session import SqlSession
 from tests.unit.query.clients import ask, refusal, say
 from tests.unit.query.test_mesh_locks import ADD, READ, Nodes, do, three, waiting

@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from query.backend import Row
 from query.channel.messages import Closed, KeeperAt, Passed, TenuresKnown
 from query.errors import SqlError
 from query.execution.holders import Holder
 from query.execution.locks import UPDATE, RowLocks
 from query.locking.messages import LAYERS_MAX, LOCKS, Ask, Granted, LetGo, Want
 from query.locking.tunnels import TunnelEnds
+from query.prepared import Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from tests.unit.query.clients import ask, refusal, say

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from query.backend import Row
 from query.errors import SqlError
 from query.execution import short_reads
 from query.execution.plans import PreparedStatement
+from query.prepared import Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.store.alone import Alone

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from query.backend import Row
 from query.errors import SqlError
+from query.prepared import Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.store.alone import Alone

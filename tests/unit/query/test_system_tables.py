@@ -11,10 +11,10 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from query.backend import Row
 from query.context.settings import Moment
 from query.errors import SqlError
 from query.parse.statement import split
+from query.prepared import Row
 from query.resolution.system_rows import system_relations
 from query.session.asked import Asked
 from query.session.session import SqlSession

@@ -16,9 +16,10 @@ from math import inf
 import trio
 
 from query import types
-from query.backend import CopyIn, CopyOut, Execution, Notice, Prepared, ResultColumn, Row, Standing, Tell
+from query.backend import Notice, Standing, Tell
 from query.context.settings import Settings
 from query.errors import SqlError
+from query.prepared import CopyIn, CopyOut, Execution, Prepared, ResultColumn, Row
 from query.types import Value
 from query.values.texts import decoded
 

@@ -9,7 +9,7 @@ import pytest
 
 from mesh.errors import NoQuorumError, OutcomeUnknown
 from query import types
-from query.backend import ResultColumn, Standing
+from query.backend import Standing
 from query.context.settings import Settings
 from query.limits import Limit
 from query.pgwire import replies
@@ -20,6 +20,7 @@ from query.pgwire.limits import WireLimits
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.requests import SYNC, TERMINATE, bind, describe, execute, parse, query
 from query.pgwire.statements import KnownWays
+from query.prepared import ResultColumn
 from tests.unit.query.pgwire.dialogues import DIALOGUES, heard, recorded
 from tests.unit.query.pgwire.memory_session import MemoryPrepared, MemorySession
 

@@ -10,7 +10,7 @@ import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from query.backend import Prepared, Row, Standing, Tell
+from query.backend import Standing, Tell
 from query.pgwire import replies, requests
 from query.pgwire.client_line import Answer, ClientGone
 from query.pgwire.conversation import Conversation
@@ -19,6 +19,7 @@ from query.pgwire.limits import WireLimits
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.requests import SYNC, bind, close, copy_data, copy_fail, describe, execute, parse, query
 from query.pgwire.statements import KnownWays
+from query.prepared import Prepared, Row
 from query.types import Value
 from tests.unit.query.pgwire.dialogues import heard
 from tests.unit.query.pgwire.memory_session import MemorySession

@@ -13,9 +13,9 @@ from collections.abc import Iterator, Sequence
 from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
-from query.resolution.types import format_type
-from query.types import TEXT, VARCHAR, Value
+from query.types import REGTYPE, TEXT, VARCHAR, Value
 from query.values import array_form
+from query.values.codecs import codec_of
 from query.values.keys import key_of
 from query.values.record_form import pack, unpack, unpack_bare
 
@@ -37,27 +37,28 @@ def field_with_blanks(record: bytes, place: int) -> Value:
     return unpack(record)[1][place]
 
 
-def _unnest(_: Moment, columns: Sequence[tuple[str, int, int]], array: bytes) -> Iterator[tuple[Value, ...]]:
+def _unnest(moment: Moment, columns: Sequence[tuple[str, int, int]], array: bytes) -> Iterator[tuple[Value, ...]]:
     """Expand an array of records into rows with the columns of `unnest(…) AS t (a int, b text)`."""
     for record in array_form.unpack(array)[1]:
         if record is None:
             yield (None,) * len(columns)
             continue
         fields, padded = unpack(record)
-        _check_fields([type_ for _, type_ in fields], [type_ for _, type_, _ in columns])
+        _check_fields(moment, [type_ for _, type_ in fields], [type_ for _, type_, _ in columns])
         forms = zip(columns, padded, unpack_bare(record)[1], strict=True)
         yield tuple(whole if typmod < 0 else bare for (_, _, typmod), whole, bare in forms)
 
 
-def _check_fields(returned: Sequence[int], expected: Sequence[int]) -> None:
+def _check_fields(moment: Moment, returned: Sequence[int], expected: Sequence[int]) -> None:
     what = "function return row and query-specified return row do not match"
     if len(returned) != len(expected):
         count = f"{len(returned)} attribute{'s' * (len(returned) != 1)}"
         raise SqlError("42804", what, detail=f"Returned row contains {count}, but query expects {len(expected)}.")
     for place, (has, wanted) in enumerate(zip(returned, expected, strict=True), 1):
         if has != wanted and (has, wanted) not in ((VARCHAR, TEXT), (TEXT, VARCHAR)):
-            found = f"Returned type {format_type(has)} at ordinal position {place}"
-            raise SqlError("42804", what, detail=f"{found}, but query expects {format_type(wanted)}.")
+            one, other = (codec_of(REGTYPE).write_text(type_, -1, moment.settings) for type_ in (has, wanted))
+            detail = f"Returned type {one} at ordinal position {place}, but query expects {other}."
+            raise SqlError("42804", what, detail=detail)
 
 
 LIBRARY.add("array_unnest_records", Rows(_unnest, columns=(), momentary=True, defined=True))

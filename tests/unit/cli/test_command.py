@@ -74,8 +74,9 @@ def test_a_noun_without_a_verb_lists_its_verbs(noun: str, capsys: pytest.Capture
     out, err = capsys.readouterr()
     verbs = verbs_of(dict(all_parsers())[tuple(noun.split())])
     assert (out, bool(verbs)) == ("", True)
-    for verb in verbs:
-        assert re.search(rf"^ +{verb}  +\w", err, re.MULTILINE), verb
+    for verb, parser in verbs.items():
+        first_word = (parser.description or "").split()[0]
+        assert re.search(rf"^ +{verb}\b.*?\s+{re.escape(first_word)}", err, re.MULTILINE), verb
 
 
 def test_every_kind_of_error_has_its_exit_status() -> None:

@@ -41,14 +41,14 @@ def main(arguments: Sequence[str]) -> int:
     except OSError as error:
         if not is_disk_failure(error):
             raise
-        return _end(disk_failure(error, "use", str(error.filename or "this home")), ready)
+        return _end(disk_failure(error, "use", str(error.filename or "the state directory")), ready)
 
 
 def _end(error: FreecloudError, ready: int | None) -> int:
     """Tell why it ends, to the log and to whoever waits; returns the exit status."""
     if isinstance(error, NoSpace):
         # A node that runs goes on by itself; this one does not.
-        error = NoSpace(error.what, why=error.why, hint="free some space, then start it again")
+        error = NoSpace(error.what, why=error.why, hint="free some space, then start the node again")
     say(f"freecloud: {error}")
     if ready is not None:
         # Whoever started it may have heard that it is ready, and gone.
@@ -73,7 +73,7 @@ def _flags(arguments: Sequence[str]) -> dict[str, str]:
     for argument in arguments:
         name, separator, value = argument.removeprefix("--").partition("=")
         if not argument.startswith("--") or not separator or name not in known:
-            raise UsageError(f"the daemon does not know {argument!r}", hint="start it with `freecloud up`")
+            raise UsageError(f"unknown daemon argument {argument!r}", hint="start the daemon with `freecloud up`")
         flags[name.replace("-", "_")] = value
     return flags
 

@@ -399,7 +399,9 @@ class Node:
     def _tell_ready(self, serving: Serving) -> None:
         notices = [*self._listeners.notices, *self._story, *([self._renamed] if self._renamed else [])]
         if not serving.has_sandbox:
-            notices.append("no sandbox works here, so this node takes no apps (install bubblewrap, or --unsandboxed)")
+            notices.append(
+                "no sandbox is available, so this node runs no apps (install bubblewrap, or use --unsandboxed)"
+            )
         if notice := self._registration.notice():
             notices.append(notice)
         self._ready.tell(self.identity.node_id, self._listeners.addresses, notices)

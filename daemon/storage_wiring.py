@@ -202,8 +202,10 @@ class Filing:
 
     def _part_diverged(self, part: StoredPart, why: str) -> None:
         """Other nodes are right: this one begins anew with a copy of theirs."""
-        self._note("ledger.diverged", f"the part {part.name} is not what it should be: {why}")
-        part.discard(DamagedError(f"the part {part.name} was another one here", why=why, code="damaged.state"))
+        self._note("ledger.diverged", f"this node's copy of the {part.name} data differs from the other nodes': {why}")
+        part.discard(
+            DamagedError(f"this node's copy of the {part.name} data has diverged", why=why, code="damaged.state")
+        )
 
     async def _distrust(self, guest: NodeId) -> None:
         """Drained, it is given nothing and asked for nothing, until `freecloud nodes drain --off`."""

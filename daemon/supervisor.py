@@ -75,7 +75,7 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
             if story and not error.is_given_up:
                 break
             moved = move_aside(home, f"{wall_ms()}.{number}")
-            told = f"{error}: what this home remembered was moved to {moved}, and everything is learnt anew"
+            told = f"{error}: this node's Raft state was moved to {moved}, and the node resyncs from the mesh"
             say(told)
             story = story or told  # what was learnt since, and given up again, held nothing of its own
         except NotTrusted:
@@ -91,9 +91,9 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
         if time.monotonic() - began > LONG_LIFE_S:
             number, damaged = 0, set()
     raise FencedError(
-        "the mesh has refused this home's memory again and again",
-        why="another copy of this home comes and goes",
-        hint="one home, one machine: remove the copy, then start this one again",
+        "this node's Raft state was rejected repeatedly",
+        why="another copy of this state directory keeps starting",
+        hint="stop and remove the other copy, then start this node again",
         code="fenced.clone",
     )
 
@@ -104,7 +104,7 @@ def _mend(config: Config, home: Home, error: DamagedError, stamp: str) -> str:
         return give_up(home, config.passphrase, error, stamp)
     if error.stable_code != PART_DAMAGED or not others_in(home):
         raise error
-    return f"{error}: it is fetched anew from the other nodes"
+    return f"{error}: fetching a new copy from the other nodes"
 
 
 async def _live(config: Config, home: Home, ready: Ready, story: str = "") -> None:
@@ -122,8 +122,11 @@ async def _live(config: Config, home: Home, ready: Ready, story: str = "") -> No
             await Node(config, home, listeners, ready, story).run()
     except BaseExceptionGroup as group:
         if not home.lock.exists():
-            what, why = f"{home.root} is gone", "it was removed, or unmounted, while its daemon ran"
-            raise FailedError(what, why=why, hint="bring it back, then start it again") from group
+            what, why = (
+                f"the state directory {home.root} is missing",
+                "it was removed or unmounted while the daemon was running",
+            )
+            raise FailedError(what, why=why, hint="restore or mount it, then start the node again") from group
         leaves = list(_leaves(group))
         for leaf in leaves:
             if isinstance(leaf, StartOver):

@@ -182,7 +182,7 @@ def _told(group: BaseExceptionGroup[BaseException]) -> FreecloudError:
     if (gone := group.subgroup(PeerGone)) is not None:
         _, without = group.split(PeerGone)
         if without is None:
-            raise PeerGone("the client left") from gone
+            raise PeerGone("the client disconnected") from gone
         rest = without
     return sole_error(rest)
 

@@ -87,7 +87,7 @@ class WrongMethod(RefusedError):
     code = "method"
 
     def __init__(self, path: str, allowed: tuple[str, ...]) -> None:
-        super().__init__(f"{path} takes {', '.join(allowed)}", why="it knows no other method")
+        super().__init__(f"method not allowed for {path}", why=f"allowed methods: {', '.join(allowed)}")
         self.allowed = allowed
 
 
@@ -170,7 +170,7 @@ class Api:
             request = Request({**scope, "type": "http", "method": "GET"}, receive)
             principal = await self._principal(scope, request)
             if scope["path"] != "/v1/events":
-                raise MissingError("no WebSocket is served here", why="/v1/events is")
+                raise MissingError("this path does not accept WebSocket connections", why="only /v1/events does")
             principal.require("read")
             with self._streams.place(principal):
                 await events.serve_websocket(self._services, partial(self._check_still, principal), receive, send)
@@ -185,15 +185,15 @@ class Api:
             if match is Match.FULL:
                 parameters = dict(child["path_params"])
                 if not all(str(value).isprintable() for name, value in parameters.items() if name != "key"):
-                    raise MissingError("nothing has such a name", why="it holds control characters")
+                    raise MissingError("no resource has this name", why="the name contains control characters")
                 return operation, parameters
         others = self._routes.get((noun, ""), ())
         other_methods = [operation.method for route, operation in others if route.matches(scope)[0] is Match.PARTIAL]
         if other_methods:
             raise WrongMethod(scope["path"], tuple(other_methods))
         if scope["path"].startswith("/v1/buckets/") and "\n" in scope["path"]:  # no route matches across lines
-            raise UsageError("this cannot be an object's key", why="it holds a control character")
-        raise MissingError(f"there is nothing at {scope['path']}", hint=f"see {OPENAPI_PATH}")
+            raise UsageError("invalid object key", why="it contains a control character")
+        raise MissingError(f"no API endpoint at {scope['path']}", hint=f"see {OPENAPI_PATH}")
 
     async def _principal(self, scope: Scope, request: Request) -> Principal:
         """Who is calling; the order matters: a page in the owner's browser must fail before it can guess a token."""

@@ -70,7 +70,7 @@ async def show_app(call: Call) -> AppDocument:
 async def why_app(call: Call) -> AppReasons:
     told = call.services.scheduler.why(call.path("name"))
     words = await last_words(call.services, told.app, told.troubled)
-    lines = [*told.lines, *(f"{replica_id} last wrote: {text}" for replica_id, text in words.items())]
+    lines = [*told.lines, *(f"last log line of {replica_id}: {text}" for replica_id, text in words.items())]
     return {"lines": lines}
 
 
@@ -105,12 +105,12 @@ async def _deploy(services: Services, manifest_text: str, bundle: str, emit: Emi
     manifest = parse_manifest(manifest_text)
     name = manifest.name
     is_alone = sum(member.trusted for member in services.ledger.state.active_members().values()) == 1
-    await emit(_line(name, None, "keeping its source" if is_alone else "placing its source on a second node"))
+    await emit(_line(name, None, "storing the source" if is_alone else "copying the source to a second node"))
     deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
     if manifest.has_database:
         await services.app_databases.open(name, deadline=deadline)
     deployed = await services.scheduler.deploy(manifest_text, bundle, deadline=deadline)
-    text = f"release {deployed.release} is agreed"
+    text = f"created release {deployed.release}"
     await emit(_line(name, deployed.release, text, debts=deployed.debts))
     await follow(services, name, deployed.release, emit)
 
@@ -126,13 +126,15 @@ def _line(
     log: Iterable[str] = (),
 ) -> DeployLine:
     """One line of a deploy; all have the same fields, and the last one an outcome."""
+    warnings = list(debts)
     return {
         "app": name,
         "release": release,
         "text": f"{name}: {text}",
         "outcome": outcome,
         "urls": list(urls),
-        "debts": list(debts),
+        "debts": warnings,
+        "warnings": warnings,
         "log": list(log),
     }
 
@@ -149,7 +151,7 @@ async def follow(services: Services, name: str, release: int, emit: Emit[DeployL
         tried |= {each.replica_id for each in _placed(services, name, release)}
         app = services.ledger.state.apps.get(name)
         if app is None:
-            raise MissingError(f"{name} was removed meanwhile")
+            raise MissingError(f"app {name} was removed during the deploy")
         final = _outcome(services, app, release)
         if final is not None:
             if final["outcome"] != "healthy":
@@ -225,11 +227,17 @@ def _outcome(services: Services, app: App, release: int) -> DeployLine | None:
     if app.current == release and app.state is ReleaseState.ROLLING:
         return None
     if app.current > release:
-        raise ConflictError(f"{app.name} was deployed again meanwhile", why=f"release {app.current} is current")
+        raise ConflictError(
+            f"another deploy of {app.name} replaced this one", why=f"the current release is {app.current}"
+        )
     why = app.reason or f"release {release} did not become healthy"
     if app.current == release:
         earlier = app.previous_stable not in (0, release)
-        kept = "it stays, its manifest says rollback: false" if earlier else "there is no earlier release to return to"
+        kept = (
+            "not rolled back, because app.yaml sets rollback: false"
+            if earlier
+            else "there is no earlier release to roll back to"
+        )
         return _line(app.name, release, f"{why}; {kept}", "failed")
     return _line(app.name, release, f"{why}; rolled back to release {app.current}", "rolled-back")
 
@@ -281,12 +289,16 @@ async def app_logs(call: Call) -> Lines[LogLineDocument]:
     """Of an app that was removed, too: its logs stay for a day."""
     name, replica_id = call.path("name"), call.query("replica")
     if not NAME.fullmatch(name):
-        raise MissingError(f"no app {name!r}", hint="see `freecloud apps list`")
+        raise MissingError(f"app {name!r} not found", hint="see `freecloud apps list`")
     if replica_id and not NAME.fullmatch(replica_id):
         raise MissingError(f"{name} has no replica {replica_id!r}", hint=f"see `freecloud apps show {name}`")
     request = LogsRequest(name, replica_id, _count(call.query("lines", "100")), call.is_set("follow"))
     if request.follow and name not in call.services.ledger.state.apps:
-        raise MissingError(f"no app {name!r}", why="only what runs can be followed", hint="see `freecloud apps list`")
+        raise MissingError(
+            f"app {name!r} not found",
+            why="only a deployed app's logs can be followed",
+            hint="see `freecloud apps list`",
+        )
     return Lines(lambda emit: _logs(call.services, request, emit))
 
 
@@ -300,7 +312,7 @@ async def _logs(services: Services, request: LogsRequest, emit: Emit[LogLineDocu
         async for piece in pieces:
             node = names[piece.node_id]
             if piece.error is not None:
-                text = f"no logs from there: {by_name(services, piece.error)}"
+                text = f"cannot get logs from this node: {by_name(services, piece.error)}"
                 at = when(wall_ms())
                 await emit({"at": at, "node": node, "replica": None, "stream": "freecloud", "text": text})
             for line in piece.lines.lines if piece.lines else ():
@@ -310,14 +322,14 @@ async def _logs(services: Services, request: LogsRequest, emit: Emit[LogLineDocu
                 await emit({"at": at, "node": node, "replica": replica_id, "stream": line.stream, "text": text})
     if not found and app:
         hint = f"see `freecloud apps show {request.app}`"
-        raise MissingError(f"{request.app} has no replica {request.replica_id!r}, and no logs of one", hint=hint)
+        raise MissingError(f"{request.app} has no replica {request.replica_id!r} and no logs from one", hint=hint)
     if not found:
-        raise MissingError(f"no app {request.app!r}, and no logs of one", hint="see `freecloud apps list`")
+        raise MissingError(f"app {request.app!r} not found, and it left no logs", hint="see `freecloud apps list`")
 
 
 def _count(text: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) < 8) or not 1 <= int(text) <= LOG_LINES_MAX:
-        raise UsageError(f"lines is 1 to {LOG_LINES_MAX}, not {text!r}")
+        raise UsageError(f"lines must be a number from 1 to {LOG_LINES_MAX}, not {text!r}")
     return int(text)
 
 
@@ -326,7 +338,7 @@ async def exec_app(call: Call) -> Lines[ExecLine]:
     name = call.path("name")
     app_document(call.services, name)
     if not wanted["command"] or any("\0" in word for word in wanted["command"]):
-        raise UsageError("a command has one or more words", why="none of them holds a NUL")
+        raise UsageError("invalid command", why="it must not be empty or contain a NUL character")
     replica_id = _chosen(call.services.ledger.state.assignments.values(), name, wanted.get("replica") or "")
     request = ExecRequest(replica_id, tuple(wanted["command"]))
     return Lines(lambda emit: _execute(call.services, request, emit))
@@ -336,7 +348,7 @@ def _chosen(assignments: Iterable[Assignment], name: str, wanted: str) -> str:
     """The replica that a command runs beside: the one that was named, or any."""
     placed = sorted(each.replica_id for each in assignments if each.app == name)
     if not placed:
-        raise MissingError(f"{name} has no replica to run this beside", hint=f"see `freecloud apps why {name}`")
+        raise MissingError(f"{name} has no replica to run the command in", hint=f"see `freecloud apps why {name}`")
     if wanted and wanted not in placed:
         raise MissingError(f"{name} has no replica {wanted!r}", hint=f"see `freecloud apps show {name}`")
     return wanted or placed[0]
@@ -357,25 +369,39 @@ async def _execute(services: Services, request: ExecRequest, emit: Emit[ExecLine
 
 
 OPERATIONS = (
-    Operation("GET", "/v1/apps", "read", "every app", list_apps, Apps),
-    Operation("POST", "/v1/apps/check", "deploy", "check a manifest", check_manifest, CheckedManifest, MANIFEST),
-    Operation("POST", "/v1/apps/plan", "deploy", "what a deploy would do, and why", plan_app, Plan, MANIFEST),
-    Operation("POST", "/v1/bundles", "deploy", "hand over a source archive", take_bundle, Bundle, ARCHIVE, adds=True),
+    Operation("GET", "/v1/apps", "read", "List apps", list_apps, Apps),
+    Operation("POST", "/v1/apps/check", "deploy", "Validate a manifest", check_manifest, CheckedManifest, MANIFEST),
+    Operation("POST", "/v1/apps/plan", "deploy", "Preview a deploy", plan_app, Plan, MANIFEST),
+    Operation("POST", "/v1/bundles", "deploy", "Upload a source archive", take_bundle, Bundle, ARCHIVE, adds=True),
     Operation(
-        "POST", "/v1/apps", "deploy", "deploy and follow to the end", deploy_app, DeployLine, DEPLOY, LINES, adds=True
+        "POST",
+        "/v1/apps",
+        "deploy",
+        "Deploy an app and stream the progress",
+        deploy_app,
+        DeployLine,
+        DEPLOY,
+        LINES,
+        adds=True,
     ),
-    Operation("GET", "/v1/apps/{name}", "read", "one app", show_app, AppDocument),
-    Operation("GET", "/v1/apps/{name}/why", "read", "why its replicas are where they are", why_app, AppReasons),
-    Operation("POST", "/v1/apps/{name}/scale", "deploy", "change the number of replicas", scale_app, Scaled, SCALE),
+    Operation("GET", "/v1/apps/{name}", "read", "Show an app", show_app, AppDocument),
+    Operation("GET", "/v1/apps/{name}/why", "read", "Explain the placement of an app's replicas", why_app, AppReasons),
+    Operation("POST", "/v1/apps/{name}/scale", "deploy", "Set the number of replicas", scale_app, Scaled, SCALE),
     Operation(
-        "POST", "/v1/apps/{name}/rollback", "deploy", "return to an earlier release", rollback_app, RolledBack, ROLLBACK
+        "POST",
+        "/v1/apps/{name}/rollback",
+        "deploy",
+        "Roll back to an earlier release",
+        rollback_app,
+        RolledBack,
+        ROLLBACK,
     ),
-    Operation("DELETE", "/v1/apps/{name}", "deploy", "stop it everywhere and forget it", remove_app, AppRemoved),
+    Operation("DELETE", "/v1/apps/{name}", "deploy", "Stop and remove an app", remove_app, AppRemoved),
     Operation(
         "GET",
         "/v1/apps/{name}/logs",
         "read",
-        "what its replicas wrote",
+        "Get an app's logs",
         app_logs,
         LogLineDocument,
         None,
@@ -383,6 +409,13 @@ OPERATIONS = (
         query=LOGS,
     ),
     Operation(
-        "POST", "/v1/apps/{name}/exec", "admin", "run a command beside a replica", exec_app, ExecLine, EXEC, LINES
+        "POST",
+        "/v1/apps/{name}/exec",
+        "admin",
+        "Run a command in a replica's environment",
+        exec_app,
+        ExecLine,
+        EXEC,
+        LINES,
     ),
 )

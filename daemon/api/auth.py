@@ -38,16 +38,18 @@ class Principal:
     def require(self, scope: str) -> None:
         """Raises RefusedError unless the principal has this scope."""
         if scope not in self.scopes:
-            raise RefusedError(f"{self.name} may not do that", why=f"it needs the scope {scope!r}", code="scope")
+            raise RefusedError(
+                f"permission denied for {self.name}", why=f"this operation requires the scope {scope!r}", code="scope"
+            )
 
 
 LINK = "link"
 """The scope of what a link opens, and no token."""
 
-OWNER = Principal("this machine's owner", frozenset(SCOPES))
+OWNER = Principal("the local owner", frozenset(SCOPES))
 
 
-BEARER = Principal("whoever has a link", frozenset({LINK}))
+BEARER = Principal("a share link", frozenset({LINK}))
 """It proves itself, whatever name this node is called by: there is nothing here that a foreign page could borrow."""
 
 
@@ -69,7 +71,9 @@ class Throttle:
         address = source_of(address)
         if now < self._guesses.ready_at(address, now):
             raise ExhaustedError(
-                "too many wrong tokens from this address", hint="wait a minute", code="limit.auth-failures"
+                "too many invalid API tokens from this address",
+                hint="wait a minute, then try again",
+                code="limit.auth-failures",
             )
         self._guesses.failed(address, now)
 
@@ -108,7 +112,7 @@ def principal_of_token(header: str, tokens: Mapping[str, ApiToken], now_ms: int)
     if token is None or not right:
         raise _wrong_token()
     check_alive(token.token_id, tokens, now_ms)
-    return Principal(f"the token {token.name!r}", _granted(tuple(token.scopes)), token.token_id)
+    return Principal(f"token {token.name!r}", _granted(tuple(token.scopes)), token.token_id)
 
 
 @lru_cache(maxsize=64)
@@ -124,8 +128,8 @@ def check_alive(token_id: str, tokens: Mapping[str, ApiToken], now_ms: int) -> N
 
 
 def _wrong_token() -> RefusedError:
-    hint = "make one with `freecloud auth tokens create`"
-    return RefusedError("this needs a valid API token", hint=hint, code="token")
+    hint = "create one with `freecloud auth tokens create`"
+    return RefusedError("a valid API token is required", hint=hint, code="token")
 
 
 def principal_of_socket(peer_uid: int | None) -> Principal:

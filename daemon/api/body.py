@@ -51,7 +51,7 @@ async def json_of(call: Call, schema: dict[str, Any], *, exact: bool = False) ->
             content += piece
             if len(content) > kib_max << 10:
                 why = f"limits.api_body_kib is {kib_max}"
-                raise ExhaustedError("the request's body is too large", why=why, code="limit.body")
+                raise ExhaustedError("the request body is too large", why=why, code="limit.body")
             await arrival.make_room(len(content))
             await arrival.pace(len(piece))
     return parse(bytes(content), schema, exact=exact)
@@ -65,7 +65,7 @@ def parse(content: bytes, schema: dict[str, Any], *, exact: bool = False) -> dic
         raise UsageError("the request body is not valid JSON", why=str(error)) from error
     if _has_too_many_containers(text):
         why = f"the limit is {CONTAINERS_MAX}"
-        raise ExhaustedError("the request's body has too many lists and objects", why=why, code="limit.body")
+        raise ExhaustedError("the request body has too many arrays and objects", why=why, code="limit.body")
     try:
         value = json.loads(text or "{}", parse_float=str.encode if exact else None)
     except (ValueError, RecursionError) as error:
@@ -92,22 +92,22 @@ def check(value: dict[str, Any], schema: dict[str, Any]) -> None:
     properties = schema["properties"]
     for name in value:
         if name not in properties:
-            raise UsageError(f"unknown field {name!r}", why=f"known are {', '.join(properties)}")
+            raise UsageError(f"unknown field {name!r}", why=f"valid fields: {', '.join(properties)}")
     for name in schema["required"]:
         if value.get(name) is None:
-            raise UsageError(f"the field {name!r} is missing")
+            raise UsageError(f"required field {name!r} is missing")
     for name, given in value.items():
         if given is None:
             continue
         wanted = properties[name]
         if not _fits(given, wanted["type"]):
-            raise UsageError(f"the field {name!r} must be of type {wanted['type']}")
+            raise UsageError(f"field {name!r} must be of type {wanted['type']}")
         items = given if wanted["type"] == "array" else [given]
         if wanted["type"] == "array" and not all(_fits(item, wanted["items"]["type"]) for item in items):
-            raise UsageError(f"the field {name!r} must hold {wanted['items']['type']}s")
+            raise UsageError(f"field {name!r} must contain only items of type {wanted['items']['type']}")
         if len(items) > ITEMS_MAX:
             why = f"the limit is {ITEMS_MAX}"
-            raise ExhaustedError(f"the field {name!r} holds too many", why=why, code="limit.body")
+            raise ExhaustedError(f"field {name!r} has too many items", why=why, code="limit.body")
         for item in items:
             _check_size(name, item)
 
@@ -119,21 +119,21 @@ def check_query(request: Request, schema: dict[str, Any]) -> None:
     known = schema["properties"]
     for name, text in request.query_params.items():
         if name not in known:
-            why = f"known are {', '.join(known)}" if known else "it takes none"
-            raise UsageError(f"unknown parameter {name!r} in the query", why=why)
+            why = f"valid parameters: {', '.join(known)}" if known else "this endpoint takes no parameters"
+            raise UsageError(f"unknown query parameter {name!r}", why=why)
         if known[name]["type"] == "boolean" and text not in (*YES, *NO):
-            raise UsageError(f"the parameter {name!r} is 1 or 0, not {text!r}")
+            raise UsageError(f"parameter {name!r} must be 1 or 0, not {text!r}")
 
 
 def _check_size(name: str, item: object) -> None:
     """What fits its type and still cannot be meant: a number beyond every counter, half a surrogate pair."""
     if isinstance(item, int) and abs(item) > INTEGER_MAX:
-        raise UsageError(f"the field {name!r} is out of range")
+        raise UsageError(f"field {name!r} is out of range")
     if isinstance(item, str):
         try:
             item.encode()
         except UnicodeEncodeError as error:
-            raise UsageError(f"the field {name!r} is no Unicode text", why="it has half a surrogate pair") from error
+            raise UsageError(f"field {name!r} is not valid Unicode", why="it contains an unpaired surrogate") from error
 
 
 def _fits(value: object, kind: str | list[str]) -> bool:

@@ -79,11 +79,11 @@ def place_of(call: Call) -> tuple[str, str]:
     path: bytes = call.request.scope["raw_path"]
     bucket, slash, key = path.removeprefix(PLACE).partition(b"/")
     if not slash:
-        raise UsageError(f"{call.path('bucket')}/{call.path('key')} cannot be a bucket's name", why="it holds a slash")
+        raise UsageError(f"invalid bucket name {call.path('bucket')}/{call.path('key')}", why="it contains a slash")
     try:
         return unquote_to_bytes(bucket).decode(), unquote_to_bytes(key).decode()
     except UnicodeDecodeError as error:
-        raise UsageError("this cannot be an object's key", why="it is not in UTF-8") from error
+        raise UsageError("invalid object key", why="it is not valid UTF-8") from error
 
 
 async def _refresh(call: Call, name: str | None) -> list[int]:
@@ -138,26 +138,29 @@ async def list_buckets(call: Call) -> Buckets:
 async def make_bucket(call: Call) -> BucketChanged:
     name, quota = call.path("bucket"), call.query("quota_bytes", "0")
     if not (quota.isascii() and quota.isdigit() and len(quota) < 17):
-        raise UsageError(f"quota_bytes is a number of bytes, not {quota!r}")
+        raise UsageError(f"quota_bytes must be a whole number of bytes, not {quota!r}")
     if (headers := call.headers).get("content-length", "0") != "0" or "transfer-encoding" in headers:
-        raise UsageError("a bucket has no content", hint="an object has a key behind the bucket's name")
+        raise UsageError(
+            "a request to create a bucket cannot have a body",
+            hint="to upload an object, add /KEY after the bucket name",
+        )
     await call.services.files.make_bucket(name, int(quota), deadline=change_deadline(call.services))
     return {"name": name}
 
 
 async def change_bucket(call: Call) -> BucketChanged:
     """What is not named stays as it is."""
-    refuse_conditions(call.headers, "a bucket is changed")
+    refuse_conditions(call.headers, "changing a bucket")
     name, services, wanted = call.path("bucket"), call.services, await json_of(call, SETTINGS)
     quota, versioning, expiry = wanted.get("quota_bytes"), wanted.get("versioning"), wanted.get("expiry")
     if versioning not in (None, "on", "off"):
-        raise UsageError(f"versioning is on or off, not {versioning!r}")
+        raise UsageError(f"versioning must be on or off, not {versioning!r}")
     if quota is None and versioning is None and expiry is None:
-        raise UsageError("nothing is to be changed", why=f"known are {', '.join(SETTINGS['properties'])}")
+        raise UsageError("no bucket setting was given", why=f"valid fields: {', '.join(SETTINGS['properties'])}")
     # Each is an entry of its own. The quota is the first, so all that could refuse a later one is asked before.
     rules = tuple(map(_expiry_of, expiry or ()))
     if why := wrong_expiry(rules):
-        raise UsageError("no bucket can have this expiry", why=why)
+        raise UsageError("invalid expiry rule", why=why)
     if versioning is not None or expiry is not None:
         services.files.check_level(VERSIONS_LEVEL)
     if quota is not None:
@@ -176,7 +179,7 @@ def _expiry_of(told: dict[str, Any]) -> Expiry:
 
 async def remove_bucket(call: Call) -> BucketChanged:
     name = call.path("bucket")
-    refuse_conditions(call.headers, "a bucket is removed")
+    refuse_conditions(call.headers, "removing a bucket")
     await call.services.files.refresh(name)
     await call.services.files.remove_bucket(name, deadline=change_deadline(call.services))
     return {"name": name}
@@ -186,7 +189,7 @@ def limit_of(call: Call) -> int:
     """How much one page may tell."""
     limit = call.query("limit", str(KEYS_MAX))
     if not (limit.isascii() and limit.isdigit() and 1 <= int(limit[:9]) <= KEYS_MAX):
-        raise UsageError(f"limit is 1 to {KEYS_MAX}, not {limit!r}")
+        raise UsageError(f"limit must be a number from 1 to {KEYS_MAX}, not {limit!r}")
     return int(limit)
 
 
@@ -217,11 +220,13 @@ async def put_object(call: Call) -> ObjectDocument:
     bucket, key = place_of(call)
     headers = call.headers
     if "content-range" in headers:  # to take a part for the whole would lose the rest (RFC 9110 §14.5)
-        raise UsageError("an object is put as a whole", why=f"this is {headers['content-range'][:100]} of one")
+        raise UsageError(
+            "partial uploads are not supported", why=f"the request has Content-Range {headers['content-range'][:100]}"
+        )
     fields = tuple((name, headers[name]) for name in KEPT_FIELDS if name in headers)
     content_type = headers.get("content-type", DEFAULT_TYPE)
     if any(len(value) > FIELD_BYTES_MAX for value in (content_type, *(value for _, value in fields))):
-        raise UsageError("a field of this request is too long to be kept", why=f"the limit is {FIELD_BYTES_MAX} bytes")
+        raise UsageError("a header is too long to store with the object", why=f"the limit is {FIELD_BYTES_MAX} bytes")
     conditions = tags_in(headers)
     if "if-unmodified-since" in headers:
         files = call.services.files
@@ -250,9 +255,9 @@ async def _check_room(services: Services, announced_bytes: int) -> None:
         held_bytes = min(held_bytes, all_bytes * services.chunks.statistics().stored_bytes // (mine.weight * MIB))
     room_bytes = max(0, all_bytes - held_bytes)
     if announced_bytes > room_bytes:
-        what = f"there is no room for {announced_bytes >> 30} GiB more"
-        why = f"all nodes together have {room_bytes >> 30} GiB"
-        raise ExhaustedError(what, why=why, hint="add a node with more room", code="limit.room")
+        what = f"not enough space for {announced_bytes >> 30} GiB"
+        why = f"the nodes have {room_bytes >> 30} GiB free in total"
+        raise ExhaustedError(what, why=why, hint="add a node with more disk space", code="limit.room")
 
 
 async def _body_of(call: Call) -> AsyncIterator[bytes]:
@@ -320,7 +325,7 @@ async def remove_object(call: Call) -> ObjectRemoved:
     (bucket, key), services = place_of(call), call.services
     headers, version = call.headers, _version_of(call)
     if version is not None:
-        refuse_conditions(headers, "a version is removed")
+        refuse_conditions(headers, "removing a version")
         await services.files.refresh(bucket)
         await services.versions.remove(bucket, key, version, deadline=change_deadline(services))
     else:
@@ -359,11 +364,13 @@ async def files_status(call: Call) -> FilesStatus:
         "groups": group_states(services),
         "moving": 0 if table is None else len(table.moving()),
         "pieces_here": here.chunks,
+        "chunks_here": here.chunks,
         "bytes_here": here.stored_bytes,
         "missing": sum(holder["missing"] for holder in holders),
         "lost": services.census.lost,
         "done_in_s": ceil(max(left_s, default=0.0)) if is_known else None,
         "on_guests": services.guest_copies.held,
+        "on_untrusted_nodes": services.guest_copies.held,
         "damaged": here.damaged,
         "under_old_keys": services.rekey.old(buckets),
         "unavailable_groups": unavailable,
@@ -395,33 +402,41 @@ def _holders(
 
 
 OPERATIONS = (
-    Operation("GET", "/v1/files", "read", "how well files are kept", files_status, FilesStatus),
-    Operation("POST", "/v1/files/rekey", "data", "seal what older keys open anew", rekey, Rekeying, REKEY, adds=True),
-    Operation("GET", "/v1/buckets", "data", "every bucket, or one", list_buckets, Buckets, query=NAMED),
-    Operation("PUT", BUCKET, "data", "make a bucket", make_bucket, BucketChanged, adds=True, query=MAKE),
+    Operation("GET", "/v1/files", "read", "Show storage status", files_status, FilesStatus),
+    Operation(
+        "POST", "/v1/files/rekey", "data", "Re-encrypt objects that use old keys", rekey, Rekeying, REKEY, adds=True
+    ),
+    Operation("GET", "/v1/buckets", "data", "List buckets", list_buckets, Buckets, query=NAMED),
+    Operation("PUT", BUCKET, "data", "Create a bucket", make_bucket, BucketChanged, adds=True, query=MAKE),
     Operation(
         "PATCH",
         BUCKET,
         "data",
-        "change a bucket's settings",
+        "Change a bucket's settings",
         change_bucket,
         BucketChanged,
         SETTINGS,
     ),
-    Operation("DELETE", BUCKET, "data", "remove an empty bucket", remove_bucket, BucketChanged),
-    Operation("GET", BUCKET, "data", "the objects of a bucket", list_objects, ObjectPage, query=LIST),
-    Operation("PUT", OBJECT, "data", "put an object", put_object, ObjectDocument, ARCHIVE, adds=True),
+    Operation("DELETE", BUCKET, "data", "Remove an empty bucket", remove_bucket, BucketChanged),
+    Operation("GET", BUCKET, "data", "List the objects in a bucket", list_objects, ObjectPage, query=LIST),
+    Operation("PUT", OBJECT, "data", "Upload an object", put_object, ObjectDocument, ARCHIVE, adds=True),
     Operation(
         "GET",
         OBJECT,
         "data",
-        "an object's bytes, or a part",
+        "Download an object or a byte range",
         get_object,
         ObjectDocument,
         media_type=CONTENT,
         query=VERSION,
     ),
     Operation(
-        "DELETE", OBJECT, "data", "remove an object, or a version for good", remove_object, ObjectRemoved, query=VERSION
+        "DELETE",
+        OBJECT,
+        "data",
+        "Remove an object, or permanently delete a version",
+        remove_object,
+        ObjectRemoved,
+        query=VERSION,
     ),
 )

@@ -20,7 +20,7 @@ TELL_EVERY_S = 1.0
 async def check_files(call: Call) -> Lines[FilesChecked]:
     read = call.query("read", "false")
     if read not in ("true", "false"):
-        raise UsageError(f"read is true or false, not {read!r}")
+        raise UsageError(f"read must be true or false, not {read!r}")
     return Lines(lambda emit: _follow(call.services, emit, reads=read == "true"))
 
 
@@ -43,6 +43,7 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
     return {
         "objects": count.objects,
         "pieces": count.chunks,
+        "chunks": count.chunks,
         "short": count.short,
         "lost": count.lost,
         "named": [
@@ -61,7 +62,7 @@ OPERATIONS = (
         "GET",
         "/v1/files/check",
         "data",
-        "count the copies of all files",
+        "Check the copies of all objects",
         check_files,
         FilesChecked,
         media_type=LINES,

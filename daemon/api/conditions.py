@@ -33,7 +33,7 @@ class NoSuchPart(RefusedError):
     code = "range"
 
     def __init__(self, size_bytes: int) -> None:
-        super().__init__("this part of the object does not exist", why=f"the object has {size_bytes} bytes")
+        super().__init__("the requested range is outside the object", why=f"the object has {size_bytes} bytes")
         self.size_bytes = size_bytes
 
 
@@ -49,7 +49,7 @@ def tags_of(field: str | None, *, strong: bool = False) -> tuple[str, ...]:
     if field is None:
         return ()
     if not field.strip():
-        raise UsageError("a condition names no entity tag", hint="leave the field out if there is none")
+        raise UsageError("an If-Match or If-None-Match header is empty", hint="give an entity tag, or omit the header")
     if field.strip() == "*":
         return ("*",)
     tags: list[str] = []
@@ -57,7 +57,9 @@ def tags_of(field: str | None, *, strong: bool = False) -> tuple[str, ...]:
     while position < len(field):
         found = _TAG.match(field, position)
         if found is None or len(tags) == TAGS_MAX:
-            raise UsageError("this is no list of entity tags", why=repr(field[:100]), hint='each stands in "quotes"')
+            raise UsageError(
+                "invalid list of entity tags", why=repr(field[:100]), hint='put each tag in "double quotes"'
+            )
         tags.append(NO_TAG if (strong and found[1]) or found[2] == "*" else found[2])
         position = found.end()
     return tuple(tags)
@@ -87,7 +89,9 @@ def check_expected(headers: Mapping[str, str], stored: StoredObject) -> None:
         since_s = seconds_of(headers.get("if-unmodified-since"))
         is_expected = since_s is None or stored.modified_ms // 1000 <= since_s
     if not is_expected:
-        raise ConflictError("the object is another one by now", why=f"its tag is {stored.etag}", code="precondition")
+        raise ConflictError(
+            "precondition failed: the object has changed", why=f"its ETag is {stored.etag}", code="precondition"
+        )
 
 
 def reader_has(headers: Mapping[str, str], stored: StoredObject) -> bool:
@@ -109,7 +113,9 @@ def pinned(headers: Mapping[str, str], stored: StoredObject | None) -> tuple[tup
     """
     since = headers.get("if-unmodified-since")
     if since is not None and seconds_of(since) is None:
-        raise UsageError("If-Unmodified-Since is no date", why=repr(since[:100]), hint="send what Last-Modified told")
+        raise UsageError(
+            "If-Unmodified-Since is not a valid date", why=repr(since[:100]), hint="send the value of Last-Modified"
+        )
     if unmet := unmet_condition(stored, *tags_in(headers)):
         raise error_of(unmet)
     if stored is None:
@@ -124,9 +130,9 @@ def tags_in(headers: Mapping[str, str]) -> tuple[tuple[str, ...], tuple[str, ...
 
 
 def refuse_conditions(headers: Mapping[str, str], what: str) -> None:
-    """Raises UsageError if there is any; `what` is such as "a version is removed"."""
+    """Raises UsageError if there is any; `what` is such as "removing a version"."""
     if named := [name for name in OF_CHANGES if name in headers]:
-        raise UsageError(f"{what} on no condition", hint=f"leave {', '.join(named)} out")
+        raise UsageError(f"conditional headers are not supported when {what}", hint=f"omit {', '.join(named)}")
 
 
 def range_of(field: str | None, size_bytes: int) -> tuple[int, int] | None:

@@ -30,7 +30,7 @@ async def query(call: Call) -> Lines[QueryResult] | Content:
     accept = _preferred(call.request.headers.get("accept", ""))
     for name in ("sql", "role", "database"):
         if "\0" in (wanted.get(name) or ""):
-            raise UsageError(f"the field {name!r} has a character that no text has", why="its number is 0")
+            raise UsageError(f"field {name!r} contains a NUL character")
     given = wanted.get("parameters")
     is_whole = accept != LINES
     parameters = None if given is None and not is_whole else tuple(map(_text_of, given or ()))
@@ -55,12 +55,12 @@ def _preferred(accept: str) -> str:
         weights[each.partition(";")[0].strip()] = float(found[1]) if found else 1.0
     named = [kind for kind in (ARROW, CSV, LINES, JSON) if weights.get(kind)]
     if not named and any(weight and "apache.arrow" in kind for kind, weight in weights.items()):
-        raise UsageError("Arrow is answered as a stream only", hint=f"ask for {ARROW}", code="accept")
+        raise UsageError("only the Arrow stream format is supported", hint=f"accept {ARROW}", code="accept")
     others = [kind for kind in (LINES, JSON, CSV) if kind not in weights]
     for kind in others:
         weights[kind] = weights.get(f"{kind.partition('/')[0]}/*", weights.get("*/*", 0.0))
     if not named and not others:
-        raise UsageError("no type of answer is accepted", hint=f"ask for {LINES}", code="accept")
+        raise UsageError("the Accept header allows no supported format", hint=f"accept {LINES}", code="accept")
     return max((*named, *others), key=weights.__getitem__)
 
 
@@ -117,11 +117,11 @@ OPERATIONS = (
         "POST",
         "/v1/db/query",
         "data",
-        f"carry out SQL; one statement's result also as {JSON}, {CSV} or {ARROW}",
+        f"Run SQL. A single statement's result is also available as {JSON}, {CSV} or {ARROW}",
         query,
         QueryResult,
         QUERY,
         LINES,
     ),
-    Operation("GET", "/v1/db/url", "data", "where PostgreSQL's clients find the database", get_url, DatabaseUrl),
+    Operation("GET", "/v1/db/url", "data", "Get connection URLs for PostgreSQL clients", get_url, DatabaseUrl),
 )

@@ -44,7 +44,9 @@ def digests_of(headers: Mapping[str, str]) -> dict[str, bytes]:
 def _add(wanted: dict[str, bytes], field: str, algorithm: str, text: str) -> None:
     digest = _decoded(field, algorithm, text)
     if wanted.setdefault(algorithm, digest) != digest:
-        raise UsageError(f"{field} says something else than another digest", why=f"both are {algorithm}")
+        raise UsageError(
+            f"{field} conflicts with another digest in the request", why=f"they give different {algorithm} values"
+        )
 
 
 async def checked(pieces: AsyncIterable[bytes], wanted: Mapping[str, bytes]) -> AsyncIterator[bytes]:
@@ -59,9 +61,9 @@ async def checked(pieces: AsyncIterable[bytes], wanted: Mapping[str, bytes]) -> 
         if digest.digest() != wanted[name]:
             came, announced = (b64encode(each).decode() for each in (digest.digest(), wanted[name]))
             raise UsageError(
-                "the object did not arrive as it was sent, and was not kept",
-                why=f"its {name} is {came}, and {announced} was announced",
-                hint="send it again",
+                "checksum mismatch: the object was not stored",
+                why=f"its {name} is {came}, but the request specified {announced}",
+                hint="upload it again",
                 code="digest",
             )
 
@@ -77,4 +79,4 @@ def _decoded(field: str, algorithm: str, text: str) -> bytes:
 
 
 def _unreadable(field: str, text: str) -> UsageError:
-    return UsageError(f"{field} does not hold a digest", why=repr(text[:100]))
+    return UsageError(f"{field} is not a valid digest", why=repr(text[:100]))

@@ -34,7 +34,10 @@ async def _tell(services: Services, follow: bool, emit: Emit[EventDocument]) -> 
             async for event in channel:
                 await emit(event_document(event))
             missed = Event(
-                services.events.last, wall_ms(), "lagged", "this listener did not keep up (limit.event-queue)"
+                services.events.last,
+                wall_ms(),
+                "lagged",
+                "the client read events too slowly and was disconnected (limit.event-queue)",
             )
             await emit(event_document(missed))
 
@@ -53,7 +56,9 @@ async def serve_websocket(services: Services, allow: Allow, receive: Receive, se
             while (message := await receive())["type"] != "websocket.disconnect":
                 continue
             if message.get("code") == MESSAGE_TOO_BIG:
-                services.refusals.add_error(ExhaustedError("the message is too large", code="limit.websocket-message"))
+                services.refusals.add_error(
+                    ExhaustedError("the WebSocket message is too large", code="limit.websocket-message")
+                )
             nursery.cancel_scope.cancel()
 
         async def emit(document: EventDocument) -> None:
@@ -75,7 +80,7 @@ OPERATIONS = (
         "GET",
         "/v1/events",
         "read",
-        "what happened; with follow=1, what happens",
+        "List recent events; follow=1 streams new ones",
         get_events,
         EventDocument,
         media_type=LINES,

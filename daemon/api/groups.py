@@ -34,4 +34,4 @@ def group_states(services: Services) -> list[GroupState]:
     return found
 
 
-OPERATIONS = (Operation("GET", "/v1/groups", "read", "the groups that agree on files", list_groups, Groups),)
+OPERATIONS = (Operation("GET", "/v1/groups", "read", "List the object index's Raft groups", list_groups, Groups),)

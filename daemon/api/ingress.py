@@ -57,6 +57,4 @@ def _record_document(services: Services, record: RequestRecord) -> FailedRequest
     }
 
 
-OPERATIONS = (
-    Operation("GET", "/v1/ingress", "read", "what this node relayed, and every failure", get_ingress, Ingress),
-)
+OPERATIONS = (Operation("GET", "/v1/ingress", "read", "Show ingress statistics and failures", get_ingress, Ingress),)

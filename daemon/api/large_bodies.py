@@ -70,7 +70,7 @@ class Arrival:
                 self._places = places
                 return
         raise ExhaustedError(
-            f"{self._principal.name} sends too many large bodies at once",
+            f"too many large requests in progress for {self._principal.name}",
             why=f"limits.api_bodies_per_token is {limits.api_bodies_per_token}",
             hint="send fewer at a time, or use another token",
             code="limit.bodies",

@@ -61,7 +61,7 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
         left, began = _left_on(services, member), trio.current_time()
         is_draining = services.ledger.state.members.get(member.node_id, member).status is MemberStatus.DRAINING
         if left["empty"] and member.trusted and is_draining:
-            left["pieces"] = (await services.census.spare(member.node_id)).left
+            left["pieces"] = left["chunks"] = (await services.census.spare(member.node_id)).left
             left["empty"] = not left["pieces"]
         elif left["empty"] and is_draining:
             await services.census.take()  # what a guest alone has is brought back
@@ -107,6 +107,7 @@ def _left_on(services: Services, member: Member) -> NodeLeaving:
         "partitions": partitions,
         "groups": groups,
         "pieces": 0,
+        "chunks": 0,
         "empty": not (replicas or partitions or groups),
     }
 
@@ -117,9 +118,9 @@ async def remove_node(call: Call) -> NodeRemoved:
     member = find_member(services, call.path("name"))
     if member.node_id == services.identity.node_id and len(services.ledger.state.active_members()) > 1:
         raise RefusedError(
-            f"{member.name} is this node, and cannot remove itself",
-            why="it could not tell how that ended",
-            hint="remove it on another node while it runs, so that it can hand over",
+            f"cannot remove {member.name} through its own API",
+            why="a node cannot confirm its own removal",
+            hint="keep it running so that it can hand over its data, and run the command on another node",
             code="member.self",
         )
     relies_on: frozenset[NodeId] = frozenset()
@@ -152,9 +153,9 @@ async def _leave_a_quorum(services: Services, member: Member) -> tuple[NodeId, .
     alive = [voter for voter in others if observed(services, voter).state in ("alive", "suspect")]
     if len(alive) < len(others) // 2 + 1:
         raise RefusedError(
-            f"without {member.name} the mesh has no quorum",
-            why=f"{len(alive)} of its {len(others)} other voters are alive",
-            hint=f"to do it all the same: --force {member.node_id}",
+            f"removing {member.name} would leave the mesh without a quorum",
+            why=f"{len(alive)} of the other {len(others)} voters are alive",
+            hint=f"to remove it anyway, add --force {member.node_id}",
             code="member.quorum",
         )
     if len(voters) == 1 or len(alive) < len(voters) // 2 + 1:
@@ -175,9 +176,9 @@ async def _leave_the_groups(services: Services, member: Member) -> frozenset[Nod
         await services.ledger.propose(change_of(member.node_id, draining=True), deadline=deadline)
     if slots := await groups.until_free_of(member.node_id, lambda: living_in(services), deadline=deadline):
         raise UnavailableError(
-            f"{member.name} is still needed for the quorum of group {slots[0]}, and was not removed",
-            why="its voters were not changed in time",
-            hint=f"it is draining: try again, or take it back with `freecloud nodes drain {member.name} --off`",
+            f"cannot remove {member.name} yet: index group {slots[0]} needs it for a quorum",
+            why="timed out changing the group's voters",
+            hint=f"the node is draining; try again, or cancel with `freecloud nodes drain {member.name} --off`",
         )
     voters = {voter for hosted in groups.hosted.values() for voter in hosted.quorum().voters}
     return frozenset(voters & living_in(services) - {member.node_id}) if member.node_id in voters else frozenset()
@@ -218,7 +219,7 @@ def _leave_the_files(services: Services, member: Member, *, knows_all: bool = Tr
             endangered += len(left) < enough
             relies_on |= left
     if endangered:
-        raise _still_needed(member, "has", f"it is so in {endangered} of {len(table.places)} partitions")
+        raise _still_needed(member, "has", f"{endangered} of {len(table.places)} partitions are affected")
     return frozenset(relies_on)
 
 
@@ -232,7 +233,7 @@ async def _leave_the_pieces(services: Services, member: Member) -> frozenset[Nod
         with trio.move_on_after(COUNT_S), suppress(UnavailableError):
             await services.census.take()
         return frozenset()
-    why = f"they were not all counted and copied within {COUNT_S:g} s"
+    why = f"checking and copying them took longer than {COUNT_S:g} s"
     with trio.move_on_after(COUNT_S):
         try:
             spared = await services.census.spare(member.node_id)
@@ -240,34 +241,36 @@ async def _leave_the_pieces(services: Services, member: Member) -> frozenset[Nod
             raise _still_needed(member, "may have", str(error)) from error
         if not spared.left:
             return frozenset(spared.relies_on)
-        why = f"it is so with {spared.left} pieces; see `freecloud storage check`"
+        why = f"chunks affected: {spared.left}; see `freecloud storage check`"
     raise _still_needed(member, "may have", why)
 
 
 def _still_needed(member: Member, has: str, why: str) -> RefusedError:
     return RefusedError(
-        f"{member.name} {has} pieces of files that too few others have",
+        f"{member.name} {has} chunks with too few copies on other nodes",
         why=why,
-        hint=f"`freecloud nodes drain {member.name} --wait` has them moved first; "
-        f"to remove it all the same: --force {member.node_id}",
+        hint=(
+            f"move them first with `freecloud nodes drain {member.name} --wait`; to remove it anyway, add "
+            f"--force {member.node_id}"
+        ),
         code="member.files",
     )
 
 
 OPERATIONS = (
     Operation(
-        "POST", "/v1/nodes/{name}/drain", "admin", "drain a member, or take it back", drain_node, NodeDraining, DRAIN
+        "POST", "/v1/nodes/{name}/drain", "admin", "Drain a node, or stop draining it", drain_node, NodeDraining, DRAIN
     ),
     Operation(
         "GET",
         "/v1/nodes/{name}/leaving",
         "read",
-        "what has still to leave a member, until nothing has",
+        "Stream the progress of a drain",
         leaving_node,
         NodeLeaving,
         media_type=LINES,
     ),
     Operation(
-        "DELETE", "/v1/nodes/{name}", "admin", "remove a member for good", remove_node, NodeRemoved, query=REMOVE
+        "DELETE", "/v1/nodes/{name}", "admin", "Remove a node permanently", remove_node, NodeRemoved, query=REMOVE
     ),
 )

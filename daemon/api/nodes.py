@@ -62,12 +62,12 @@ async def why_node(call: Call) -> NodeStory:
         for note in services.gossip.why(member.node_id)
     ]
     out = services.ledger.state.outs.get(member.node_id)
-    summary = f"{member.name} is {state} as {names[services.identity.node_id]} sees it"
+    summary = f"{member.name} is {state}, as seen from {names[services.identity.node_id]}"
     if out is not None:
-        summary += f"; the leader took it out at {when(out.since_ms)} ({out.reason})"
+        summary += f"; the leader marked it out of service at {when(out.since_ms)} ({out.reason})"
     if member.status is MemberStatus.REMOVED:
         summary = f"{member.name} was removed from the mesh"
-    return {"name": member.name, "state": state, "summary": summary, "story": story}
+    return {"name": member.name, "state": state, "summary": summary, "story": story, "history": story}
 
 
 async def create_invite(call: Call) -> Invite:
@@ -105,7 +105,9 @@ async def reach_node(call: Call) -> NodeReached:
     member = find_member(services, call.path("name"))
     address = check_address((await json_of(call, REACH))["address"])
     if member.node_id == services.identity.node_id:
-        raise UsageError(f"{member.name} is this node itself", hint="where it listens, `up --listen` says")
+        raise UsageError(
+            f"{member.name} is this node", hint="to change its address, restart it with `freecloud up --listen`"
+        )
     is_new = not await _answers(services, member)
     if is_new:
         await _find_at(services, member, address)
@@ -142,10 +144,12 @@ def change_of(node_id: NodeId, *, labels: Labels = (), draining: bool | None = N
 
 
 OPERATIONS = (
-    Operation("GET", "/v1/nodes", "read", "every member", list_nodes, Nodes),
-    Operation("GET", "/v1/nodes/{name}", "read", "one member", show_node, Node),
-    Operation("GET", "/v1/nodes/{name}/why", "read", "why a member is thought to be as it is", why_node, NodeStory),
-    Operation("POST", "/v1/nodes/{name}/labels", "admin", "set labels", label_node, NodeLabels, LABELS),
-    Operation("POST", "/v1/nodes/{name}/reach", "admin", "say where a member is now", reach_node, NodeReached, REACH),
-    Operation("POST", "/v1/invites", "admin", "make an invite token", create_invite, Invite, INVITE),
+    Operation("GET", "/v1/nodes", "read", "List nodes", list_nodes, Nodes),
+    Operation("GET", "/v1/nodes/{name}", "read", "Show a node", show_node, Node),
+    Operation("GET", "/v1/nodes/{name}/why", "read", "Explain a node's state", why_node, NodeStory),
+    Operation("POST", "/v1/nodes/{name}/labels", "admin", "Set a node's labels", label_node, NodeLabels, LABELS),
+    Operation(
+        "POST", "/v1/nodes/{name}/reach", "admin", "Contact a node at a new address", reach_node, NodeReached, REACH
+    ),
+    Operation("POST", "/v1/invites", "admin", "Create an invite token", create_invite, Invite, INVITE),
 )

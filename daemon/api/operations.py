@@ -127,7 +127,7 @@ def openapi(operations: tuple[Operation[Any], ...], version: str) -> dict[str, A
             "responses": {
                 "200": _done(operation),
                 "default": {
-                    "description": "an RFC 9457 problem document",
+                    "description": "An error, as RFC 9457 problem details",
                     "content": {"application/problem+json": {"schema": reference(Problem)}},
                 },
             },
@@ -154,9 +154,9 @@ def openapi(operations: tuple[Operation[Any], ...], version: str) -> dict[str, A
 def _done(operation: Operation[Any]) -> dict[str, Any]:
     """The response of an operation that did what it was asked; of a streamed one, each line."""
     if operation.media_type == LINES:
-        told, shape = "one document a line", {"anyOf": [reference(operation.answer), reference(BrokenOff)]}
+        told, shape = "One JSON object per line", {"anyOf": [reference(operation.answer), reference(BrokenOff)]}
     elif operation.media_type == CONTENT:
-        told, shape = "the bytes, with their own type", dict(ARCHIVE)
+        told, shape = "The content, with its stored content type", dict(ARCHIVE)
     else:
-        told, shape = "done", reference(operation.answer)
+        told, shape = "Success", reference(operation.answer)
     return {"description": told, "content": {operation.media_type: {"schema": shape}}}

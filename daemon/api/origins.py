@@ -36,10 +36,14 @@ class Origins:
         """Raises RefusedError for a foreign Host, or an Origin that is not this very node's."""
         host = request.headers.get("host", "")
         if not self._is_ours(host_name(host)):
-            raise RefusedError("this node does not go by that name", why="the Host header is foreign", code="host")
+            raise RefusedError(
+                "request rejected", why="the Host header is not a name or address of this node", code="host"
+            )
         origin = request.headers.get("origin")
         if origin is not None and origin.lower() not in (f"http://{host.lower()}", f"https://{host.lower()}"):
-            raise RefusedError("this request comes from a foreign page", why="its Origin is foreign", code="origin")
+            raise RefusedError(
+                "cross-origin request rejected", why="the Origin header does not match this node", code="origin"
+            )
 
     def _is_ours(self, name: str) -> bool:
         if name in self._names:

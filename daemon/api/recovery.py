@@ -38,14 +38,20 @@ async def look(call: Call) -> RecoveryPlan:
     plan = plan_document(services, survivors)
     plan["groups"] = sorted(map(_slot_of, lost))
     if lost and not plan["leaderless"]:
-        what = f"{_groups(lost)} of the index of files {'has' if len(lost) == 1 else 'have'} no quorum"
-        then = "each would go on from the best copy that answers; what only the absent hold is given up"
-        plan["leaderless"], plan["text"] = True, f"{_absent(services, survivors)}. The ledger works, but {what}: {then}"
+        what = f"index {_groups(lost)} {'has' if len(lost) == 1 else 'have'} no quorum"
+        then = (
+            "each group would continue from its best reachable copy, and changes held only by unreachable nodes "
+            "would be lost"
+        )
+        plan["leaderless"], plan["text"] = (
+            True,
+            f"{_absent(services, survivors)}. The mesh has a leader, but {what}: {then}",
+        )
     elif lost:
-        plan["text"] += f". So would {_groups(lost)} of the index of files, each from its own best copy"
+        plan["text"] += f". Index {_groups(lost)} would also be recovered, each from its best reachable copy"
     if lacking := _lacking(services, survivors, lost):
         plan["text"] += (
-            f". COMMITTED DATA WOULD BE LOST: {lacking}. If an absent member can be started at all, do that instead"
+            f". COMMITTED DATA WOULD BE LOST: {lacking}. If you can start an unreachable node, do that instead"
         )
     return plan
 
@@ -55,12 +61,12 @@ def _lacking(services: Services, survivors: tuple[Survivor, ...], lost: dict[int
     found = []
     if not survivors[0].is_complete and all(survivor.leader is None for survivor in survivors):
         found.append(
-            f"{_name(services, survivors[0].node_id)} has not fetched the SQL database or the index of files. It goes "
-            "on with an old or empty one: the database without any later transaction, the index without some names. "
-            "A member that returns does not bring them back (lost rows stay in its lost+found): restore a backup"
+            f"{_name(services, survivors[0].node_id)} has not fetched the SQL database or the object index. It "
+            "continues with an old or empty one, so later transactions or some objects are missing. A node that "
+            "returns does not restore them (the lost rows stay in its lost+found), so restore a backup"
         )
     if groups := [number for number, remains in lost.items() if not remains[0].is_complete]:
-        found.append(f"the best copy of {_groups(groups)} lacks its index, and so names of files")
+        found.append(f"the best copy of {_groups(groups)} has no object index, so its objects are missing")
     return "; ".join(found)
 
 
@@ -94,14 +100,14 @@ def plan_document(services: Services, survivors: tuple[Survivor, ...]) -> Recove
     next_epoch = epoch_number(best.epoch) + 1
     if hearing is not None:
         text = (
-            f"{_name(services, hearing.node_id)} hears the leader {_name(services, hearing.leader)}: "
+            f"{_name(services, hearing.node_id)} is in contact with the leader {_name(services, hearing.leader)}: "
             "there is nothing to recover"
         )
     else:
         text = (
-            f"{_absent(services, survivors)}. {_forgetful(services, survivors)}{_name(services, best.node_id)} holds "
-            f"the best log and would open epoch {next_epoch}; whoever returns from an older one is fenced: what only "
-            "it holds goes to its lost+found, and it learns anew"
+            f"{_absent(services, survivors)}. {_forgetful(services, survivors)}{_name(services, best.node_id)} has "
+            f"the most recent Raft log and would start epoch {next_epoch} from it. A node that returns later resyncs "
+            "from the mesh, and changes that only it holds are moved to its lost+found"
         )
     return {
         "mesh_id": mesh.mesh_id if mesh else None,
@@ -117,13 +123,13 @@ def plan_document(services: Services, survivors: tuple[Survivor, ...]) -> Recove
 def _row(services: Services, survivor: Survivor, best: Survivor) -> SurvivorDocument:
     notes = []
     if survivor.node_id == best.node_id:
-        notes.append("the best log")
+        notes.append("most recent log")
     if not survivor.is_complete:
-        notes.append("lacks data that it has yet to fetch")
+        notes.append("has not fetched all data")
     if survivor.node_id == services.identity.node_id:
         notes.append("this node")
     if survivor.leader is not None:
-        notes.append(f"hears {_name(services, survivor.leader)}")
+        notes.append(f"in contact with {_name(services, survivor.leader)}")
     return {
         "name": _name(services, survivor.node_id),
         "id": survivor.node_id,
@@ -139,7 +145,9 @@ def _absent(services: Services, survivors: tuple[Survivor, ...]) -> str:
     answering = {survivor.node_id for survivor in survivors}
     members = services.ledger.state.active_members().values()
     absent = sorted(member.name for member in members if member.trusted and member.node_id not in answering)
-    return f"not answering: {', '.join(absent)}" if absent else "all members answer, and none hears a leader"
+    return (
+        f"not responding: {', '.join(absent)}" if absent else "all nodes respond, but none is in contact with a leader"
+    )
 
 
 def _forgetful(services: Services, survivors: tuple[Survivor, ...]) -> str:
@@ -154,7 +162,8 @@ def _forgetful(services: Services, survivors: tuple[Survivor, ...]) -> str:
         if member is not None and store_id not in (None, member.boot.store_id):
             names.append(member.name)
     return "".join(
-        f"{name} has lost its memory: what only it held is in none of these logs. " for name in sorted(names)
+        f"{name} has lost its Raft state: changes that only it held are in none of these logs. "
+        for name in sorted(names)
     )
 
 
@@ -163,7 +172,9 @@ async def recover(call: Call) -> Recovered:
     wanted = await json_of(call, RECOVER)
     mesh = services.ledger.state.mesh
     if mesh is None or wanted["mesh_id"] != mesh.mesh_id:
-        raise RefusedError("that is not the id of this mesh", hint="see `freecloud status --json`", code="recover.mesh")
+        raise RefusedError(
+            "the given id is not this mesh's id", hint="see `freecloud status --json`", code="recover.mesh"
+        )
     deadline = deadline_in(RECOVER_S)
     survivors, lost = await _look_around(services)
     named = SLOTS if wanted.get("groups") is None else wanted["groups"]  # a client from before groups means them all
@@ -177,13 +188,13 @@ async def recover(call: Call) -> Recovered:
         await services.group_recovery.recover(remains, stays=stays, deadline=deadline)
     if lost and leader is not None:
         await services.group_recovery.see_through(lost, deadline=deadline)
-        text = f"{_groups(lost)} of the index of files went on; the ledger is as it was{loss}"
+        text = f"recovered index {_groups(lost)}; the cluster state is unchanged{loss}"
         return {"epoch": epoch_number(mesh.epoch), "leader": _name(services, leader), "text": text}
     best = await services.ledger.recover(wanted["epoch"], deadline=deadline)
     await services.group_recovery.see_through(lost, deadline=deadline)
     opened = services.ledger.state.mesh
     epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
-    text = f"epoch {epoch} is open, from the log of {_name(services, best)}{loss}"
+    text = f"recovered the mesh from the Raft log of {_name(services, best)}; it is now in epoch {epoch}{loss}"
     return {"epoch": epoch, "leader": _name(services, best), "text": text}
 
 
@@ -193,6 +204,6 @@ def _name(services: Services, node_id: NodeId | None) -> str:
 
 
 OPERATIONS = (
-    Operation("GET", "/v1/recover", "admin", "who survives, and what recovering would do", look, RecoveryPlan),
-    Operation("POST", "/v1/recover", "admin", "go on without the lost majority", recover, Recovered, RECOVER),
+    Operation("GET", "/v1/recover", "admin", "Preview a recovery from a lost quorum", look, RecoveryPlan),
+    Operation("POST", "/v1/recover", "admin", "Recover from a lost quorum", recover, Recovered, RECOVER),
 )

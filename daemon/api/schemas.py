@@ -30,7 +30,7 @@ def components(documents: Iterable[Any]) -> dict[str, Schema]:
     while wanted:
         kind = wanted.pop(0)
         if known.setdefault(kind.__name__, kind) is not kind:
-            raise TypeError(f"two documents are called {kind.__name__}")
+            raise TypeError(f"two response schemas are named {kind.__name__}")
         if kind.__name__ not in found:
             found[kind.__name__] = _document(kind, wanted)
     return found
@@ -67,7 +67,7 @@ def _schema(hint: Any, parts: list[Any]) -> Schema:
         either = [_schema(each, parts) for each in inner]
         is_plain = all(each.keys() == {"type"} for each in either)
         return {"type": [each["type"] for each in either]} if is_plain else {"anyOf": either}
-    raise TypeError(f"{hint} stands in no document: JSON has no word for it")
+    raise TypeError(f"{hint} cannot be used in a response schema: it has no JSON type")
 
 
 def _words(kind: Any) -> dict[str, str]:

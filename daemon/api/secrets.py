@@ -39,7 +39,10 @@ async def list_secrets(call: Call) -> Secrets:
 async def set_secret(call: Call) -> SecretChanged:
     name = call.path("name")
     if not NAME.fullmatch(name):
-        raise UsageError(f"{name!r} cannot be a secret's name", why="letters, digits and _, at most 63")
+        raise UsageError(
+            f"invalid secret name {name!r}",
+            why="a name has 1 to 63 letters, digits or underscores and does not start with a digit",
+        )
     value = (await json_of(call, SET))["value"].encode()
     generation, key = call.services.keys.newest(call.services.ledger.state.keys, DATA)
     record = SecretRecord(name, generation, seal_secret(key, name, value), wall_ms())
@@ -50,7 +53,7 @@ async def set_secret(call: Call) -> SecretChanged:
 async def remove_secret(call: Call) -> SecretChanged:
     name = call.path("name")
     if not NAME.fullmatch(name):
-        raise MissingError(f"no secret {name!r}", hint="see `freecloud secrets list`")
+        raise MissingError(f"secret {name!r} not found", hint="see `freecloud secrets list`")
     try:
         await call.services.ledger.propose(RemoveSecret(name), deadline=change_deadline(call.services))
     except MissingError as error:
@@ -59,7 +62,7 @@ async def remove_secret(call: Call) -> SecretChanged:
 
 
 OPERATIONS = (
-    Operation("GET", "/v1/secrets", "read", "names of secrets and who uses them", list_secrets, Secrets),
-    Operation("PUT", "/v1/secrets/{name}", "deploy", "set a secret", set_secret, SecretChanged, SET, adds=True),
-    Operation("DELETE", "/v1/secrets/{name}", "deploy", "remove a secret", remove_secret, SecretChanged),
+    Operation("GET", "/v1/secrets", "read", "List secrets and the apps that use them", list_secrets, Secrets),
+    Operation("PUT", "/v1/secrets/{name}", "deploy", "Set a secret", set_secret, SecretChanged, SET, adds=True),
+    Operation("DELETE", "/v1/secrets/{name}", "deploy", "Remove a secret", remove_secret, SecretChanged),
 )

@@ -31,7 +31,9 @@ async def make_share(call: Call) -> Share:
     now_ms = await call.services.leaders_clock.now_ms()
     until_ms = now_ms + wanted["life_ms"]
     if not 0 < wanted["life_ms"] <= LIFE_MS_MAX:
-        raise UsageError("a link lives for some time", why="life_ms is in milliseconds: more than 0, ten years at most")
+        raise UsageError(
+            "invalid link lifetime", why="life_ms must be more than 0 and at most ten years, in milliseconds"
+        )
     files = call.services.files
     keys_age_s = await files.indexes.refresh_ledger()  # or a key might prove it that was retired since
     call.note_age(max(keys_age_s, await files.refresh(wanted["bucket"], or_old=True)))
@@ -43,7 +45,11 @@ async def make_share(call: Call) -> Share:
 def _in_path(key: str) -> str:
     """Clients resolve `.` and `..` between slashes before they ask, also where the dots are escaped."""
     if key in (".", ".."):
-        raise UsageError(f"no link can lead to {key!r}", why="clients take it for a folder", hint="use another key")
+        raise UsageError(
+            f"cannot create a link to the key {key!r}",
+            why="HTTP clients treat it as a directory",
+            hint="use another key",
+        )
     return quote(key, safe="" if {".", ".."} & set(key.split("/")) else "/")
 
 
@@ -70,8 +76,8 @@ async def open_share(call: Call) -> Content:
         files.check_share(bucket, key, until_ms, proof)
     left_ms = until_ms - await call.services.leaders_clock.now_ms()
     if left_ms <= 0:
-        why = f"it was good until {when(until_ms)}"
-        raise RefusedError("this link has expired", why=why, hint="ask for another one", code="share.expired")
+        why = f"it was valid until {when(until_ms)}"
+        raise RefusedError("this link has expired", why=why, hint="ask for a new link", code="share.expired")
     answer = await contents(call, bucket, key)
     answer.headers["Cache-Control"] = _no_longer_than(left_ms // 1000, answer.headers["Cache-Control"])
     return answer
@@ -86,12 +92,12 @@ def _no_longer_than(left_s: int, cache_control: str) -> str:
 
 
 OPERATIONS = (
-    Operation("POST", "/v1/shares", "data", "make a link to an object", make_share, Share, SHARE),
+    Operation("POST", "/v1/shares", "data", "Create a share link for an object", make_share, Share, SHARE),
     Operation(
         "GET",
         LINKS + "{bucket}/{key:path}",
         LINK,
-        "what a link leads to",
+        "Download an object through a share link",
         open_share,
         StoredObject,
         media_type=CONTENT,

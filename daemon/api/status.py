@@ -111,6 +111,7 @@ def quorum_document(services: Services) -> Quorum:
         "reached": sorted(map(name, quorum.reached)),
         "needed": quorum.needed,
         "by_hearsay": quorum.by_hearsay,
+        "leader_known_indirectly": quorum.by_hearsay,
         "term": ledger.term,
         "index": ledger.state.applied,
         "proposals": proposed.proposals,
@@ -135,69 +136,89 @@ def _of_groups(services: Services) -> Iterator[str]:
     lost = [str(slot) for slot, each in hosted if not is_quorum(each.group.configuration, living)]
     if lost and services.ledger.leader is not None:
         yield (
-            f"too few voters answer of group {', '.join(lost)}: the buckets there cannot be changed, and may be old; "
-            "see `freecloud storage status` (if they are lost for good: `freecloud recover`)"
+            f"no quorum in index group {', '.join(lost)}: its buckets are read-only and may be out of date; see "
+            "`freecloud storage status` (if the missing nodes are permanently lost, run `freecloud recover`)"
         )
     for slot, each in hosted:
         if not each.state.is_complete:
-            why = each.copies.why or "it is on its way"
-            yield f"this node fetches the index of files of group {slot} from another one: {why}"
+            why = each.copies.why or "the transfer is in progress"
+            yield f"this node is fetching the object index of group {slot} from another node: {why}"
+
+
+def no_quorum_warning(reached: int, voters: int, needed: int) -> str:
+    """Explain why there is no leader. Enough voters can be reachable while one of them is not allowed to vote."""
+    effect = "writes are unavailable, but running apps keep running"
+    if reached >= needed:
+        return f"no quorum: enough voters are reachable, but they have not elected a leader; {effect}"
+    return (
+        f"no quorum: this node reaches {reached} of {voters} voters and needs {needed}; {effect} "
+        "(if the other nodes are permanently lost, run `freecloud recover`)"
+    )
 
 
 def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     state = services.ledger.state
     found = []
     if state.mesh is None:
-        found.append("this node holds nothing yet: it learns the ledger from the other members")
+        found.append("this node has no data yet: it is fetching the cluster state from the other nodes")
     if notice := services.not_named():
         found.append(notice)
     trusted = [member for member in state.active_members().values() if member.trusted]
     if len(trusted) == 1:
-        found.append("one node: what it holds dies with it; `freecloud invite` a second")
+        found.append("only one node: its data is lost if it fails; add a second with `freecloud invite`")
     elif len(trusted) == 2:
-        found.append("two nodes are durable, not available; from three nodes on, any one may die")
+        found.append(
+            "only two nodes: data survives the loss of one, but writes need both; add a third to tolerate a failure"
+        )
     quorum = services.ledger.quorum()
     if not quorum.has_leader:
-        found.append(
-            f"no quorum: this node reaches {len(quorum.reached)} of {len(quorum.voters)} voters; "
-            "nothing can be changed, all that runs goes on (if the others are lost for good: `freecloud recover`)"
-        )
+        found.append(no_quorum_warning(len(quorum.reached), len(quorum.voters), quorum.needed))
         if quorum.reached == (services.identity.node_id,) and len(quorum.voters) > 1:
-            found.append("this node is alone")
+            found.append("this node cannot reach any other voter")
     elif quorum.by_hearsay:
-        found.append("nothing passes between this node and the leader; it takes part by way of the others")
+        found.append("this node has no direct connection to the leader and reaches it through other nodes")
     for member in state.active_members().values():
         seen = observed(services, member.node_id)
         if member.status is MemberStatus.DRAINING:
             is_stopped = seen.state == "left"
             found.append(f"{member.name} {'was stopped with `freecloud down`' if is_stopped else 'is draining'}")
         if member.status is MemberStatus.DRAINING and (day := dict(member.labels).get(LIED)) and not member.trusted:
-            found.append(f"{member.name} said on {day} that it keeps what it does not; see `freecloud nodes remove`")
+            found.append(
+                f"{member.name} failed a storage audit on {day}: it claimed chunks that it does not have; see "
+                "`freecloud nodes remove`"
+            )
         if seen.state == "down":
             found.append(f"{member.name} is down; see `freecloud nodes why {member.name}`")
         elif not seen.direct:
             found.append(
-                f"nothing passes between this node and {member.name}, which others reach; "
-                f"see `freecloud nodes why {member.name}`"
+                f"this node has no direct connection to {member.name}, but other nodes do; see `freecloud nodes why "
+                f"{member.name}`"
             )
     for app in apps:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
     if trouble := services.database.statistics().trouble:
-        found.append(f"the SQL database answers nobody on this node now: its process ended ({trouble})")
+        found.append(f"the SQL database is unavailable on this node: its process exited ({trouble})")
     found.extend(services.headroom.warnings())
     if why := services.ledger.lacking():
-        what = "the SQL database" if state.stored_parts[SQL_PART].wanted else "the index of files"
-        found.append(f"this node fetches {what} from another one, and takes no part until it has it: {why}")
+        what = "the SQL database" if state.stored_parts[SQL_PART].wanted else "the object index"
+        found.append(
+            f"this node is fetching {what} from another node and does not take part in the mesh until then: {why}"
+        )
     found.extend(_of_groups(services))
+    found.extend(services.files.warnings())
     if lost := services.census.lost:
-        found.append(f"{lost} objects could not be read when copies were last counted; see `freecloud storage check`")
+        found.append(f"objects unreadable at the last check: {lost}; see `freecloud storage check`")
     if services.ledger.statistics().read_only:
-        found.append("the disk of this node is full: it takes no changes; with some space freed it goes on by itself")
+        found.append("this node's disk is full: it rejects writes until you free some space")
     if services.sandbox == "none":
-        found.append("no sandbox works here; this node takes no apps (install bubblewrap)")
+        found.append("no sandbox is available, so this node runs no apps (install bubblewrap)")
     if OPEN_NETWORK in services.sandbox:
-        found.append("apps on this node reach what listens on this machine (closing that takes Linux 5.9 or newer)")
+        found.append(
+            "apps on this node can connect to services on this machine (blocking that requires Linux 5.9 or newer)"
+        )
     return found
 
 
-OPERATIONS = (Operation("GET", "/v1/status", "read", "the mesh as this node sees it", get_status, Status),)
+OPERATIONS = (
+    Operation("GET", "/v1/status", "read", "Show the mesh's status as seen from this node", get_status, Status),
+)

@@ -25,12 +25,14 @@ class Streams:
         """Hold a place while an answer is streamed; raises ExhaustedError when there is none."""
         if principal is OWNER:
             return nullcontext()
-        what = f"{principal.name} follows too much at once"
-        return self._place(principal.token_id, what, "end some, or use another token")
+        what = f"too many open streams for {principal.name}"
+        return self._place(principal.token_id, what, "close some, or use another token")
 
     def place_of_link(self, path: str) -> AbstractContextManager[None]:
         """The same for a large download, which whoever has the link can begin and never read."""
-        return self._place(path, "too many download this at once", "try again in a moment, or at another node")
+        return self._place(
+            path, "too many simultaneous downloads of this object", "try again in a moment, or through another node"
+        )
 
     @contextmanager
     def _place(self, whose: str, what: str, hint: str) -> Iterator[None]:

@@ -64,7 +64,7 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> N
     drain = drain and any(members[node].status is MemberStatus.ACTIVE for node in others)
     if others and me in members:  # its copy may end before the entry that admitted it
         if drain:
-            await emit(_line("moving its apps to other nodes"))
+            await emit(_line("moving apps to other nodes"))
         try:
             await services.ledger.read_barrier(deadline=deadline_in(KNOWS_AGAIN_S))
             # Whom somebody drained by hand stays drained at the next start.
@@ -77,17 +77,19 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> N
             if drain:
                 await _until_empty(services, deadline_in(DRAIN_TIMEOUT_S), emit)
     if services.ledger.is_leader and others:
-        await emit(_line("handing over leadership"))
+        await emit(_line("transferring leadership"))
         try:
             await services.ledger.transfer_leadership(deadline=deadline_in(5))
         except FreecloudError as error:
-            await emit(_line(f"leadership was not taken over: {error}"))
+            await emit(_line(f"cannot transfer leadership: {error}"))
     deadline = deadline_in(VOTERS_S)
     await _leave_one_voter(services, deadline)
     if others and services.ledger.leader is not None and wished_voters(SLOTS[0], services.ledger.state) - {me}:
         await services.groups.until_others_lead(deadline=deadline)
         if slots := await services.groups.until_free_of(me, lambda: living_in(services), deadline=deadline):
-            await emit(_line(f"the buckets of group {', '.join(map(str, slots))} have no quorum until it is back"))
+            await emit(
+                _line(f"the buckets in index group {', '.join(map(str, slots))} have no quorum until this node returns")
+            )
 
 
 async def _set_draining(services: Services, on: bool, deadline: float) -> None:
@@ -96,7 +98,7 @@ async def _set_draining(services: Services, on: bool, deadline: float) -> None:
     with trio.CancelScope(deadline=deadline + LEDGER_GONE_S, shield=True) as scope:
         await services.ledger.propose(entry, deadline=deadline)
     if scope.cancelled_caught:
-        raise DeadlineError("the ledger has ended before it could tell")
+        raise DeadlineError("the node stopped before the change was confirmed")
 
 
 async def _take_back(services: Services) -> None:
@@ -106,7 +108,10 @@ async def _take_back(services: Services) -> None:
     try:
         await _set_draining(services, False, change_deadline(services, TAKE_BACK_S))
     except FreecloudError as error:
-        services.events.add("node.drained", f"it is still drained, until it is taken back or started anew: {error}")
+        services.events.add(
+            "node.drained",
+            f"this node stays drained until it restarts or `freecloud nodes drain --off` is run for it: {error}",
+        )
     else:
         forget_drained(services.home)
 
@@ -130,7 +135,7 @@ async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]
             return
         if left != last:
             last = left
-            await emit(_line(f"{left} replica{'s' * (left != 1)} still here"))
+            await emit(_line(f"{left} replica{'s' * (left != 1)} still on this node"))
         with trio.move_on_at(deadline):
             await services.pulse.wait_after(seen)
 
@@ -145,6 +150,6 @@ async def list_jobs(call: Call) -> Jobs:
 
 
 OPERATIONS = (
-    Operation("POST", "/v1/daemon/stop", "admin", "drain and stop this node's daemon", stop, StopLine, STOP, LINES),
-    Operation("GET", "/v1/jobs", "read", "background work", list_jobs, Jobs),
+    Operation("POST", "/v1/daemon/stop", "admin", "Drain this node and stop its daemon", stop, StopLine, STOP, LINES),
+    Operation("GET", "/v1/jobs", "read", "List background jobs", list_jobs, Jobs),
 )

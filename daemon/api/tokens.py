@@ -40,11 +40,11 @@ async def create_token(call: Call) -> NewToken:
     wanted = await json_of(call, CREATE)
     unknown = [scope for scope in wanted["scopes"] if scope not in SCOPES]
     if unknown or not wanted["scopes"]:
-        raise UsageError("a token has one or more scopes", why=f"they are {', '.join(SCOPES)}")
+        raise UsageError("a token needs one or more valid scopes", why=f"valid scopes: {', '.join(SCOPES)}")
     if not 1 <= len(wanted["name"]) <= 63 or not wanted["name"].isprintable():
-        raise UsageError("a token's name has 1 to 63 printable characters")
+        raise UsageError("a token name must be 1 to 63 printable characters")
     if not 0 < wanted["life_ms"] <= LIFE_MS_MAX:
-        raise UsageError("a token expires in the future, and within ten years")
+        raise UsageError("a token's lifetime must be more than 0 and at most ten years")
     text, token_id, secret_hash = make_token(call.services.identity.certificate)
     scopes = tuple(sorted(set(wanted["scopes"])))
     token = ApiToken(token_id, wanted["name"], secret_hash, scopes, created_ms=0, expires_ms=0)
@@ -68,14 +68,23 @@ def _id_of(given: str, tokens: Mapping[str, ApiToken]) -> str:
     if given in tokens or not named:
         return given
     if len(named) > 1:
-        raise UsageError(f"{len(named)} API tokens are named {given!r}", hint=f"say which: {', '.join(sorted(named))}")
+        raise UsageError(
+            f"{len(named)} API tokens are named {given!r}", hint=f"use one of these ids: {', '.join(sorted(named))}"
+        )
     return named[0]
 
 
 OPERATIONS = (
-    Operation("GET", "/v1/tokens", "admin", "API tokens, without their secrets", list_tokens, Tokens),
+    Operation("GET", "/v1/tokens", "admin", "List API tokens", list_tokens, Tokens),
     Operation(
-        "POST", "/v1/tokens", "admin", "make an API token; it is shown once", create_token, NewToken, CREATE, adds=True
+        "POST",
+        "/v1/tokens",
+        "admin",
+        "Create an API token, which is shown only once",
+        create_token,
+        NewToken,
+        CREATE,
+        adds=True,
     ),
-    Operation("DELETE", "/v1/tokens/{id}", "admin", "refuse a token from now on", revoke_token, TokenRevoked),
+    Operation("DELETE", "/v1/tokens/{id}", "admin", "Revoke an API token", revoke_token, TokenRevoked),
 )

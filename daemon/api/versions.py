@@ -40,7 +40,7 @@ def _document(version: Version) -> ObjectVersion:
 
 
 async def restore_version(call: Call) -> ObjectRestored:
-    refuse_conditions(call.headers, "a version is restored")
+    refuse_conditions(call.headers, "restoring a version")
     services, wanted = call.services, await json_of(call, RESTORE)
     await services.files.refresh(call.path("bucket"))
     bucket, key, version = call.path("bucket"), wanted["key"], wanted["version"]
@@ -49,8 +49,15 @@ async def restore_version(call: Call) -> ObjectRestored:
 
 
 OPERATIONS = (
-    Operation("GET", PLACE, "data", "what a bucket's objects are, and were", list_versions, VersionPage, query=LIST),
+    Operation("GET", PLACE, "data", "List the object versions in a bucket", list_versions, VersionPage, query=LIST),
     Operation(
-        "POST", PLACE, "data", "have an object be what it was", restore_version, ObjectRestored, RESTORE, adds=True
+        "POST",
+        PLACE,
+        "data",
+        "Restore an earlier version of an object",
+        restore_version,
+        ObjectRestored,
+        RESTORE,
+        adds=True,
     ),
 )

@@ -69,7 +69,7 @@ def find_member(services: Services, name: str) -> Member:
     found = exact or [member for member in members.values() if len(name) >= 4 and member.node_id.startswith(name)]
     alive = [member for member in found if member.status is not MemberStatus.REMOVED] or found
     if len(alive) != 1:
-        raise MissingError(f"no node {name!r}", hint="see `freecloud nodes list`")
+        raise MissingError(f"node {name!r} not found", hint="see `freecloud nodes list`")
     return alive[0]
 
 
@@ -172,9 +172,9 @@ def app_summary(services: Services, name: str) -> AppSummary:
     state = services.ledger.state
     app = state.apps.get(name)
     if app is None:
-        raise MissingError(f"no app {name!r}", hint="see `freecloud apps list`")
+        raise MissingError(f"app {name!r} not found", hint="see `freecloud apps list`")
     holders = bundle_holders(services, state.releases[name, app.current].bundle)
-    debts = [] if len(holders) >= 2 else [f"release {app.current} lies on one node only; it wants a second copy"]
+    debts = [] if len(holders) >= 2 else [f"the source of release {app.current} is stored on only one node"]
     if text := services.scheduler.crowded(name):
         debts.append(text)
     return {
@@ -187,6 +187,7 @@ def app_summary(services: Services, name: str) -> AppSummary:
         "urls": app_urls(services, name),
         "holders": holders,
         "debts": debts,
+        "warnings": debts,
     }
 
 

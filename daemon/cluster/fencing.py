@@ -98,15 +98,15 @@ class Standing:
         if member.boot == self._boot:
             self.named.set()
             return None
-        return replaced("the ledger") if self.named.is_set() else None
+        return replaced("the cluster state") if self.named.is_set() else None
 
 
 def replaced(witness: str) -> FencedError:
     """What a start is told whose place was taken by a copy of its home."""
     return FencedError(
-        "another copy of this home has taken its place",
-        why=f"by the word of {witness} it was started later",
-        hint="one home, one machine: remove the copy, or give it an identity of its own by joining anew",
+        "another copy of this state directory has replaced this node",
+        why=f"according to {witness}, that copy started later",
+        hint="run only one copy; to add this machine as a new node, join with an empty --home",
         code="fenced.clone",
     )
 
@@ -114,9 +114,9 @@ def replaced(witness: str) -> FencedError:
 def beside_another(witness: str) -> FencedError:
     """What a start is told that is not known yet, when the one that is known answers beside it."""
     return FencedError(
-        "another copy of this home is running",
-        why=f"{witness} hears it at this moment, and it was there first",
-        hint="one home, one machine: stop the other one first, or join anew with another --home",
+        "another copy of this state directory is running",
+        why=f"{witness} is connected to that copy, which started first",
+        hint="stop the other copy first, or join as a new node with an empty --home",
         code="fenced.clone",
     )
 
@@ -125,8 +125,8 @@ def removed() -> FencedError:
     """What a node is told whose key the mesh does not take any more."""
     return FencedError(
         "this node was removed from the mesh",
-        why="a removed key never comes back",
-        hint="join anew with another --home, or remove this one first",
+        why="a removed node cannot rejoin with the same key",
+        hint="join as a new node with another --home, or delete this state directory first",
         code="fenced.removed",
     )
 
@@ -174,7 +174,10 @@ def _what_to_do(error: RefusedError, *, is_alone: bool) -> StartOver | FencedErr
     if error.stable_code in ("fenced.old", "fenced.store"):
         if not is_alone:
             return StartOver(f"{error.what} ({error.why})")
-        why, hint = "the log and the counter of starts are not of the same moment", "restore all of this home at once"
+        why, hint = (
+            "the Raft log and the boot counter are from different points in time",
+            "restore the whole state directory from one backup",
+        )
         return FencedError(error.what, why=why, hint=hint, code="fenced.torn")
     return FencedError(error.what, why=error.why, hint=error.hint, code=error.stable_code)
 

@@ -60,7 +60,7 @@ class Succession:
         """
         drain = ChangeMember(member.node_id, None, None, True, None, None, None, None, None)
         await self._ledger.propose(drain, deadline=deadline)
-        why = "the voters were not changed in time"
+        why = "timed out changing the voters"
         with trio.move_on_at(deadline):
             while member.node_id in self._ledger.quorum().voters:
                 seen = self._pulse.count
@@ -73,9 +73,9 @@ class Succession:
                     await self._pulse.wait_after(seen)
             return
         raise UnavailableError(
-            f"{member.name} is still a voter, and was not removed",
+            f"cannot remove {member.name} yet: it is still a voter",
             why=why,
-            hint=f"it is draining: try again, or take it back with `freecloud nodes drain {member.name} --off`",
+            hint=f"the node is draining; try again, or cancel with `freecloud nodes drain {member.name} --off`",
         )
 
     async def _serve(self, caller: Caller, request: HandOver) -> HandedOver:

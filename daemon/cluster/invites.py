@@ -22,9 +22,9 @@ GUESTS_LEVEL = 5
 def check_invite(*, uses: int, life_ms: int) -> None:
     """Raises UsageError for more than the ledger would agree to, which names no limit and costs an entry."""
     if uses > INVITE_USES_MAX:
-        raise UsageError(f"an invite has 1 to {INVITE_USES_MAX} uses", code="limit.invite")
+        raise UsageError(f"an invite must allow 1 to {INVITE_USES_MAX} uses", code="limit.invite")
     if life_ms > INVITE_LIFE_MS_MAX:
-        raise UsageError("an invite expires in the future and within 30 days", code="limit.invite")
+        raise UsageError("an invite's lifetime must be more than 0 and at most 30 days", code="limit.invite")
 
 
 def make_invite(services: Services, *, uses: int, labels: Labels, trusted: bool = True) -> tuple[str, Invite]:
@@ -40,9 +40,9 @@ def make_invite(services: Services, *, uses: int, labels: Labels, trusted: bool 
     mesh_id = state.mesh.mesh_id if state.mesh else MeshId("")
     if not trusted and state.mesh is not None and state.mesh.feature_level < GUESTS_LEVEL:
         raise UnavailableError(
-            "this mesh takes no untrusted nodes yet",
-            why="some of its nodes run a program that would trust them",
-            hint="upgrade all of them",
+            "this mesh cannot accept untrusted nodes yet",
+            why="some nodes run an older version that would trust them",
+            hint="upgrade all nodes",
             code="upgrade-needed",
         )
     token = InviteToken(mesh_id, token_id, secret, tuple(_pins(services)))
@@ -67,7 +67,7 @@ def _pins(services: Services) -> list[InvitePin]:
     me = members.get(services.identity.node_id)
     if me is None:
         raise UnavailableError(
-            "this node has not learnt the ledger yet, so it can invite nobody",
+            "cannot create an invite: this node has not fetched the cluster state yet",
             hint="try again in a moment, or on another node",
             code="ledger.empty",
         )

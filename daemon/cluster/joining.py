@@ -15,7 +15,7 @@ from daemon.config.home import Home
 from daemon.config.reachability import check_within_reach, explained
 from daemon.telemetry.ready import Ready, say
 from daemon.version import FEATURE_LEVEL
-from mesh.errors import DamagedError, FreecloudError, MissingError, RefusedError, UnreachableError
+from mesh.errors import DamagedError, FreecloudError, InviteRefused, MissingError, RefusedError, UnreachableError
 from mesh.peers.join import JoinProfile, join
 from mesh.security.identity import RESTORE, Identity, create_identity, load_identity
 from mesh.security.invite import InviteToken, decode_token
@@ -25,6 +25,8 @@ JOIN_TIMEOUT_S = 30.0
 
 LOOK_S = 5.0
 """For a member that comes back: its mesh may be down, and then it starts without it."""
+
+USED_UP_HINT = "create a new token with `freecloud invite`; add --uses N to invite several nodes with one token"
 
 
 def check_home(config: Config, home: Home) -> None:
@@ -71,7 +73,7 @@ async def belong(
     except DamagedError as error:
         if not remembers:
             raise
-        say(f"{error.what}: it is made anew from the log")
+        say(f"{error.what}: rebuilding it from the Raft log")
         known = None
     if not config.join_token:
         return known
@@ -82,11 +84,15 @@ async def belong(
         await _ask_whether_removed(token, identity, profile)
         return known
     await trio.to_thread.run_sync(check_within_reach, config, mesh_address, token)
-    ready.waits(f"asking {' and '.join(pin.addresses[0] for pin in token.pins)} to let this node in")
+    ready.waits(f"joining the mesh through {' and '.join(pin.addresses[0] for pin in token.pins)}")
     try:
         welcome = await join(token, identity, profile, deadline=trio.current_time() + JOIN_TIMEOUT_S)
     except UnreachableError as error:
         raise explained(error, token) from error
+    except RefusedError as error:
+        if error.stable_code != "invite.used-up":
+            raise
+        raise InviteRefused(error.what, why=error.why, hint=USED_UP_HINT, code=error.stable_code) from error
     joined = from_welcome(welcome)
     save_mesh_file(home.mesh, joined)
     return joined
@@ -94,7 +100,7 @@ async def belong(
 
 def renamed_notice(wished: str, name: str) -> str:
     """What a joiner should know whose name another member has, or had; "" for one that is called as it wished."""
-    return "" if name == wished else f"the name {wished} is taken in this mesh: this node is called {name}"
+    return "" if name == wished else f"the name {wished} is taken in this mesh, so this node is named {name}"
 
 
 async def _ask_whether_removed(token: InviteToken, identity: Identity, profile: JoinProfile) -> None:
@@ -153,5 +159,5 @@ def identity_of(home: Home, passphrase: bytes) -> Identity:
     except MissingError:
         if home.mesh.exists() or any(home.log.iterdir()):
             # What lies here is sealed under that key; a new one would make it a stranger in its own home.
-            raise DamagedError(f"the key of this node is gone from {home.identity}", hint=RESTORE) from None
+            raise DamagedError(f"this node's key is missing from {home.identity}", hint=RESTORE) from None
         return create_identity(home.identity, passphrase)

@@ -46,5 +46,5 @@ def _set_level(facts: Facts, entry: CreateMesh | RaiseFeatureLevel, context: Con
 
 def _check_level(mesh: MeshRecord | None) -> None:
     if mesh is not None and mesh.feature_level > FEATURE_LEVEL:
-        what = f"the mesh uses feature level {mesh.feature_level} and this program knows {FEATURE_LEVEL}"
+        what = f"the mesh uses feature level {mesh.feature_level}, but this version supports only up to {FEATURE_LEVEL}"
         raise UpgradeNeeded(what, hint="upgrade this node")

@@ -129,13 +129,13 @@ class InStep:
             case MemberAlive(node_id=node_id):
                 self._events.add("node.alive", f"{self._name(node_id)} is alive")
             case MemberSuspected(node_id=node_id):
-                self._events.add("node.suspected", f"{self._name(node_id)} does not answer")
+                self._events.add("node.suspected", f"{self._name(node_id)} is not responding")
             case MemberDown(node_id=node_id):
                 self._events.add("node.down", f"{self._name(node_id)} is down")
             case MemberLeft(node_id=node_id):
                 self._events.add("node.left", f"{self._name(node_id)} left")
             case StoodStill(seconds=seconds):
-                self._events.add("node.stood-still", f"this node did nothing for {seconds:.0f} s")
+                self._events.add("node.stood-still", f"this node was paused or stalled for {seconds:.0f} s")
             case RecordChanged(node_id=node_id):
                 view = self._gossip.view().get(node_id)
                 if view is not None and view.record is not None and node_id != self._identity.node_id:
@@ -170,12 +170,12 @@ class InStep:
         if leader != self._leader:
             self._leader = leader
             if leader is None:
-                self._events.add("leader.lost", "no leader")
+                self._events.add("leader.lost", "the mesh has no leader")
             else:
                 status = self._ledger.status()
                 term = term_in_epoch(status.term)  # 0 for who follows the ledger, and takes no part in elections yet
                 when = f"epoch {epoch_number(status.epoch)}" + (f", term {term}" if term else "")
-                self._events.add("leader.elected", f"{self._name(leader)} leads ({when})")
+                self._events.add("leader.elected", f"{self._name(leader)} is the leader ({when})")
 
     async def _save(self) -> None:
         """Written only when members come, go or move."""

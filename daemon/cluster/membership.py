@@ -73,7 +73,7 @@ def load_mesh_file(home: Home) -> MeshFile | None:
     except FileNotFoundError:
         return None
     content = stored[:-CHECKSUM_BYTES]
-    damage = "" if _checksum(content) == stored[len(content) :] else "its checksum does not fit"
+    damage = "" if _checksum(content) == stored[len(content) :] else "checksum mismatch"
     if not damage:
         try:
             return MESH_FILE.decode(content, MeshFile)
@@ -82,7 +82,7 @@ def load_mesh_file(home: Home) -> MeshFile | None:
     raise DamagedError(
         f"{home.mesh} is damaged",
         why=damage,
-        hint="remove it, and join this home again with a new token: it stays the node that it is",
+        hint="delete the file, then join again with a new token and the same --home; the node keeps its identity",
         code="damaged.mesh",
     )
 
@@ -142,9 +142,9 @@ def check_token(known: MeshFile, mesh_id: MeshId, home: Home) -> None:
     """A home joins once; the same mesh again is a resume, another one is refused."""
     if known.mesh_id != mesh_id:
         raise RefusedError(
-            "this home belongs to another mesh",
-            why=f"it is in {known.mesh_id[:8]}, the token is for {mesh_id[:8]}",
-            hint=f"choose another --home; or, if nothing there is needed, `freecloud down` and remove {home.root}",
+            "this state directory belongs to another mesh",
+            why=f"it is in mesh {known.mesh_id[:8]}, but the token is for mesh {mesh_id[:8]}",
+            hint=f"choose another --home; or, if you do not need its data, run `freecloud down` and delete {home.root}",
             code="home.foreign",
         )
 

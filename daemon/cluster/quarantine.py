@@ -32,19 +32,19 @@ def give_up(home: Home, passphrase: bytes, error: DamagedError, stamp: str) -> s
         DiskError, NoSpace: It could not be moved.
     """
     if not others_in(home):
-        hint = f"no other node of this mesh is known here: restore {home.root} from a backup, or choose another --home"
+        hint = f"there is no other node to resync from; restore {home.root} from a backup, or choose another --home"
         raise _with_hint(error, hint) from error
     _check_own_key(home, passphrase)
     try:
         if hindrance := _hindrance(home):
-            raise _with_hint(error, f"nothing was cut or moved: {hindrance}, then start it again") from error
+            raise _with_hint(error, f"no file was changed: {hindrance}, then start the node again") from error
         moved = move_aside(home, stamp + SUFFIX)
     except OSError as failure:
-        raise disk_failure(failure, "move the damaged memory to", str(home.lost_and_found)) from error
+        raise disk_failure(failure, "move the damaged Raft state to", str(home.lost_and_found)) from error
     found = f"{error.what} ({error.why})" if error.why else error.what
     return (
-        f"{found}: what this home remembered was moved to {moved}; everything is learnt anew from the others, "
-        "and until then it has no vote"
+        f"{found}: this node's Raft state was moved to {moved}; the node cannot vote until it has resynced from the "
+        "other nodes"
     )
 
 
@@ -62,18 +62,21 @@ def _check_own_key(home: Home, passphrase: bytes) -> None:
     known = load_mesh_file(home)
     node_id = load_identity(home.identity, passphrase).node_id
     if known is None or not any(one.node_id == node_id and one.name == known.name for one in known.members):
-        raise DamagedError(f"the key in {home.identity} is not this home's", hint=RESTORE, code="damaged.key")
+        raise DamagedError(f"the key in {home.identity} belongs to another node", hint=RESTORE, code="damaged.key")
 
 
 def _hindrance(home: Home) -> str:
     """Why no more goes to lost+found and what helps, or "": it never holds more than it leaves free."""
     kept = len(kept_damaged(home))
     if kept >= KEPT_MAX:
-        return f"{home.lost_and_found} holds {kept} damaged memories already; have the disk looked at, clear them away"
+        return f"{home.lost_and_found} already holds {kept} damaged Raft states; check the disk and delete them"
     memory = sum(_size_bytes(home.root / part.value) for part in Aside)
     left_free = shutil.disk_usage(home.root).free - memory  # once as much was learnt anew
     if _size_bytes(home.lost_and_found) + memory > left_free:
-        return f"there is no room to keep it and to learn anew; free some space, or clear {home.lost_and_found}"
+        return (
+            "there is not enough space to keep the damaged state and resync; free some space or empty "
+            f"{home.lost_and_found}"
+        )
     return ""
 
 

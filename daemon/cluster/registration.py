@@ -31,7 +31,7 @@ NO_QUORUM_S = 3.0
 REGISTER_S = 10.0
 """With a quorum in reach; being registered takes a second or two."""
 
-MEMORY_GONE = "the log of this home is gone: everything is learnt anew from the others, and until then it has no vote"
+MEMORY_GONE = "this node's Raft log is missing: the node cannot vote until it has resynced from the other nodes"
 
 
 class Registration:
@@ -129,7 +129,7 @@ class Registration:
         with trio.move_on_after(A_MOMENT_S):
             await self._decided.wait()
         if not self._decided.is_set():
-            waits("looking for a quorum of the mesh")
+            waits("waiting for a quorum")
         with trio.move_on_after(NO_QUORUM_S - A_MOMENT_S):
             await self._decided.wait()
         quorum = ledger.quorum()
@@ -147,14 +147,14 @@ class Registration:
             return ""
         if self.doubt.doubted:
             return (
-                "this home is a copy, or was moved: it gives no vote and runs nothing before the mesh has taken it "
-                "back (if all others are lost: `freecloud recover`)"
+                "this state directory was copied, moved or restored: the node does not vote or run apps until the "
+                "mesh has readmitted it (if all other nodes are lost, run `freecloud recover`)"
             )
         if self._has_forgotten:
-            kept = f"; the last memory that was damaged here is kept in {self._damaged[-1]}" if self._damaged else ""
+            kept = f"; the last damaged Raft state is kept in {self._damaged[-1]}" if self._damaged else ""
             return (
-                "no quorum yet: this node has lost its memory, and gives no vote before the others have taken it back "
-                "(if they cannot decide without it: start all that are left, then `freecloud recover`, which goes on "
-                f"without what only this node held){kept}"
+                "no quorum yet: this node has lost its Raft state and cannot vote until the other nodes have "
+                "readmitted it (if they have no quorum without it, start all remaining nodes and run `freecloud "
+                f"recover`, which discards changes that only this node held){kept}"
             )
-        return "no quorum yet: this start is not registered, and goes on trying"
+        return "no quorum yet: this node keeps trying to register with the mesh"

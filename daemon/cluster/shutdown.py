@@ -49,8 +49,11 @@ def signalled(replicas: int) -> str:
     """What whoever pressed Ctrl-C should know: a signal stops the daemon only."""
     if not replicas:
         return "stopping"
-    them = "its replica goes" if replicas == 1 else f"its {replicas} replicas go"
-    return f"stopping; {them} on for {RESTART_MS // 1000} s, for a restart (`freecloud down` moves them away first)"
+    them = "its replica keeps" if replicas == 1 else f"its {replicas} replicas keep"
+    return (
+        f"stopping; {them} running for {RESTART_MS // 1000} s to allow a restart (use `freecloud down` to move "
+        "apps to other nodes first)"
+    )
 
 
 class Parting:

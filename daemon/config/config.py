@@ -139,8 +139,8 @@ def _check_reachable(config: Config) -> Config:
     """Every address of a machine is no address of it: others would be told to dial themselves."""
     if config.listen is not None and config.advertise is None and is_unspecified(config.listen):
         raise UsageError(
-            f"--listen {config.listen} is every address of this machine, and none that others can dial",
-            hint="name the one they reach it at: --advertise HOST:PORT",
+            f"--listen {config.listen} is a wildcard address, which other nodes cannot connect to",
+            hint="add --advertise HOST:PORT with the address that they should use",
         )
     return config
 
@@ -169,7 +169,11 @@ def _read_toml(path: Path) -> dict[str, object]:
     except FileNotFoundError:
         return {}
     except NotADirectoryError as error:
-        raise UsageError(f"cannot use {path.parent} as home", why="no folder", hint="choose another --home") from error
+        raise UsageError(
+            f"cannot use {path.parent} as the state directory",
+            why="it is not a directory",
+            hint="choose another --home",
+        ) from error
     except OSError as error:
         raise UsageError(f"cannot read {path}", why=error.strerror or "", hint="choose another --home") from error
     except ValueError as error:
@@ -182,7 +186,7 @@ def _read_toml(path: Path) -> dict[str, object]:
     unknown = sorted(set(values) - {*SETTINGS, LIMITS})
     if unknown:
         raise UsageError(
-            f"{path} sets {unknown[0]!r}, which is no setting", hint=f"settings: {', '.join((*SETTINGS, LIMITS))}"
+            f"unknown setting {unknown[0]!r} in {path}", hint=f"valid settings: {', '.join((*SETTINGS, LIMITS))}"
         )
     return values
 
@@ -236,23 +240,23 @@ def _address(setting: str, value: object) -> str | None:
     if not separator and text.isascii() and text.isdigit():
         return f"127.0.0.1:{_port(setting, text)}"
     if not separator or not is_host(host):
-        raise UsageError(f"--{setting} takes HOST:PORT, not {text!r}")
+        raise UsageError(f"--{setting} must be HOST:PORT, not {text!r}")
     checked = _port(setting, port)
     if setting == "advertise" and checked == 0:
-        raise UsageError("--advertise: nobody can reach port 0", hint="name the port that others see")
+        raise UsageError("--advertise cannot use port 0", hint="give the port that other nodes connect to")
     return f"{host}:{checked}"
 
 
 def _port(setting: str, text: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) < 8) or not 0 <= int(text) <= 65535:
-        raise UsageError(f"--{setting}: {text!r} is no port", why="ports are 0 to 65535")
+        raise UsageError(f"invalid port {text!r} in --{setting}", why="a port is a number from 0 to 65535")
     return int(text)
 
 
 def _one_of(setting: str, value: object, known: tuple[str, ...]) -> str:
     text = str(value or known[0])
     if text not in known:
-        raise UsageError(f"{setting} cannot be {text!r}", hint=f"one of: {', '.join(known)}")
+        raise UsageError(f"{setting} cannot be {text!r}", hint=f"use one of: {', '.join(known)}")
     return text
 
 
@@ -263,7 +267,7 @@ def _truth(value: object) -> bool:
         return True
     if str(value).lower() in ("", "0", "false", "no", "off"):
         return False
-    raise UsageError(f"{value!r} is neither true nor false")
+    raise UsageError(f"unsandboxed must be true or false, not {value!r}")
 
 
 def _number(value: object) -> int | None:

@@ -151,8 +151,8 @@ class Home:
         """
         if len(os.fsencode(self.sql_socket)) > SOCKET_PATH_BYTES_MAX:  # the longer one of the two
             raise UsageError(
-                f"the home {self.root} has too long a path",
-                why=f"its sockets' paths may have {SOCKET_PATH_BYTES_MAX} bytes",
+                f"the path of the state directory {self.root} is too long",
+                why=f"the paths of the sockets in it are limited to {SOCKET_PATH_BYTES_MAX} bytes",
                 hint="choose a shorter --home",
             )
         try:
@@ -165,7 +165,9 @@ class Home:
             self.lost_and_found.mkdir(mode=0o700, exist_ok=True)
         except OSError as error:
             raise UsageError(
-                f"cannot use {self.root} as home", why=os.strerror(error.errno or 0), hint="choose another --home"
+                f"cannot use {self.root} as the state directory",
+                why=os.strerror(error.errno or 0),
+                hint="choose another --home",
             ) from error
         if not os.access(self.root, os.W_OK):
             raise UsageError(f"cannot write to {self.root}", hint="choose another --home")
@@ -217,7 +219,7 @@ class HomeLock:
             if error.errno not in (errno.EWOULDBLOCK, errno.EACCES):
                 raise FailedError(f"cannot lock {home.lock}", why=os.strerror(error.errno or 0)) from error
             raise RefusedError(
-                f"a daemon runs in {home.root} already",
+                f"a daemon is already running in {home.root}",
                 why=f"pid {holder}" if holder else "",
                 hint="stop it with `freecloud down`, or choose another --home",
                 code="home.in-use",

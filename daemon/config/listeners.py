@@ -138,16 +138,20 @@ def _bind(
         sockets = _try_bind(name, host, candidate)
         if sockets is not None:
             if candidate != port:
-                notices.append(f"port {port} is taken; {name} listens on {candidate}")
+                notices.append(f"port {port} is in use, so {name} listens on {candidate}")
             return sockets, _address_of(host, sockets[0])
     if gives_way:
-        raise FailedError(f"no free port from {port} on", hint=f"choose one with --{_flag(name)}", code="port.taken")
-    hint = f"choose another, or leave out --{_flag(name)}"
+        raise FailedError(
+            f"no free port found at or above {port}", hint=f"choose one with --{_flag(name)}", code="port.taken"
+        )
+    hint = f"choose another port, or omit --{_flag(name)}"
     if name == "mesh" and not is_loopback(f"{host}:{port}"):
-        hint = "choose another with --listen"  # without it, no other machine would reach this one
+        hint = "choose another port with --listen"  # without it, no other machine would reach this one
     if wanted is None:
-        hint = f"others call {advertised}, which leads there: free it, or start with another --listen and --advertise"
-    raise FailedError(f"port {port} on {host} is taken", why=_had_by(host, port), hint=hint, code="port.taken")
+        hint = (
+            f"other nodes connect to it as {advertised}; free the port, or start with another --listen and --advertise"
+        )
+    raise FailedError(f"port {port} on {host} is already in use", why=_had_by(host, port), hint=hint, code="port.taken")
 
 
 def _had_by(host: str, port: int) -> str:

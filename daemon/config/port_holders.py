@@ -16,7 +16,7 @@ def holders_of(host: str, port: int) -> str:
     owners = dict(_sockets_at(host, port))
     links = {f"socket:[{inode}]" for inode in owners}
     found = [f"{_name_of(process)} (pid {process.name})" for process in _processes() if _has_open(process, links)]
-    return ", ".join(found or sorted({f"a process of {_user(uid)}" for uid in owners.values()}))
+    return ", ".join(found or sorted({f"a process owned by {_user(uid)}" for uid in owners.values()}))
 
 
 def _sockets_at(host: str, port: int) -> Iterator[tuple[str, int]]:
@@ -58,7 +58,7 @@ def _name_of(process: Path) -> str:
     try:
         return (process / "comm").read_text().strip()
     except OSError:
-        return "a process that has ended"
+        return "a process that has exited"
 
 
 def _user(uid: int) -> str:

@@ -10,14 +10,14 @@ from mesh.errors import UnreachableError, UsageError
 from mesh.security.invite import InviteToken
 
 FROM_HERE_ONLY = (
-    "this node listens on loopback alone, so only this machine can use the token; "
-    "for others: `freecloud down`, then `freecloud up --listen ADDRESS:PORT` with an address that they reach"
+    "this node listens only on loopback, so the token works only on this machine; to add other machines, run "
+    "`freecloud down`, then `freecloud up --listen ADDRESS:PORT` with an address that they can reach"
 )
 
 PORTS_TRIED = 100
 """One machine may run several nodes, of this mesh or of others."""
 
-LISTEN_TO_OTHERS = "start the node that made it again, with `--listen ADDRESS:PORT`, and ask it for a new token"
+LISTEN_TO_OTHERS = "restart the inviting node with `--listen ADDRESS:PORT` and create a new token"
 
 
 def check_within_reach(config: Config, mesh_address: str, token: InviteToken) -> None:
@@ -30,15 +30,15 @@ def check_within_reach(config: Config, mesh_address: str, token: InviteToken) ->
     addresses = [address for pin in token.pins for address in pin.addresses]
     if addresses == [mesh_address]:
         raise UnreachableError(
-            f"the token is good on the machine alone where it was made: it says {mesh_address}, and that is this node",
+            f"the token works only on the machine that created it: its address {mesh_address} is this node's own",
             hint=LISTEN_TO_OTHERS,
         )
     was_told = config.listen is not None or config.advertise is not None
     if was_told or not is_loopback(mesh_address) or any(is_loopback(address) for address in addresses):
         return
     raise UsageError(
-        f"the mesh is at {addresses[0]}, and this node would listen on loopback alone",
-        hint=f"say where the others reach it: --listen {own_address_towards(addresses[0])}",
+        f"the mesh is at {addresses[0]}, but this node would listen only on loopback",
+        hint=f"give an address that the other nodes can reach: --listen {own_address_towards(addresses[0])}",
     )
 
 
@@ -51,8 +51,8 @@ def explained(error: UnreachableError, token: InviteToken) -> UnreachableError:
     """Why a join reached nobody: with a token of another machine's loopback that is no wonder, and waiting no use."""
     if not all(is_loopback(address) for pin in token.pins for address in pin.addresses):
         return error
-    why = "the token is good on the machine alone where it was made"
-    return UnreachableError(error.what, why=why, hint=f"if that is another one, {LISTEN_TO_OTHERS}")
+    why = "the token has a loopback address, so it works only on the machine that created it"
+    return UnreachableError(error.what, why=why, hint=f"to join from another machine, {LISTEN_TO_OTHERS}")
 
 
 def own_address_towards(address: str) -> str:

@@ -1,4 +1,4 @@
-"""Apps, their replicas and releases, and what is done to them."""
+"""Apps, their replicas and releases, and deploys."""
 
 from __future__ import annotations
 
@@ -10,136 +10,138 @@ Outcome = Literal["healthy", "rolled-back", "failed", "unknown"]
 
 
 class AppSummary(TypedDict):
-    """One app in short."""
+    """A summary of one app."""
 
-    name: str  # from its manifest
-    state: AppState  # of its current release
-    reason: str  # why that failed or was rolled back; empty for nothing
-    release: int  # number of the current one
-    replicas: int  # how many it should have
-    healthy: int  # how many of those are
-    urls: list[str]  # where a browser finds it through the node that was asked, the best one first
-    holders: list[str]  # names of the members that have its source
-    debts: list[str]  # what should exist and does not yet, a sentence each
+    name: str  # App name, from its manifest
+    state: AppState  # State of the current release
+    reason: str  # Why the release failed or was rolled back; otherwise empty
+    release: int  # Number of the current release
+    replicas: int  # Desired number of replicas
+    healthy: int  # Number of healthy replicas
+    urls: list[str]  # URLs of the app on the responding node, preferred one first
+    holders: list[str]  # Names of the nodes that store its source
+    debts: list[str]  # Same as `warnings`
+    warnings: list[str]  # Problems such as a missing copy of the source, one sentence each
 
 
 class Apps(TypedDict):
-    """Every app."""
+    """A list of all apps."""
 
-    apps: list[AppSummary]  # by name
+    apps: list[AppSummary]  # Sorted by name
 
 
 class Replica(TypedDict):
-    """One running copy of an app."""
+    """One running instance of an app."""
 
-    id: str  # such as web-7; never given twice
-    release: int  # that it runs
-    node: str  # name of the member that it is assigned to
-    node_id: str  # of that member
-    zone: str  # of that member
-    health: Health  # as that member says; unreachable if it is down
-    restarts: int  # how often it ended and was started again
-    detail: str  # the last reason for its health; empty for none
-    reason: str  # why it is where it is
-    index: int  # of the ledger's entry that put it there
-    age_s: float | None  # of what that member says; null: it has said nothing yet
+    id: str  # Replica id, such as web-7; never reused
+    release: int  # Release that it runs
+    node: str  # Name of its node
+    node_id: str  # Id of its node
+    zone: str  # Zone of its node
+    health: Health  # Health reported by its node; unreachable if the node is down
+    restarts: int  # Number of restarts
+    detail: str  # Latest reason for its health state; may be empty
+    reason: str  # Why it was placed on this node
+    index: int  # Raft log index of the placement
+    age_s: float | None  # Seconds since its node's report; null if there is none yet
 
 
 class Release(TypedDict):
     """One deployed version of an app."""
 
-    release: int  # its number; each deploy has the next one
-    bundle: str  # hash of its source
-    created_at: str  # when it was deployed: ISO 8601, UTC
+    release: int  # Release number; increases with each deploy
+    bundle: str  # Hash of its source archive
+    created_at: str  # Time of the deploy (ISO 8601, UTC)
 
 
 class App(AppSummary):
     """One app with its replicas and releases."""
 
-    placed: list[Replica]  # its replicas, those on their way in or out included
-    releases: list[Release]  # those that it can return to, and the current one
+    placed: list[Replica]  # Its replicas, including those that are starting or stopping
+    releases: list[Release]  # The current release and those available for rollback
 
 
 class AppReasons(TypedDict):
-    """Why an app's replicas are where they are, or are not placed."""
+    """An explanation of where an app's replicas run, or why they cannot be placed."""
 
-    lines: list[str]  # a sentence each
+    lines: list[str]  # One sentence each
 
 
 class CheckedManifest(TypedDict):
-    """What a manifest says, as far as a deploy needs it beforehand."""
+    """The parts of a valid manifest that a client needs before a deploy."""
 
-    name: str  # of the app
-    source: str  # its folder or archive, as it stands there
-    replicas: int  # how many it wants
+    name: str  # App name
+    source: str  # Source directory or archive, as written in the manifest
+    replicas: int  # Desired number of replicas
 
 
 class Step(TypedDict):
-    """One thing that a deploy would do."""
+    """One step of a planned deploy."""
 
-    sign: str  # + starts something, - stops something, ~ changes something
-    text: str  # what, in a sentence
+    sign: str  # + for a start, - for a stop, ~ for a change
+    text: str  # Description of the step
 
 
 class Plan(TypedDict):
-    """What a deploy would do, and why."""
+    """A preview of a deploy."""
 
-    steps: list[Step]  # in their order
-    reasons: list[str]  # a sentence each
+    steps: list[Step]  # Steps in order
+    reasons: list[str]  # Reasons for the plan, one sentence each
 
 
 class Bundle(TypedDict):
-    """A source archive that was handed over."""
+    """An uploaded source archive."""
 
-    bundle: str  # its hash, by which a deploy names it
-    size_bytes: int  # of the archive
+    bundle: str  # Hash that identifies the archive in a deploy
+    size_bytes: int  # Size of the archive
 
 
 class DeployLine(TypedDict):
-    """How a deploy goes on; the last line has its outcome."""
+    """One progress line of a deploy. The last line has the outcome."""
 
-    app: str  # its name
-    release: int | None  # null until the mesh has agreed on it
-    text: str  # what happens, in a sentence
-    outcome: Outcome | None  # null until the end
-    urls: list[str]  # where a browser finds it once it is healthy, the best one first
-    debts: list[str]  # what should exist and does not yet, a sentence each
-    log: list[str]  # the last lines of a release that did not become healthy
+    app: str  # App name
+    release: int | None  # Release number; null until the release is created
+    text: str  # Progress message
+    outcome: Outcome | None  # Null except in the last line
+    urls: list[str]  # URLs of the app once it is healthy, preferred one first
+    debts: list[str]  # Same as `warnings`
+    warnings: list[str]  # Problems such as a missing copy of the source, one sentence each
+    log: list[str]  # Last log lines of a release that did not become healthy
 
 
 class Scaled(TypedDict):
-    """An app that was scaled."""
+    """The result of scaling an app."""
 
-    name: str  # of the app
-    replicas: int  # how many it will have
+    name: str  # App name
+    replicas: int  # New desired number of replicas
 
 
 class RolledBack(TypedDict):
-    """An app that returns to an earlier release."""
+    """The result of starting a rollback."""
 
-    name: str  # of the app
-    release: int  # the one that it returns to
+    name: str  # App name
+    release: int  # Release that the app rolls back to
 
 
 class AppRemoved(TypedDict):
-    """An app that was removed."""
+    """The result of removing an app."""
 
-    name: str  # that it had
+    name: str  # App name
 
 
 class LogLine(TypedDict):
-    """What a replica wrote."""
+    """One line of a replica's log."""
 
-    at: str  # when: ISO 8601, UTC
-    node: str  # name of the member that has this log
-    replica: str | None  # its id; null: the member's logs cannot be had
-    stream: str  # stdout or stderr; freecloud: what its node says of it
-    text: str  # control characters are escaped
+    at: str  # Time of the line (ISO 8601, UTC)
+    node: str  # Name of the node that stores the log
+    replica: str | None  # Replica id; null if the node's logs are unavailable
+    stream: str  # stdout, stderr, or freecloud for messages from the node
+    text: str  # The line, with control characters escaped
 
 
 class ExecLine(TypedDict):
-    """What a command beside a replica wrote; the last line tells how it ended."""
+    """One line of output from a command. The last line has the exit code."""
 
-    stream: str  # stdout or stderr; freecloud: how it ended
-    text: str  # control characters are escaped
-    exit_code: int | None  # as a shell tells it; null until the end
+    stream: str  # stdout, stderr, or freecloud for the final line
+    text: str  # The line, with control characters escaped
+    exit_code: int | None  # Exit code as a shell reports it; null except in the last line

@@ -1,4 +1,4 @@
-"""Secrets of apps and API tokens: what may be told of them."""
+"""Secrets and API tokens."""
 
 from __future__ import annotations
 
@@ -8,49 +8,49 @@ Scope = Literal["read", "deploy", "data", "admin"]
 
 
 class Secret(TypedDict):
-    """A secret that apps can name; its value never comes out again."""
+    """A secret that apps can use. The API never returns its value."""
 
-    name: str  # as app.yaml names it
-    updated_at: str  # when it was set: ISO 8601, UTC
-    apps: list[str]  # names of those whose current release uses it
+    name: str  # Name used in app.yaml
+    updated_at: str  # Time it was last set (ISO 8601, UTC)
+    apps: list[str]  # Names of the apps whose current release uses it
 
 
 class Secrets(TypedDict):
-    """Every secret."""
+    """A list of all secrets."""
 
-    secrets: list[Secret]  # by name
+    secrets: list[Secret]  # Sorted by name
 
 
 class SecretChanged(TypedDict):
-    """A secret that was set or removed."""
+    """The result of setting or removing a secret."""
 
-    name: str  # as app.yaml names it
+    name: str  # Name of the secret
 
 
 class Token(TypedDict):
-    """An API token, without its secret."""
+    """An API token, without its secret value."""
 
-    id: str  # by which it is revoked
-    name: str  # what it is for
-    scopes: list[Scope]  # what it may do
-    created_at: str  # when it was made: ISO 8601, UTC
-    expires_at: str  # from when on it is refused: ISO 8601, UTC
+    id: str  # Id used to revoke it
+    name: str  # Name given at creation
+    scopes: list[Scope]  # Permissions that it grants
+    created_at: str  # Creation time (ISO 8601, UTC)
+    expires_at: str  # Expiry time (ISO 8601, UTC)
 
 
 class Tokens(TypedDict):
-    """Every API token."""
+    """A list of all API tokens."""
 
-    tokens: list[Token]  # oldest first
+    tokens: list[Token]  # Oldest first
 
 
 class NewToken(TypedDict):
-    """An API token that was made."""
+    """A newly created API token."""
 
-    id: str  # by which it is revoked
-    token: str  # itself; it is shown once
+    id: str  # Id used to revoke it
+    token: str  # Secret value, which is shown only once
 
 
 class TokenRevoked(TypedDict):
-    """An API token that is refused from now on."""
+    """The result of revoking an API token."""
 
-    id: str  # that it had
+    id: str  # Id of the token

@@ -1,4 +1,4 @@
-"""What the SQL database answers, for programs that do not speak PostgreSQL's protocol."""
+"""SQL over HTTP, for clients that do not use the PostgreSQL protocol."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ from typing import TypedDict
 class QueryColumn(TypedDict):
     """A column of a result."""
 
-    name: str  # as the statement calls it; several may have the same
-    type: str  # as PostgreSQL calls it: int4, text, timestamptz; _text is text[]
+    name: str  # Column name; not necessarily unique
+    type: str  # PostgreSQL type name, such as int4, text or timestamptz; _text means text[]
 
 
 class QueryResult(TypedDict):
-    """What a statement gave. A large one comes in parts; each but the first has null for its columns."""
+    """The result of a statement. A large result arrives in parts, and only the first part has the columns."""
 
-    columns: list[QueryColumn] | None  # null: the statement gives no rows
-    rows: list[list[str | int | float | bool | None]]  # numbers and bool as such, all else as PostgreSQL's text
-    tag: str | None  # what was done, such as "INSERT 0 1"; null: more of this result follows
-    notices: list[str]  # what the database had to say besides
+    columns: list[QueryColumn] | None  # Null in later parts, and if the statement returns no result set
+    rows: list[list[str | int | float | bool | None]]  # Numbers and booleans as JSON; others as PostgreSQL text
+    tag: str | None  # Command tag, such as "INSERT 0 1"; null if more parts follow
+    notices: list[str]  # Notices and warnings from the database
 
 
 class DatabaseUrl(TypedDict):
-    """How PostgreSQL's clients reach the database through this node."""
+    """Connection URLs for PostgreSQL clients."""
 
-    url: str  # for this node's owner on this machine: through a socket, without a password
-    tcp: str  # by TCP; the password lies in a file that only the owner can read
+    url: str  # Unix socket URL for the local owner; needs no password
+    tcp: str  # TCP URL; refers to a password file that only the owner can read

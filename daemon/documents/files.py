@@ -1,4 +1,4 @@
-"""Buckets and the objects in them."""
+"""Buckets, objects and storage status."""
 
 from __future__ import annotations
 
@@ -6,173 +6,176 @@ from typing import Literal, TypedDict
 
 
 class Expiry(TypedDict):
-    """What goes by itself of a bucket."""
+    """A rule that deletes objects or old versions automatically."""
 
-    prefix: str  # of the keys that this is about; "": all
-    after_s: int | None  # since it was put an object is removed; null: never
-    old_after_s: int | None  # since another one took its place an old version is removed for good; null: never
-    old_kept: int  # as many old versions of each object stay all the same
+    prefix: str  # Key prefix that the rule applies to; empty for all keys
+    after_s: int | None  # Seconds after its upload until an object is removed; null for never
+    old_after_s: int | None  # Seconds after it is replaced until an old version is deleted; null for never
+    old_kept: int  # Number of old versions of each object to keep regardless of age
 
 
 class Bucket(TypedDict):
-    """A place for objects, with a key of its own."""
+    """A container for objects, with its own encryption key."""
 
-    name: str  # what it is called
-    id: str  # what events, jobs and the log call it, for they never tell its name
-    created_at: str  # when it was made: ISO 8601, UTC
-    objects: int  # how many it holds
-    group: int  # that agrees on its objects, 1 to 16; 0: the ledger, for it is older than groups
-    old_versions: int  # what these were, and others that were removed
-    versioning: Literal["never", "on", "off"]  # whether such are kept from now on; "never": and there are none
-    expiry: list[Expiry]  # what goes by itself; each for another prefix
-    size_bytes: int  # of all contents, those of old versions too
-    quota_bytes: int | None  # how much that may be; null: as much as there is room for
+    name: str  # Bucket name
+    id: str  # Id that events, jobs and logs use instead of the name
+    created_at: str  # Creation time (ISO 8601, UTC)
+    objects: int  # Number of objects
+    group: int  # Index group of its objects, 1 to 16; 0 for an older bucket that is indexed in the cluster state
+    old_versions: int  # Number of old versions, including those of removed objects
+    versioning: Literal["never", "on", "off"]  # Whether old versions are kept; never if it was never enabled
+    expiry: list[Expiry]  # Expiry rules, at most one per prefix
+    size_bytes: int  # Total size, including old versions
+    quota_bytes: int | None  # Maximum total size; null for no quota
 
 
 class Buckets(TypedDict):
-    """Every bucket."""
+    """A list of all buckets."""
 
-    buckets: list[Bucket]  # by name
-    stale_groups: list[int]  # whose leaders did not answer: their buckets are as this node last knew them
-    unavailable_groups: list[int]  # of which this node has no copy for now: their buckets are left out
+    buckets: list[Bucket]  # Sorted by name
+    stale_groups: list[int]  # Index groups whose leader did not respond; their buckets may be out of date
+    unavailable_groups: list[int]  # Index groups that this node has no copy of; their buckets are omitted
 
 
 class BucketChanged(TypedDict):
-    """A bucket that was made, changed or removed."""
+    """The result of creating, changing or removing a bucket."""
 
-    name: str  # what it is, or was, called
+    name: str  # Bucket name
 
 
 class StoredObject(TypedDict):
-    """An object, without its contents."""
+    """The metadata of an object."""
 
-    key: str  # by which it is found in its bucket
-    size_bytes: int  # of its contents
-    etag: str  # changes with the contents; the MD5 of them, in hex
-    content_type: str  # as its writer has told
-    modified_at: str  # when it was put: ISO 8601, UTC
+    key: str  # Object key
+    size_bytes: int  # Size of the content
+    etag: str  # MD5 of the content, in hexadecimal
+    content_type: str  # Content type given at upload
+    modified_at: str  # Upload time (ISO 8601, UTC)
 
 
 class ObjectPage(TypedDict):
-    """Some of a bucket's objects."""
+    """One page of a bucket's objects."""
 
-    objects: list[StoredObject]  # by key
-    prefixes: list[str]  # what several keys share up to the delimiter; each stands for all of them
-    after: str  # to be asked for more with; "" if this is all
+    objects: list[StoredObject]  # Sorted by key
+    prefixes: list[str]  # Common key prefixes up to the delimiter; their objects are not listed
+    after: str  # Cursor for the next page; empty on the last page
 
 
 class ObjectVersion(TypedDict):
-    """What an object is, or was."""
+    """One version of an object."""
 
-    key: str  # by which it is found in its bucket
-    version: str  # its name; that of a version which was put while none were kept is "null"
-    is_newest: bool  # it is what the object is now
-    size_bytes: int | None  # of its contents; null: the object was removed then
-    etag: str | None  # as of an object; null: the object was removed then
-    modified_at: str  # when it was put, or removed: ISO 8601, UTC
+    key: str  # Object key
+    version: str  # Version id; "null" for a version uploaded while versioning was off
+    is_newest: bool  # Whether this is the current version
+    size_bytes: int | None  # Size of the content; null for a delete marker
+    etag: str | None  # MD5 of the content, in hexadecimal; null for a delete marker
+    modified_at: str  # Time of the upload or removal (ISO 8601, UTC)
 
 
 class VersionPage(TypedDict):
-    """Some of the versions of a bucket's objects."""
+    """One page of a bucket's object versions."""
 
-    versions: list[ObjectVersion]  # by key, later ones first
-    after: str  # to be asked for more with; "" if this is all
+    versions: list[ObjectVersion]  # Sorted by key, then newest first
+    after: str  # Cursor for the next page; empty on the last page
 
 
 class ObjectRestored(TypedDict):
-    """An object that is again what it was."""
+    """The result of restoring a version."""
 
-    bucket: str  # it is in
-    key: str  # it has
-    version: str  # that it is a copy of
+    bucket: str  # Bucket name
+    key: str  # Object key
+    version: str  # Id of the version that was restored
 
 
 class ObjectRemoved(TypedDict):
-    """An object that was removed."""
+    """The result of removing an object."""
 
-    bucket: str  # it was in
-    key: str  # it had
+    bucket: str  # Bucket name
+    key: str  # Object key
 
 
 class Share(TypedDict):
-    """A link that lets whoever has it read an object."""
+    """A link that lets anyone who has it download an object."""
 
-    url: str  # on this node; any other one answers it as well
-    expires_at: str  # from when on it is refused: ISO 8601, UTC
+    url: str  # URL on this node; the same path works on the other trusted nodes
+    expires_at: str  # Expiry time (ISO 8601, UTC)
 
 
 class HolderState(TypedDict):
-    """A node that holds copies."""
+    """A node that stores copies of chunks."""
 
-    node: str  # its name
-    zone: str  # copies lie in different ones as far as there are
-    partitions: int  # of the 1,024 into which all files fall, those that it holds
-    awaited: int  # partitions that it will hold, and does not have yet
-    awaited_bytes: int  # how much these are, roughly: partitions are about equal
-    missing: int  # copies that others have found missing there, and still have to give
-    answers: bool  # False: its partitions may have a copy less, until it is back or they were made anew elsewhere
+    node: str  # Node name
+    zone: str  # Its zone; copies are placed in different zones where possible
+    partitions: int  # Number of partitions that it stores, out of 1,024
+    awaited: int  # Number of partitions that it has yet to receive
+    awaited_bytes: int  # Estimated size of those partitions
+    missing: int  # Copies that other nodes found missing on it and have yet to send
+    answers: bool  # Whether it responds; if not, its partitions may lack a copy until it returns or is replaced
 
 
 class GroupState(TypedDict):
-    """One of the Raft groups that agree on which objects there are, as this node's copy of it has it."""
+    """One Raft group of the object index, as seen from this node."""
 
-    group: int  # 1 to 16; a bucket's name says which one it lies in
-    leader: str | None  # its name; null: there is none, or this node only copies and has not asked lately
-    voters: list[str]  # by name
-    moving: bool  # they are not yet those that the ring gives it, or one has lost its memory
-    asleep: bool  # here: it has no timer
-    index: int  # of the last entry that is applied here
+    group: int  # Group number, 1 to 16; a bucket's name determines its group
+    leader: str | None  # Name of the leader; null if there is none, or if this non-voting node does not know it
+    voters: list[str]  # Names of the voters
+    moving: bool  # Whether its voters are being changed, or one has lost its Raft state
+    asleep: bool  # Whether the group is idle on this node, with its timers stopped
+    index: int  # Last Raft log index applied on this node
 
 
 class Groups(TypedDict):
-    """The groups that a bucket was ever made in."""
+    """The index groups that have ever had a bucket."""
 
-    groups: list[GroupState]  # by their numbers
+    groups: list[GroupState]  # Sorted by number
 
 
 class Rekeying(TypedDict):
-    """What is sealed anew from now on, in the background."""
+    """The objects that are being re-encrypted in the background."""
 
-    buckets: list[str]  # whose objects older keys open
-    objects: int  # that they do
-    unavailable_groups: list[int]  # of which this node has no copy for now: their buckets are left out
+    buckets: list[str]  # Buckets with objects encrypted under old keys
+    objects: int  # Number of those objects
+    unavailable_groups: list[int]  # Index groups that this node has no copy of; their buckets are omitted
 
 
 class LostObject(TypedDict):
-    """One that needs a piece which no trusted node has that answers."""
+    """An object with a chunk that no reachable trusted node has."""
 
-    bucket: str  # its name
-    key: str  # in that bucket
-    version: str | None  # null: the object as it is now
+    bucket: str  # Bucket name
+    key: str  # Object key
+    version: str | None  # Version id; null for the current version
 
 
 class FilesChecked(TypedDict):
-    """What a count of all copies has found so far."""
+    """One progress line of a storage check."""
 
-    objects: int  # that were looked at, old versions included
-    pieces: int  # that these need; small objects lie in the index, and need none
-    short: int  # pieces with fewer copies than the nodes that answer could have
-    lost: int  # objects that cannot be read
-    named: list[LostObject]  # the first thousand of those, in the last line
-    unchecked: int  # other objects, whose list of pieces could not be read this time
-    stale_groups: list[int]  # without a quorum: their objects are those that this node last knew
-    silent: list[str]  # trusted nodes that have not answered: they may have more
-    done: bool  # this is the last line
+    objects: int  # Objects checked so far, including old versions
+    pieces: int  # Same as `chunks`
+    chunks: int  # Chunks of those objects; small objects are stored in the index and have none
+    short: int  # Chunks with fewer copies than the reachable nodes could hold
+    lost: int  # Objects that cannot be read
+    named: list[LostObject]  # The first 1,000 unreadable objects; only in the last line
+    unchecked: int  # Other objects whose chunk list could not be read
+    stale_groups: list[int]  # Index groups without a quorum; their object lists may be out of date
+    silent: list[str]  # Trusted nodes that did not respond and may have more copies
+    done: bool  # True in the last line
 
 
 class FilesStatus(TypedDict):
-    """How well files are kept, as this node sees it."""
+    """The replication status of stored files, as seen from this node."""
 
-    copies: int  # that each piece is to have
-    holders: list[HolderState]  # which nodes hold them now, or will
-    groups: list[GroupState]  # those that a bucket was ever made in
-    moving: int  # partitions of which a copy is on its way to another node
-    pieces_here: int  # copies on this node
-    bytes_here: int  # that they take
-    missing: int  # copies that any node has found missing on another one, and still has to give
-    lost: int  # objects with a piece that nobody had, when this node counted last
-    done_in_s: int | None  # for those and all moves, at their pace; null: not known yet, stuck, or a holder is silent
-    on_guests: int  # copies that nodes which are not trusted had of these when they were last asked for proofs
-    damaged: int  # pieces on this node's disk that were not what they were, since its start
-    under_old_keys: int  # objects that keys open which a removed node may know
-    unavailable_groups: list[int]  # of which this node has no copy for now: their buckets are not counted
+    copies: int  # Target number of copies of each chunk
+    holders: list[HolderState]  # Nodes that store copies, or are about to
+    groups: list[GroupState]  # Index groups that have ever had a bucket
+    moving: int  # Partitions that are being copied to another node
+    pieces_here: int  # Same as `chunks_here`
+    chunks_here: int  # Chunks stored on this node
+    bytes_here: int  # Size of the chunks on this node
+    missing: int  # Missing copies across the mesh that are waiting for repair
+    lost: int  # Objects with a chunk that no node had at this node's last check
+    done_in_s: int | None  # Estimated seconds to finish repairs and moves; null if unknown, stalled or a node is down
+    on_guests: int  # Same as `on_untrusted_nodes`
+    on_untrusted_nodes: int  # Copies of this node's chunks that untrusted nodes had at their last audit
+    damaged: int  # Corrupt chunks found on this node's disk since the daemon started
+    under_old_keys: int  # Objects encrypted with keys that a removed node may know
+    unavailable_groups: list[int]  # Index groups that this node has no copy of; their buckets are not counted

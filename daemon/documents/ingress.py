@@ -1,4 +1,4 @@
-"""What one node relays to apps, and what became of it."""
+"""Statistics of the requests that a node forwards to apps."""
 
 from __future__ import annotations
 
@@ -22,43 +22,43 @@ RequestEnd = Literal[
 
 
 class Target(TypedDict):
-    """A replica that this node relays requests to."""
+    """A replica that this node forwards requests to."""
 
-    id: str  # of the replica
-    app: str  # its name
-    node: str  # name of the member that runs it
-    latency_ms: float  # until it begins to answer, lately
-    in_flight: int  # requests that it has now
-    failures: int  # in a row
+    id: str  # Replica id
+    app: str  # App name
+    node: str  # Name of the replica's node
+    latency_ms: float  # Recent time to the start of a response
+    in_flight: int  # Requests in progress
+    failures: int  # Consecutive failures
 
 
 class FailedRequest(TypedDict):
-    """A request that was not served, or with an error of the app's own; nothing of its path or content."""
+    """A request that failed in the ingress or in the app. Its path and body are not recorded."""
 
-    at: str  # when it came: ISO 8601, UTC
-    app: str | None  # that it was for; null for none
-    method: str  # such as GET
-    request_id: str | None  # the client's own X-Request-Id; null for none
-    replica: str | None  # the last one that was asked; null for none
-    node: str | None  # name of the member that runs it; null for none
-    end: RequestEnd  # how it ended, as its client could tell
-    status: int | None  # that its client saw; null for none
-    sent_bytes: int  # of the answer's body
-    tries: int  # how many replicas it was sent to, or should have been
-    retries: int  # how many of those after it had been sent to another one
-    duration_ms: float  # from its first byte to the end
-    detail: str  # the reason, if there is more to say
+    at: str  # Arrival time (ISO 8601, UTC)
+    app: str | None  # App name; null if none matched
+    method: str  # HTTP method
+    request_id: str | None  # The client's X-Request-Id; null if it sent none
+    replica: str | None  # Last replica tried; null if there was none
+    node: str | None  # Name of that replica's node; null if there was none
+    end: RequestEnd  # How the request ended for the client
+    status: int | None  # HTTP status sent to the client; null if none was sent
+    sent_bytes: int  # Bytes of the response body that were sent
+    tries: int  # Number of replicas tried, including failed connections
+    retries: int  # Number of times it was resent after it had reached a replica
+    duration_ms: float  # Time from its first byte to its end
+    detail: str  # Further details; may be empty
 
 
 class Ingress(TypedDict):
-    """What this node relayed since it was started."""
+    """This node's ingress statistics since the daemon started."""
 
-    address: str  # HOST:PORT where it takes requests for apps
-    requests: int  # that have ended
-    in_flight: int  # that have not
-    retries: int  # how often one was sent to another replica after it had been sent to one
-    connect_failures: int  # how often a replica took no connection
-    sent_bytes: int  # of answers' bodies
-    ends: dict[RequestEnd, int]  # how many requests ended in which way
-    targets: list[Target]  # the replicas that it relays to
-    failed: list[FailedRequest]  # the last ones, oldest first
+    address: str  # HOST:PORT of the ingress
+    requests: int  # Completed requests
+    in_flight: int  # Requests in progress
+    retries: int  # Requests resent to another replica after they had reached one
+    connect_failures: int  # Failed connections to replicas
+    sent_bytes: int  # Total size of the response bodies sent
+    ends: dict[RequestEnd, int]  # Number of requests by outcome
+    targets: list[Target]  # Replicas that this node forwards to
+    failed: list[FailedRequest]  # Most recent failed requests, oldest first

@@ -1,4 +1,4 @@
-"""Members of the mesh, and what is done to them."""
+"""Nodes and invites."""
 
 from __future__ import annotations
 
@@ -8,111 +8,113 @@ NodeState = Literal["alive", "suspect", "down", "left", "away", "unknown", "drai
 
 
 class KnownAddresses(TypedDict):
-    """Where a member can be reached, each as HOST:PORT; null as long as it hasn't said so."""
+    """A node's addresses as HOST:PORT. Each is null until the node reports it."""
 
-    mesh: str | None  # by other nodes, TCP and UDP
-    http: str | None  # the API
-    ingress: str | None  # requests for apps
+    mesh: str | None  # Address for other nodes (TCP and UDP)
+    http: str | None  # API address
+    ingress: str | None  # Address for requests to apps
 
 
 class Node(TypedDict):
-    """One member: what the ledger says of it, and what it says of itself."""
+    """One node: its membership record and the details that it reports."""
 
-    id: str  # a hash of its public key; a removed one never comes back
-    name: str  # unique in its mesh
-    state: NodeState  # how it is, as the node sees it that was asked
-    self: bool  # whether it is the node that was asked
-    role: Literal["leader", "voter", "observer", "guest"]  # in the ledger; a guest, which is not trusted, has none
-    zone: str  # what fails together with it; empty for none
-    provider: str  # who runs the machine; empty for nobody in particular
-    labels: dict[str, str]  # for constraints in app.yaml
-    trusted: bool  # whether it may read the ledger
-    addresses: KnownAddresses  # where it can be reached
-    version: str | None  # of its program
-    sandbox: str | None  # what its apps are confined by: bubblewrap, uid, landlock or none; perhaps ", open network"
-    takes_apps: bool | None  # whether it runs any
-    cpus: float | None  # that its machine has
-    memory_bytes: int | None  # that its machine has
-    disk_free_bytes: int | None  # on the disk that its home is on
-    load_percent: int | None  # of its processors, over five minutes, in steps
-    out: bool  # whether it was down for so long that its replicas were given to others
-    replicas: int  # how many are assigned to it
-    age_s: float | None  # of what it says of itself; null: it has said nothing yet
-    heard_s: float | None  # since anything of its own arrived here; null: never
-    direct: bool  # false: only others reach it
-    source: Literal["itself", "gossip", "link"]  # of how it is
+    id: str  # Hash of its public key; a removed id cannot rejoin
+    name: str  # Node name, unique in the mesh
+    state: NodeState  # State as seen from the responding node
+    self: bool  # Whether this is the responding node
+    role: Literal["leader", "voter", "observer", "guest"]  # Raft role; guest means an untrusted node
+    zone: str  # Failure domain; may be empty
+    provider: str  # Who hosts the machine; may be empty
+    labels: dict[str, str]  # Labels for constraints in app.yaml
+    trusted: bool  # Whether it may read the cluster state
+    addresses: KnownAddresses  # Its addresses
+    version: str | None  # Version of freecloud that it runs
+    sandbox: str | None  # App sandbox: bubblewrap, uid, landlock or none; may end in ", open network"
+    takes_apps: bool | None  # Whether it accepts apps
+    cpus: float | None  # Number of CPUs of its machine
+    memory_bytes: int | None  # Memory of its machine
+    disk_free_bytes: int | None  # Free space on the disk of its state directory
+    load_percent: int | None  # Five-minute CPU load, in coarse steps
+    out: bool  # Whether it was down long enough for its replicas to be moved
+    replicas: int  # Number of replicas assigned to it
+    age_s: float | None  # Age of its report in seconds; null if there is none yet
+    heard_s: float | None  # Seconds since the last direct message from it; null for never
+    direct: bool  # False if only other nodes can reach it
+    source: Literal["itself", "gossip", "link"]  # Where the information about its state comes from
 
 
 class Nodes(TypedDict):
-    """Every member."""
+    """A list of all nodes."""
 
-    nodes: list[Node]  # by name
-    index: int  # of the ledger's last entry that this answer knows
+    nodes: list[Node]  # Sorted by name
+    index: int  # Last Raft log index that this response reflects
 
 
 class Observation(TypedDict):
-    """One thing that was observed of a member."""
+    """One event in a node's health history."""
 
-    at: str  # when: ISO 8601, UTC
-    kind: str  # what: suspected, confirmed, down, alive, left, away and others
-    by: str | None  # name of the member that said so; null: nobody had to
-    text: str  # by which probes
-    confirmed_by: list[str]  # names of those who say the same
+    at: str  # Time of the event (ISO 8601, UTC)
+    kind: str  # Kind of event, such as suspected, confirmed, down, alive, left or away
+    by: str | None  # Name of the node that reported it; null if no report was needed
+    text: str  # Details, such as the probes that failed
+    confirmed_by: list[str]  # Names of the nodes that confirmed it
 
 
 class NodeStory(TypedDict):
-    """Why a member is thought to be as it is."""
+    """An explanation of a node's state."""
 
-    name: str  # of the member
-    state: NodeState  # how it is
-    summary: str  # the same in a sentence
-    story: list[Observation]  # oldest first
+    name: str  # Node name
+    state: NodeState  # Current state
+    summary: str  # The state as a sentence
+    story: list[Observation]  # Same as `history`
+    history: list[Observation]  # Events, oldest first
 
 
 class Invite(TypedDict):
     """A new invite."""
 
-    token: str  # the line to paste; it is shown once
-    id: str  # by which the ledger knows it
-    expires_at: str  # from when on it admits nobody: ISO 8601, UTC
-    notices: list[str]  # why a machine elsewhere might not be able to use it, a sentence each
+    token: str  # Token for `freecloud join`, which is shown only once
+    id: str  # Invite id
+    expires_at: str  # Expiry time (ISO 8601, UTC)
+    notices: list[str]  # Reasons why another machine might be unable to use it, one sentence each
 
 
 class NodeLabels(TypedDict):
-    """What labels a member has now."""
+    """A node's labels after a change."""
 
-    name: str  # of the member
-    labels: dict[str, str]  # all of them
+    name: str  # Node name
+    labels: dict[str, str]  # All of its labels
 
 
 class NodeDraining(TypedDict):
-    """Whether a member is drained now."""
+    """The result of starting or stopping a drain."""
 
-    name: str  # of the member
-    draining: bool  # false: it is in service
+    name: str  # Node name
+    draining: bool  # False if the node is in service
 
 
 class NodeLeaving(TypedDict):
-    """What is left on a member that is drained."""
+    """One progress line of a drain: what remains on the node."""
 
-    name: str  # of the member
-    replicas: int  # of apps
-    partitions: int  # of all files, whose copies others do not have yet
-    groups: int  # in which it still votes, while others are to
-    pieces: int  # of files, that too few others have or take; counted when nothing else is left
-    empty: bool  # nothing is: it can go
+    name: str  # Node name
+    replicas: int  # App replicas still on the node
+    partitions: int  # Storage partitions not yet copied to other nodes
+    groups: int  # Index groups in which it has yet to be replaced as a voter
+    pieces: int  # Same as `chunks`
+    chunks: int  # Chunks with too few copies elsewhere; counted only when nothing else remains
+    empty: bool  # True when nothing remains and the node can be removed
 
 
 class NodeReached(TypedDict):
-    """Where a member was found."""
+    """The result of contacting a node at a new address."""
 
-    name: str  # of the member
-    address: str | None  # where it answers; null if it did so already
-    changed: bool  # false: it was reached as it is
+    name: str  # Node name
+    address: str | None  # Address at which it responded; null if it was already reachable
+    changed: bool  # False if it was already reachable
 
 
 class NodeRemoved(TypedDict):
-    """A member that was removed for good."""
+    """The result of removing a node permanently."""
 
-    name: str  # that it had
-    id: str  # whose key is refused from now on
+    name: str  # Node name
+    id: str  # Node id; its key is rejected from now on

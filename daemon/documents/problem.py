@@ -1,4 +1,4 @@
-"""What the API answers when it does not do what it was asked."""
+"""Error responses."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ Kind = Literal["usage", "missing", "refused", "unavailable", "conflict", "exhaus
 
 
 class Problem(TypedDict):
-    """An error (RFC 9457); docs/reference/errors.md lists codes and kinds."""
+    """An error, as RFC 9457 problem details. The error reference lists the codes and kinds."""
 
-    type: str  # a URI of the code
-    title: str  # what failed
-    status: int  # the HTTP status
-    code: str  # what a program looks at; a stable word
-    kind: NotRequired[Kind]  # what can be done about it; missing if the request could not be read
-    detail: NotRequired[str]  # why
-    hint: NotRequired[str]  # what to do next
-    line: NotRequired[int]  # of a mistake in a manifest, from 1
-    column: NotRequired[int]  # of a mistake in a manifest, from 1
-    position: NotRequired[int]  # of a mistake in a statement of SQL: its first character, from 1
+    type: str  # URI for the error code
+    title: str  # What failed
+    status: int  # HTTP status
+    code: str  # Stable error code for programs to check
+    kind: NotRequired[Kind]  # Error category; absent if the request could not be parsed
+    detail: NotRequired[str]  # Why it failed
+    hint: NotRequired[str]  # What to do next
+    line: NotRequired[int]  # Line of an error in a manifest, starting at 1
+    column: NotRequired[int]  # Column of an error in a manifest, starting at 1
+    position: NotRequired[int]  # Character position of an error in an SQL statement, starting at 1
 
 
 class BrokenOff(TypedDict):
-    """The last line of a streamed answer that failed after it had begun."""
+    """The last line of a streamed response that failed after it had started."""
 
-    problem: Problem  # what failed
+    problem: Problem  # The error

@@ -1,4 +1,4 @@
-"""Going on after the majority was lost for good."""
+"""Recovery after the permanent loss of a quorum."""
 
 from __future__ import annotations
 
@@ -6,31 +6,31 @@ from typing import TypedDict
 
 
 class Survivor(TypedDict):
-    """A member that answers, and how far its copy of the ledger reaches."""
+    """A reachable node and the position of its Raft log."""
 
-    name: str  # of the member
-    id: str  # of the member
-    epoch: int  # that its copy is from
-    term: int  # of its last entry, within that epoch
-    index: int  # of its last entry
-    text: str  # what is special about it; empty for nothing
+    name: str  # Node name
+    id: str  # Node id
+    epoch: int  # Epoch of its log
+    term: int  # Raft term of its last entry, within that epoch
+    index: int  # Index of its last entry
+    text: str  # Notes about this node; may be empty
 
 
 class RecoveryPlan(TypedDict):
-    """What a recovery would do."""
+    """A preview of a recovery."""
 
-    mesh_id: str | None  # to be typed by whoever wants it; null until this node has learnt it
-    epoch: int  # the present one
-    next_epoch: int  # the one that it would open
-    leaderless: bool  # false: the ledger and all other groups have their quorums, and there is nothing to recover
-    groups: list[int]  # beside the ledger, that have lost their majority; name them again, and no others go on
-    survivors: list[Survivor]  # the best copy of the ledger first
-    text: str  # all this in a sentence
+    mesh_id: str | None  # Mesh id, required to confirm the recovery; null until this node knows it
+    epoch: int  # Current epoch
+    next_epoch: int  # Epoch that the recovery would start
+    leaderless: bool  # False if the cluster state and all index groups have a quorum, so there is nothing to recover
+    groups: list[int]  # Index groups without a quorum; only those listed in the recovery request are recovered
+    survivors: list[Survivor]  # Reachable nodes, most recent log first
+    text: str  # Description of the plan
 
 
 class Recovered(TypedDict):
-    """A recovery that took place."""
+    """The result of a recovery."""
 
-    epoch: int  # the one that it opened
-    leader: str  # name of the member whose copy of the ledger holds from now on
-    text: str  # all this in a sentence
+    epoch: int  # Epoch after the recovery
+    leader: str  # Name of the node whose Raft log the mesh continues from
+    text: str  # Description of the result

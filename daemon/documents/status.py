@@ -1,4 +1,4 @@
-"""The mesh as one node sees it."""
+"""The status of the mesh as seen from one node."""
 
 from __future__ import annotations
 
@@ -29,104 +29,105 @@ RefusalKind = Literal[
 
 
 class Addresses(TypedDict):
-    """Where a node listens, each as HOST:PORT."""
+    """A node's listening addresses as HOST:PORT."""
 
-    mesh: str  # for other nodes, TCP and UDP
-    http: str  # the API; empty on a node that is not trusted
-    ingress: str  # requests for apps; empty there, too
-    sql: str  # the SQL database; empty there, too
+    mesh: str  # Address for other nodes (TCP and UDP)
+    http: str  # API address; empty on an untrusted node
+    ingress: str  # Address for requests to apps; empty on an untrusted node
+    sql: str  # SQL address; empty on an untrusted node
 
 
 class ThisNode(TypedDict):
-    """The node that was asked."""
+    """The responding node."""
 
-    id: str  # a hash of its public key
-    name: str  # unique in its mesh
-    zone: str  # what fails together with it; empty for none
-    version: str  # of its program
-    uptime_s: float  # since its daemon was started
-    addresses: Addresses  # where it listens
-    sandbox: str  # what its apps are confined by: bubblewrap, uid, landlock or none; perhaps ", open network"
-    trusted: bool  # false: it holds sealed pieces of files for the others, and knows nothing of the mesh
-    memory_used_bytes: int  # by its daemon
-    disk_used_percent: float  # of the disk that its home is on
-    ledger_bytes: int  # what its copy of the ledger takes of that disk
+    id: str  # Hash of its public key
+    name: str  # Node name, unique in the mesh
+    zone: str  # Failure domain; may be empty
+    version: str  # Version of freecloud that it runs
+    uptime_s: float  # Seconds since the daemon started
+    addresses: Addresses  # Its listening addresses
+    sandbox: str  # App sandbox: bubblewrap, uid, landlock or none; may end in ", open network"
+    trusted: bool  # False if it stores only encrypted chunks and has no access to the cluster state
+    memory_used_bytes: int  # Memory used by the daemon
+    disk_used_percent: float  # Usage of the disk that holds its state directory
+    ledger_bytes: int  # Size of its copy of the cluster state on disk
 
 
 class Mesh(TypedDict):
-    """The mesh that it is in."""
+    """The mesh that the node belongs to."""
 
-    id: str | None  # the same for ever; null until this node has learnt it
-    epoch: int | None  # counts recoveries from a lost majority; null until this node has learnt it
-    feature_level: int | None  # what every member's program can do; null until this node has learnt it
+    id: str | None  # Permanent mesh id; null until this node knows it
+    epoch: int | None  # Increases with each recovery from a lost quorum; null until this node knows it
+    feature_level: int | None  # Feature level that all nodes support; null until this node knows it
 
 
 class Quorum(TypedDict):
-    """Whether anything can be decided now, and by whom."""
+    """The state of the quorum, which writes require."""
 
-    has_quorum: bool  # whether this node knows a leader that a majority follows
-    leader: str | None  # its name
-    voters: list[str]  # names of the members who decide
-    reached: list[str]  # names of those of them that this node reaches, its own included
-    needed: int  # how many of the voters it takes
-    by_hearsay: bool  # whether this node hears of the leader through others alone
-    term: int  # Raft's; each leader has another one
-    index: int  # of the ledger's last entry that this node knows
-    proposals: int  # changes that were asked for through this node since it started
-    retries: int  # how often it had to send one of them again
-    age_s: float | None  # since it heard the leader; null: never
+    has_quorum: bool  # Whether this node knows a leader that a majority follows
+    leader: str | None  # Name of the leader
+    voters: list[str]  # Names of the voters
+    reached: list[str]  # Names of the voters that this node reaches, including itself
+    needed: int  # Number of voters needed for a quorum
+    by_hearsay: bool  # Same as `leader_known_indirectly`
+    leader_known_indirectly: bool  # Whether this node reaches the leader only through other nodes
+    term: int  # Current Raft term
+    index: int  # Last Raft log index that this node knows
+    proposals: int  # Changes proposed through this node since the daemon started
+    retries: int  # Number of times a proposal was resent
+    age_s: float | None  # Seconds since the last contact with the leader; null for never
 
 
 class NodeCounts(TypedDict):
-    """How many members there are, and how many in each state."""
+    """The number of nodes in each state."""
 
-    total: int  # all of them
-    alive: int  # they answer
-    draining: int  # they answer, and their apps move away
-    suspect: int  # they missed a probe, and have not answered since
-    down: int  # they do not answer
-    left: int  # they were stopped
-    away: int  # they said that they would be
-    unknown: int  # nothing was heard of them yet
+    total: int  # All nodes
+    alive: int  # Responding
+    draining: int  # Responding, with their apps moving to other nodes
+    suspect: int  # Missed a probe and have not responded since
+    down: int  # Not responding
+    left: int  # Stopped deliberately
+    away: int  # Announced a short absence, such as a restart
+    unknown: int  # Not heard from yet
 
 
 class SeenNode(TypedDict):
-    """Another member, as this node sees it."""
+    """Another node, as seen from this node."""
 
-    name: str  # of that member
-    state: NodeState  # how it is
-    direct: bool  # false: only others reach it
-    heard_s: float | None  # since anything of its own arrived here; null: never
+    name: str  # Node name
+    state: NodeState  # Its state
+    direct: bool  # False if only other nodes can reach it
+    heard_s: float | None  # Seconds since the last direct message from it; null for never
 
 
 class AppCounts(TypedDict):
-    """What runs in the mesh, in figures."""
+    """Totals for the apps in the mesh."""
 
-    total: int  # how many apps there are
-    replicas: int  # how many they should have together
-    healthy: int  # how many of those are
+    total: int  # Number of apps
+    replicas: int  # Desired number of replicas
+    healthy: int  # Number of healthy replicas
 
 
 class DatabaseUse(TypedDict):
-    """The SQL database on this node. Its process runs while somebody uses it."""
+    """The SQL database process on this node. It starts on demand and exits when idle."""
 
-    running: bool  # whether it does
-    connections: int  # of clients, to this node
-    failures: int  # how often the process has died since the daemon's start; events tell why
+    running: bool  # Whether the process is running
+    connections: int  # Client connections to this node
+    failures: int  # Crashes of the process since the daemon started; the events give the causes
 
 
 class Status(TypedDict):
-    """The mesh as the node that was asked sees it."""
+    """The status of the mesh as seen from the responding node."""
 
-    node: ThisNode  # the node that was asked
-    mesh: Mesh  # the mesh that it is in
-    quorum: Quorum  # whether anything can be decided now
-    nodes: NodeCounts  # how many members there are
-    sees: list[SeenNode]  # the other members
-    apps: AppCounts  # what runs in the mesh
-    database: DatabaseUse  # the SQL database on this node
-    links: int  # how many members it has a connection to
-    refused: dict[RefusalKind, int]  # how often it has refused what since its start; events tell of it
-    limits_hit: dict[str, int]  # how often since its start, by the code of each limit that was (limits.md)
-    limits_reached: dict[str, int]  # the same of limits that refuse nobody but make something wait or end, by name
-    warnings: list[str]  # what somebody should look at, a sentence each
+    node: ThisNode  # The responding node
+    mesh: Mesh  # Its mesh
+    quorum: Quorum  # State of the quorum
+    nodes: NodeCounts  # Number of nodes in each state
+    sees: list[SeenNode]  # The other nodes
+    apps: AppCounts  # Totals for the apps
+    database: DatabaseUse  # The SQL database on this node
+    links: int  # Number of nodes that it is connected to
+    refused: dict[RefusalKind, int]  # Rejected requests and messages since the daemon started, by kind
+    limits_hit: dict[str, int]  # Rejections by a limit since the daemon started, by error code
+    limits_reached: dict[str, int]  # Delays and closures by limits that reject nothing, by limit name
+    warnings: list[str]  # Problems that need attention, one sentence each

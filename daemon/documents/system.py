@@ -1,4 +1,4 @@
-"""The daemon itself: its start, its end, its work, and what it tells of it."""
+"""The daemon's start and stop, background jobs and events."""
 
 from __future__ import annotations
 
@@ -8,39 +8,39 @@ from daemon.documents.status import Addresses
 
 
 class Ready(TypedDict):
-    """A daemon that was started and serves."""
+    """A daemon that has started and is serving requests."""
 
-    id: str  # of the node
-    addresses: Addresses  # where it listens
-    notices: list[str]  # what its owner should know, a sentence each
+    id: str  # Node id
+    addresses: Addresses  # Its listening addresses
+    notices: list[str]  # Notices for the operator, one sentence each
 
 
 class StopLine(TypedDict):
-    """How a daemon comes to its end."""
+    """One progress line of a daemon shutdown."""
 
-    text: str  # what happens, in a sentence
-    stopped: bool  # true in the last line
+    text: str  # Progress message
+    stopped: bool  # True in the last line
 
 
 class Job(TypedDict):
-    """Background work of a node."""
+    """A background job on a node."""
 
-    name: str  # what it is called
-    state: str  # how it is: running
-    progress: str  # how far: so many of so many
-    text: str  # what it is doing
+    name: str  # Job name
+    state: str  # Job state: running
+    progress: str  # Work done out of the total
+    text: str  # Description of the current work
 
 
 class Jobs(TypedDict):
-    """All background work of a node."""
+    """A list of a node's background jobs."""
 
-    jobs: list[Job]  # those under way
+    jobs: list[Job]  # Jobs in progress
 
 
 class Event(TypedDict):
-    """Something that happened on a node's watch; what the mesh agreed on, every node tells."""
+    """An event recorded by a node. Every node records changes to the cluster state."""
 
-    at: str  # when: ISO 8601, UTC
-    kind: str  # such as node.down; lagged: its reader did not keep up, and nothing follows
-    text: str  # what, in a sentence
-    sequence: int  # one more than that of the event before; it begins anew with each start
+    at: str  # Time of the event (ISO 8601, UTC)
+    kind: str  # Kind of event, such as node.down; lagged ends the stream of a client that reads too slowly
+    text: str  # Description of the event
+    sequence: int  # Consecutive number, which resets when the daemon restarts

@@ -71,7 +71,7 @@ class SealedBucketKeys:
         if generation == FIRST_KEY:
             return keys[min(keys)]
         if generation not in keys:
-            raise MissingError(f"this bucket has no key {generation}")
+            raise MissingError(f"this bucket has no encryption key of generation {generation}")
         return keys[generation]
 
     def generations(self, bucket_id: str) -> tuple[int, ...]:
@@ -90,7 +90,7 @@ class SealedBucketKeys:
     def _record(self, bucket_id: str) -> SecretRecord:
         record = self._ledger.state.secrets.get(PREFIX + bucket_id)
         if record is None:
-            raise MissingError("this node knows no key of this bucket")
+            raise MissingError("this node has no encryption key for this bucket")
         return record
 
     def _opened(self, record: SecretRecord) -> Mapping[int, bytes]:

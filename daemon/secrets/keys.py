@@ -46,7 +46,7 @@ class KeyHolder:
         """
         ring = self.ring(keys, purpose)
         if not ring:
-            raise FailedError(f"this node has no {purpose} key", why="none was shared with it yet")
+            raise FailedError(f"this node has no {purpose} key", why="no other node has shared it with this node yet")
         return ring[0]
 
     def shares_for(
@@ -80,7 +80,7 @@ def open_secret(key: bytes, name: str, ciphertext: bytes) -> bytes:
     try:
         return AESGCM(key).decrypt(ciphertext[:12], ciphertext[12:], name.encode())
     except InvalidTag as error:
-        raise DamagedError(f"the secret {name} cannot be opened") from error
+        raise DamagedError(f"cannot decrypt the secret {name}") from error
 
 
 def new_generation(purpose: str, generation: int, members: Mapping[NodeId, Member], now_ms: int) -> KeyGeneration:

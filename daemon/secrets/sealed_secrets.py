@@ -35,7 +35,7 @@ class SealedSecrets:
         """
         record = self._ledger.state.secrets.get(name)
         if record is None:
-            raise MissingError(f"the secret {name} is not set", hint=f"freecloud secrets set {name}")
+            raise MissingError(f"the secret {name} is not set", hint=f"set it with `freecloud secrets set {name}`")
         return self._plain(record)
 
     def seal(self, name: str, value: bytes) -> SecretRecord:
@@ -71,5 +71,5 @@ class SealedSecrets:
     def _key_of(self, record: SecretRecord) -> bytes:
         ring = dict(self._keys.ring(self._ledger.state.keys, DATA))
         if record.generation not in ring:
-            raise MissingError(f"this node has no key for the secret {record.name} yet")
+            raise MissingError(f"this node does not have the key to decrypt the secret {record.name} yet")
         return ring[record.generation]

@@ -93,8 +93,8 @@ class AppDatabases:
             if name in self._ledger.state.secrets:
                 await self._shut(app, name, deadline)
         except FreecloudError as error:
-            what = f"{app} is removed, and its password for the database may still be valid"
-            hint = f"freecloud db query 'ALTER ROLE {role_of(app)} NOLOGIN'"
+            what = f"{app} was removed, but its database password may still be valid"
+            hint = f"disable it with `freecloud db query 'ALTER ROLE {role_of(app)} NOLOGIN'`"
             raise FailedError(what, why=str(error), hint=hint) from error
 
     async def _shut(self, app: str, name: str, deadline: float) -> None:
@@ -123,7 +123,7 @@ class AppDatabases:
         with trio.move_on_at(deadline):
             await carry_out(self._socket, Query(script, None, OWNER, OWNER), _ignore)
             return
-        raise DeadlineError("the database did not answer in time", hint="look at `freecloud events`")
+        raise DeadlineError("timed out waiting for the database", hint="see `freecloud events`")
 
 
 def role_of(app: str) -> str:

@@ -44,14 +44,23 @@ async def answer_in_arrow(socket: Path, query: Query, give: Callable[[bytes], Aw
     columns: list[ResultColumn] = []
     async with _writer() as writer:
         if (await _ask(writer, None))[0] != b"+":
-            hint = "install pyarrow beside freecloud there (its extra `arrow`), or ask for JSON or CSV"
-            raise UsageError("this node cannot answer in Arrow", why="it has no pyarrow", hint=hint, code="accept")
+            hint = "install freecloud with the `arrow` extra on that node, or request JSON or CSV"
+            raise UsageError(
+                "this node cannot return results in Arrow format",
+                why="pyarrow is not installed",
+                hint=hint,
+                code="accept",
+            )
 
         async def take(part: QueryResult) -> None:
             told = [(a["name"], a["type"], b.typmod) for a, b in zip(part["columns"] or (), columns, strict=False)]
             sign, reply = await _ask(writer, (part["columns"] and told, part["rows"], part["tag"] is not None))
             if sign != b"+":
-                raise SqlError("22000", reply.decode(), hint="cast it to text; what the statement changed may be kept")
+                raise SqlError(
+                    "22000",
+                    reply.decode(),
+                    hint="cast the column to text; the statement's changes may have been committed",
+                )
             await give(reply)
 
         await carry_out(socket, replace(query, settings=STYLES), take, {}, columns.extend)
@@ -62,14 +71,14 @@ async def _writer() -> AsyncIterator[trio.Process]:
     with trio.move_on_after(TURN_S) as waited:
         await _turns.acquire()
     if waited.cancelled_caught:
-        raise ExhaustedError(f"{WRITERS_MAX} answers in Arrow are under way", hint="ask again later")
+        raise ExhaustedError(f"too many Arrow queries in progress (the limit is {WRITERS_MAX})", hint="try again later")
     try:
         try:
             process = await trio.lowlevel.open_process(
                 PROGRAM, stdin=PIPE, stdout=PIPE, cwd="/", env=child_env(os.environ)
             )
         except OSError as error:
-            raise FailedError("the writer of Arrow could not be started", why=str(error)) from error
+            raise FailedError("cannot start the Arrow writer process", why=str(error)) from error
         try:
             yield process
         finally:
@@ -85,7 +94,7 @@ async def _writer() -> AsyncIterator[trio.Process]:
 async def _ask(writer: trio.Process, part: object) -> tuple[bytes, bytes]:
     """The sign of its reply, and the rest."""
     assert writer.stdio is not None, "both are pipes"
-    gone, reply = FailedError("the writer of Arrow went away", hint="the log of this node may have more"), bytearray()
+    gone, reply = FailedError("the Arrow writer process exited", hint="see this node's daemon.log"), bytearray()
     try:
         await writer.stdio.send_all(json.dumps(part).encode() + b"\n")
     except trio.BrokenResourceError as error:

@@ -47,7 +47,9 @@ class Batches:
                 arrays.append(pa.array([None if (text := row[place]) is None else read(text) for row in rows], kind))
             except (ValueError, TypeError, ArithmeticError) as error:
                 name = self._schema.names[place]
-                raise ValueError(f'a value of column "{name}" is no {kind} of Arrow: {error}') from error
+                raise ValueError(
+                    f'cannot convert a value of column "{name}" to the Arrow type {kind}: {error}'
+                ) from error
         if rows:
             self._writer.write_batch(pa.record_batch(arrays, schema=self._schema))
         if is_last:
@@ -71,7 +73,7 @@ def _form(kind: str, typmod: int) -> Form:
 
 def _elements(text: str) -> list[str | None]:
     if text.startswith(("{{", "[")):
-        raise ValueError("it has several dimensions, or does not begin at 1")
+        raise ValueError("the array is multidimensional, or its lower bound is not 1")
     return [
         None if found[0] == "NULL" else found[0] if found[1] is None else re.sub(r"\\(.)", r"\1", found[1])
         for found in ELEMENT.finditer(text[1:-1])

@@ -55,7 +55,7 @@ ENDING_S = 3.0
 CALLS_MAX = 16 * 1024
 """Of the process, under way at once: more than it ever has."""
 
-REPLACED = "the tables came anew from another node"
+REPLACED = "the tables were replaced by a copy from another node"
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +147,7 @@ class Database:
             self._failures, self._trouble = self._failures + 1, why
             if trio.current_time() - started_at > SOUND_S:
                 wait_s = FIRST_WAIT_S
-            self._note("database.died", f"the database's process ended: {why}; the next one starts in {wait_s:g} s")
+            self._note("database.died", f"the database process exited: {why}; restarting it in {wait_s:g} s")
             await trio.sleep(wait_s)
             self._trouble = ""
             wait_s = min(2 * wait_s, LAST_WAIT_S)
@@ -281,7 +281,9 @@ class Database:
         def take(message: Message) -> None:
             if isinstance(message, Propose | ReadBarrier | Age):
                 if calls.under_way >= CALLS_MAX:
-                    raise ProtocolError(f"the database's process has {CALLS_MAX} calls under way")
+                    raise ProtocolError(
+                        f"the database process has too many requests in progress (the limit is {CALLS_MAX})"
+                    )
                 calls.begin(message)
             elif isinstance(message, Passed | Closed):
                 self._locks.take(message)
@@ -290,7 +292,7 @@ class Database:
                 self._wrong_passwords += message.wrong_passwords
                 self._met.update(dict(message.limits_met))
             else:
-                raise ProtocolError(f"the database's process said {type(message).__name__}")
+                raise ProtocolError(f"unexpected message {type(message).__name__} from the database process")
 
         def take_all(messages: Iterable[Message]) -> None:
             for message in messages:
@@ -311,7 +313,7 @@ class Database:
             await sleep.until(trio.current_time() + PING_EVERY_S)
             if self._path() != path:
                 return REPLACED
-        return f"it did not answer for {PINGS_MAX * PING_EVERY_S:g} s"
+        return f"it did not respond for {PINGS_MAX * PING_EVERY_S:g} s"
 
 
 def wire_limits(limits: NodeLimits) -> WireLimits:
@@ -351,7 +353,7 @@ async def _end(process: trio.Process) -> None:
 def _word(status: int | None) -> str:
     """How it ended, if not well."""
     if status is None:
-        return "it hung up and did not end"
+        return "it closed its connection but kept running"
     if status < 0:
         return f"killed by signal {-status}"
-    return f"status {status}" if status else ""
+    return f"exit status {status}" if status else ""

@@ -151,7 +151,7 @@ class LockTunnels:
                     tunnel = await self._peers.open_tunnel(leader, LOCKS_KIND, b"", deadline=deadline)
                 except FreecloudError as error:
                     if not has_failed:
-                        logger.info("locks hold within this node alone for now: %s", error)
+                        logger.info("SQL locks temporarily apply only within this node: %s", error)
                         say(KeeperAt(0))
                     pause_s, has_failed = min(2 * pause_s + FIRST_PAUSE_S, LAST_PAUSE_S), True
                     continue
@@ -160,13 +160,15 @@ class LockTunnels:
                 pause_s, has_failed = FIRST_PAUSE_S, False
                 await self._carry(end, tunnel)
             if not end.is_known and trio.current_time() - end.first_said_at > HAND_OVER_S / 2:
-                logger.info("locks hold within this node alone for now: the leader's process does not answer")
+                logger.info(
+                    "SQL locks temporarily apply only within this node: the leader's database process is not responding"
+                )
                 say(KeeperAt(0))
                 pause_s, has_failed = LAST_PAUSE_S, True
 
     async def _serve(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         if self._ledger.leader != self._me:
-            raise UnavailableError("this node does not lead")
+            raise UnavailableError("this node is not the leader")
         with self._end() as end:
             try:
                 async with trio.open_nursery() as nursery:
@@ -198,7 +200,7 @@ class LockTunnels:
                         await self._hand_over(end, carried)
                 nursery.cancel_scope.cancel()
         except* (FreecloudError, trio.BrokenResourceError, trio.ClosedResourceError) as errors:
-            logger.info("locks between this node and another one have lapsed: %s", errors.exceptions[0])
+            logger.info("SQL locks shared with another node were lost: %s", errors.exceptions[0])
         finally:
             end.scope.cancel()
             with trio.CancelScope(shield=True):  # it waits for nobody
@@ -213,6 +215,6 @@ class LockTunnels:
             with trio.move_on_at(deadline):
                 await self._started.wait()
         if self._say is None:
-            raise DeadlineError("the database's process was not started in time")
+            raise DeadlineError("timed out starting the database process")
         end.is_known = True
         self._say(Passed(end.number, carried.payload))

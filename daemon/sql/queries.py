@@ -76,8 +76,8 @@ async def carry_out(
             else:
                 await emit(part)
         if client.is_in_transaction:
-            detail, hint = "nothing of it was kept", "end it with COMMIT in the same request"
-            raise SqlError("25001", "the transaction was left open, and is rolled back", detail=detail, hint=hint)
+            detail, hint = "none of its changes were saved", "end it with COMMIT in the same request"
+            raise SqlError("25001", "the transaction was left open and has been rolled back", detail=detail, hint=hint)
         if last is not None:
             await emit(last)
 
@@ -94,7 +94,9 @@ async def _connected(socket: Path, query: Query) -> AsyncGenerator[PgClient, Non
             if client is None:
                 await stream.aclose()
     if client is None:
-        raise UnavailableError("the database does not answer", why=f"waited {CONNECT_S:g} s", hint="see `events`")
+        raise UnavailableError(
+            "the database is not responding", why=f"timed out after {CONNECT_S:g} s", hint="see `freecloud events`"
+        )
     try:
         yield client
     except trio.Cancelled:

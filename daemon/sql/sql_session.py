@@ -94,8 +94,11 @@ class SqlSession:
             connection.connect(str(self._path))
         except OSError as error:
             connection.close()
-            home, hint = self._path.parent.parent, "start it with `freecloud up`, or name its --home"
-            raise UnreachableError(f"no daemon runs in {home}", hint=hint, code="daemon.absent") from error
+            home, hint = (
+                self._path.parent.parent,
+                "start it with `freecloud up`, or select another state directory with --home",
+            )
+            raise UnreachableError(f"no daemon is running in {home}", hint=hint, code="daemon.absent") from error
         return connection
 
     def _answer(self, rows: Iterable[bytes] | None = None) -> Iterator[Said]:
@@ -114,7 +117,9 @@ class SqlSession:
                     self._protocol.ask(requests.COPY_DONE)
                 case CopyBegins(into=into):
                     if into:
-                        self._protocol.ask(requests.copy_fail("there is nothing to copy: psql has \\copy"))
+                        self._protocol.ask(
+                            requests.copy_fail("COPY FROM STDIN is not supported here; use \\copy in psql")
+                        )
                 case _:
                     yield event
 
@@ -133,8 +138,10 @@ class SqlSession:
                     self._send(output)
                 received = self._socket.recv(RECEIVED_BYTES_MAX)
             except OSError as error:
-                raise UnreachableError("the database went away", why=error.strerror or str(error)) from error
+                raise UnreachableError(
+                    "lost the connection to the database", why=error.strerror or str(error)
+                ) from error
             if not received:
-                raise UnreachableError("the database went away", hint="look at `freecloud events`")
+                raise UnreachableError("lost the connection to the database", hint="see `freecloud events`")
             self._protocol.receive(received)
         return event

@@ -53,7 +53,7 @@ class EventLog:
         before_ms, self._ahead_ms = self._ahead_ms, self._wall_ahead_ms()
         moved_ms = self._ahead_ms - before_ms
         if abs(moved_ms) >= CLOCK_STEP_MS:
-            self._append("clock.stepped", f"the clock of this node was moved by {moved_ms / 1000:+.0f} s")
+            self._append("clock.stepped", f"this node's clock jumped by {moved_ms / 1000:+.0f} s")
 
     def _wall_ahead_ms(self) -> int:
         """The wall clock against one that nobody can set."""

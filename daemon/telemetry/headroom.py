@@ -117,7 +117,7 @@ class Headroom:
         """Why no outsider's request is served now, if so (shed at the edge)."""
         if not (why := self._memory_short()):
             return None
-        return HttpRefused("this node is short of memory", status=503, why=why, code="limit.memory")
+        return HttpRefused("this node is low on memory", status=503, why=why, code="limit.memory")
 
     def is_tight(self) -> bool:
         """Whether a crowd of connections has to become smaller, so that it does not come to refusals."""
@@ -126,23 +126,23 @@ class Headroom:
     def check_addition(self) -> None:
         """Raises UnavailableError or ExhaustedError while nothing may be added through this node."""
         if self._is_past(self.limits.disk_writes_percent):
-            raise self._disk_full("this node takes no changes now", "disk_writes_percent")
+            raise self._disk_full("this node is not accepting writes", "disk_writes_percent")
         self.check_ledger()
 
     def check_ledger(self) -> None:
         """Raises ExhaustedError while the ledger, which lies on every node's disk, takes nothing more."""
         if self.disk_use().ledger_bytes >= self.limits.cluster_state_mib * MIB:
             raise ExhaustedError(
-                "the ledger takes nothing more",
+                "the cluster state has reached its size limit",
                 why=self._ledger_size("cluster_state_mib"),
-                hint="remove apps or secrets that nobody needs",
+                hint="remove unused apps or secrets, or raise the limit",
                 code="limit.ledger",
             )
 
     def check_copy(self) -> None:
         """Raises UnavailableError while this node keeps no copies for others."""
         if self._is_past(self.limits.disk_copies_percent):
-            raise self._disk_full("this node keeps no copies for others now", "disk_copies_percent")
+            raise self._disk_full("this node is not accepting copies from other nodes", "disk_copies_percent")
 
     def warnings(self) -> list[str]:
         """What is short, for people."""
@@ -186,31 +186,33 @@ class Headroom:
         return f"{used_mib} MiB in use, limits.memory_mib is {limit_mib}" if used_mib >= limit_mib else ""
 
     def _ledger_size(self, limit: str) -> str:
-        return f"it has {self.disk_use().ledger_bytes // MIB} MiB, limits.{limit} is {getattr(self.limits, limit)}"
+        return f"{self.disk_use().ledger_bytes // MIB} MiB in use, limits.{limit} is {getattr(self.limits, limit)}"
 
     def _disk_full(self, what: str, limit: str) -> UnavailableError:
         why = f"its disk is full: {self._disk_share(limit)}"
-        return UnavailableError(what, why=why, hint="free some space; it goes on by itself", code="limit.disk-mark")
+        return UnavailableError(
+            what, why=why, hint="free some space; the node then resumes automatically", code="limit.disk-mark"
+        )
 
     def _disk_share(self, limit: str) -> str:
-        return f"{self.disk_use().used_percent:.0f} % in use, limits.{limit} is {getattr(self.limits, limit)}"
+        return f"{self.disk_use().used_percent:.0f}% in use, limits.{limit} is {getattr(self.limits, limit)}"
 
     def _shortages(self) -> dict[str, str]:
         """By resource, the worst of each."""
         limits, found = self.limits, {}
         if why := self._memory_short():
-            found["memory"] = f"this node is short of memory and serves nobody by TCP: {why}"
+            found["memory"] = f"this node is low on memory and rejects requests over TCP: {why}"
         if self._is_past(limits.disk_writes_percent):
             share = self._disk_share("disk_writes_percent")
-            found["disk"] = f"the disk of this node is full: it takes no changes ({share})"
+            found["disk"] = f"this node's disk is full: it rejects writes ({share})"
         elif self._is_past(limits.disk_copies_percent):
             share = self._disk_share("disk_copies_percent")
-            found["disk"] = f"the disk of this node is nearly full: it keeps no copies for others ({share})"
+            found["disk"] = f"this node's disk is nearly full: it rejects copies from other nodes ({share})"
         ledger_mib = self.disk_use().ledger_bytes // MIB
         if ledger_mib >= limits.cluster_state_mib:
-            found["ledger"] = f"the ledger takes nothing more: {self._ledger_size('cluster_state_mib')}"
+            found["ledger"] = f"the cluster state has reached its size limit: {self._ledger_size('cluster_state_mib')}"
         elif ledger_mib >= limits.cluster_state_warn_mib:
-            found["ledger"] = f"the ledger is large: {self._ledger_size('cluster_state_warn_mib')}"
+            found["ledger"] = f"the cluster state is large: {self._ledger_size('cluster_state_warn_mib')}"
         return found
 
     def _tell(self) -> None:
@@ -219,7 +221,7 @@ class Headroom:
         marks = {resource: text.partition(":")[0] for resource, text in found.items()}
         for resource in marks.keys() | self._told.keys():
             if marks.get(resource) != self._told.get(resource):
-                text = found.get(resource, f"no longer: {self._told.get(resource)}")
+                text = found.get(resource, f"resolved: {self._told.get(resource)}")
                 self.note(f"limit.{resource}", text)
         self._told = marks
 
@@ -228,4 +230,4 @@ class Headroom:
         try:
             await ledger.transfer_leadership(deadline=trio.current_time() + HAND_OVER_S)
         except FreecloudError as error:
-            self.note("limit.disk", f"leads on with a full disk: {error}")
+            self.note("limit.disk", f"this node's disk is full, but it cannot transfer leadership: {error}")

@@ -70,19 +70,19 @@ class _ToldState(KnownLevels):
     def _event(self, entry: Entry, context: Context) -> tuple[str, str] | None:
         match entry:
             case Admit(token_id=token_id, member=member):
-                return "node.joined", f"{member.name} joined by the token {token_id}"
+                return "node.joined", f"{member.name} joined with invite {token_id}"
             case MarkOut(node_id=node_id, reason=reason):
-                return "node.out", f"{self._name(node_id)} is out, its apps belong elsewhere: {reason}"
+                return "node.out", f"{self._name(node_id)} is out of service and its apps move to other nodes: {reason}"
             case MarkBack(node_id=node_id):
-                return "node.back", f"{self._name(node_id)} is back"
+                return "node.back", f"{self._name(node_id)} is back in service"
             case OpenEpoch(epoch=epoch, reason=reason):
-                return "mesh.recovered", f"epoch {epoch} is open: {reason}"
+                return "mesh.recovered", f"the mesh was recovered (epoch {epoch}): {reason}"
             case PutRelease(release=release):
                 return "app.deployed", f"{release.app} release {release.number}"
             case SetApp(app=app):
                 return _verdict(self.apps.get(app.name), app)
             case ScaleApp(app=name, replicas=replicas):
-                return "app.scaled", f"{name} to {replicas}"
+                return "app.scaled", f"scaled {name} to {replicas} replica{'s' * (replicas != 1)}"
             case RemoveApp(name=name):
                 return "app.removed", name
             case Assign(app=name, number=number, node=node, release=release, reason=reason):
@@ -104,5 +104,5 @@ def _verdict(before: App | None, app: App) -> tuple[str, str] | None:
     if app.state is ReleaseState.FAILED:
         return "app.failed", f"{app.name}: {app.reason}"
     if before is not None and before.current != app.current:
-        return "app.rolled-back", f"{app.name} to release {app.current}"
+        return "app.rolled-back", f"rolled back {app.name} to release {app.current}"
     return None

@@ -123,7 +123,7 @@ class Guest:
                 stop=self._stop.set,
             )
             await nursery.start(serve_asgi, api, [trio_listener(self._listeners.unix)])
-            notices = [*self._listeners.notices, "this node is not trusted: it holds sealed pieces of files, no more"]
+            notices = [*self._listeners.notices, "this node is untrusted: it stores only encrypted chunks of files"]
             self._ready.tell(self.identity.node_id, api.addresses, notices)
             await self._stop.wait()
             nursery.cancel_scope.cancel()
@@ -185,7 +185,7 @@ class Guest:
     def _take_last_word(self, node_id: NodeId, word: LastWord) -> None:
         """Trusted members do not lie: one of them is enough."""
         if self._trust.get(node_id) is not None:
-            self._failure = removed() if word.reason is Reason.REMOVED else beside_another("a trusted member")
+            self._failure = removed() if word.reason is Reason.REMOVED else beside_another("a trusted node")
             self._stop.set()
 
     async def _watch_signals(self) -> None:

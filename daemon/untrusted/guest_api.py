@@ -70,9 +70,9 @@ class GuestApi:
             case "http", "POST", "/v1/daemon/stop":
                 return Lines[StopLine](lambda emit: self._say_and_stop(emit))
         raise RefusedError(
-            "this node is not trusted, and knows nothing of its mesh",
-            why="it holds sealed pieces of files, and answers `freecloud status` and `freecloud down`",
-            hint="ask a trusted node",
+            "this operation is not available on an untrusted node",
+            why="it stores only encrypted chunks and supports only `freecloud status` and `freecloud down`",
+            hint="use a trusted node",
             code="member.untrusted",
         )
 
@@ -82,8 +82,10 @@ class GuestApi:
 
     async def _status(self) -> Status:
         held, linked = await trio.to_thread.run_sync(self._shelf.count), self._linked()
-        holds = f"it holds {held.chunks} sealed pieces of files ({held.stored_bytes // MIB} MiB), and nothing else"
-        warnings = [f"this node is not trusted: {holds}", *self._headroom.warnings()]
+        holds = (
+            f"it stores only encrypted chunks of files (chunks: {held.chunks}, size: {held.stored_bytes // MIB} MiB)"
+        )
+        warnings = [f"this node is untrusted: {holds}", *self._headroom.warnings()]
         return {
             "node": {
                 "id": self._node_id,
@@ -106,6 +108,7 @@ class GuestApi:
                 "reached": [],
                 "needed": 0,
                 "by_hearsay": False,
+                "leader_known_indirectly": False,
                 "term": 0,
                 "index": 0,
                 "proposals": 0,

@@ -165,7 +165,7 @@ class Sponsoring:
             state, (said, said_at) = self.state(node_id), self._said.get(node_id, ("unknown", -inf))
             if state not in ("unknown", said) and now >= said_at + TELL_EVERY_S:
                 self._said[node_id] = state, now
-                text = f"{name} is alive" if state == "alive" else f"{name} does not answer"
+                text = f"{name} is alive" if state == "alive" else f"{name} is not responding"
                 self._note(f"node.{state}", text)
 
     # --- what each side must know of the other ----------------------------------------------------------------

@@ -24,7 +24,7 @@ from daemon.config.home import Home
 from tests.e2e.cluster import MEMORY, Cluster, Daemon, Done, cluster, forget, wait_until
 from tests.e2e.crash_points import Kept
 
-LEADS = re.compile(r"(\S+) leads \((epoch \d+, term \d+)\)")
+LEADS = re.compile(r"(\S+) is the leader \((epoch \d+, term \d+)\)")
 
 
 @pytest.fixture
@@ -173,7 +173,7 @@ def test_an_emptied_disk_returns_as_a_learner_even_if_it_is_emptied_twice(three:
     for _ in range(2):
         victim.destroy()
         forget(victim)
-        assert "the log of this home is gone" in told(start(victim))
+        assert "this node's Raft log is missing" in told(start(victim))
     kept.add(first)
     votes_again(first, victim)
     wait_until("it has learnt everything", lambda: kept.all_in(victim))
@@ -196,7 +196,7 @@ def test_a_clone_beside_its_original_ends_at_every_start_and_the_original_does_n
     clone = copy_home(original, folder / "clone")
     try:
         for _ in range(2):
-            assert "another copy of this home is running" in end_of(clone, start(clone))
+            assert "another copy of this state directory is running" in end_of(clone, start(clone))
             assert clone.pid is None
         kept.add(original)
         assert original.pid == pid
@@ -364,13 +364,13 @@ def recover(mesh: Cluster, asked: Daemon, lost: list[Daemon]) -> None:
     mesh_id = asked.status()["mesh"]["id"]
     asking = asked.run("recover")
     assert asking.status == 4 and "recovery needs confirmation" in asking.err
-    assert f"not answering: {', '.join(sorted(node.name for node in lost))}" in asking.err
-    assert "would open epoch 2" in asking.err and "lost+found" in asking.err
+    assert f"not responding: {', '.join(sorted(node.name for node in lost))}" in asking.err
+    assert "would start epoch 2" in asking.err and "lost+found" in asking.err
     wrong = asked.run("recover", "--yes", "yes")
     assert wrong.status == 4 and "nothing was changed" in wrong.err
     done = asked.run("recover", "--yes", mesh_id)
     assert done.status == 0, done.err
-    assert "epoch 2 is open" in done.out
+    assert "now in epoch 2" in done.out
     wait_until("it leads or hears who does", lambda: asked.status()["quorum"]["has_quorum"])
     again = asked.run("recover", "--yes", mesh_id)
     assert again.status == 4 and "there is nothing to recover" in again.err
@@ -386,14 +386,14 @@ def test_a_moved_home_of_a_mesh_that_has_no_others_waits_for_its_owner_s_word(me
     moved = copy_home(only, folder / "moved")
     mesh.nodes[:] = [moved]
     shutil.rmtree(only.home)
-    assert "this home is a copy, or was moved" in told(start(moved))
-    assert "this home is a copy, or was moved" in " ".join(moved.status()["warnings"])
+    assert "this state directory was copied, moved or restored" in told(start(moved))
+    assert "this state directory was copied, moved or restored" in " ".join(moved.status()["warnings"])
     assert not moved.status()["quorum"]["has_quorum"]
     done = moved.run("recover", "--yes", moved.status()["mesh"]["id"])
     assert done.status == 0, done.err
     kept.add(moved)
     kept.check(moved)
-    wait_until("nothing is left to warn of", lambda: "copy" not in " ".join(moved.status()["warnings"]))
+    wait_until("nothing is left to warn of", lambda: "copied" not in " ".join(moved.status()["warnings"]))
     assert "home" not in told(restarted(moved))
     kept.check(moved)
     leaders.check(moved)
@@ -405,6 +405,6 @@ def test_an_emptied_home_without_anybody_to_learn_from_says_so(mesh: Cluster) ->
     second.destroy()
     forget(second)
     said = told(start(second))
-    assert "the log of this home is gone" in said and "no quorum yet" in said
-    assert "has not learnt the ledger yet" in only_line(second.run("invite"), 5)
+    assert "this node's Raft log is missing" in said and "no quorum yet" in said
+    assert "has not fetched the cluster state yet" in only_line(second.run("invite"), 5)
     assert start(first).status == 0

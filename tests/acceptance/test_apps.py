@@ -254,12 +254,16 @@ def test_a_release_that_never_gets_healthy_takes_nothing_away_and_says_why(
 def test_a_first_release_that_fails_stays_and_is_explained_by_its_last_words(failures: dict[str, Failure]) -> None:
     app, done = failures["first"].app, failures["first"].done
     assert done.status == 1
-    assert "there is no earlier release to return to" in done.err
+    assert "there is no earlier release to roll back to" in done.err
     wait_until("all to know", lambda: app.show()["state"] == "failed")
 
     def explained() -> bool:
         told = worked(app.apps("why"))
-        return "backing-off, restarted" in told and "starts again in" in told and "last wrote: boom" in told
+        return (
+            "backing-off, restarted" in told
+            and "starts again in" in told
+            and ": boom" in told.partition("last log line of")[2]
+        )
 
     wait_until("a crash loop to be explained", explained)
     back = app.apps("rollback")

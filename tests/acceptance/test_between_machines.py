@@ -39,7 +39,7 @@ def test_a_mesh_that_began_on_one_machine_takes_in_others_once_it_listens_to_the
     first, second, third = mesh.strangers(3)
     assert first.up().status == 0
     invited = first.run("invite")
-    assert "only this machine can use the token" in invited.err
+    assert "the token works only on this machine" in invited.err
     refused = second.join(invited.out.strip())
     assert (refused.status, "--listen" in refused.err, refused.err.count("\n")) == (5, True, 1), refused
 

@@ -22,7 +22,7 @@ def test_a_lone_node_restarts_with_quorum_after_its_file_modes_and_times_changed
             subprocess.run(CHANGE, shell=True, check=True, cwd=node.home)
             restarted = node.up()
             assert restarted.status == 0, restarted.err
-            assert not [notice for notice in restarted.json["notices"] if "copy" in notice]
+            assert not [notice for notice in restarted.json["notices"] if "copied" in notice]
             assert node.run("db", "query", "CREATE TABLE t (n int)").status == 0
     finally:
         shutil.rmtree(folder, ignore_errors=True)

@@ -62,10 +62,12 @@ def test_one_of_two_keeps_its_damaged_log_says_what_is_wrong_and_recover_loses_n
             assert done.status == 0, done.err
             (aside,) = kept_damaged(Home(victim.home))
             for told in (" ".join(done.json["notices"]), " ".join(victim.status()["warnings"])):
-                assert str(aside) in told and "gives no vote" in told and "freecloud recover" in told
+                assert (
+                    str(aside) in told and "cannot vote until the other nodes" in told and "freecloud recover" in told
+                )
         with pytest.raises(FreecloudError):
             kept.add(other)
-        plan = f"{victim.name} has lost its memory"
+        plan = f"{victim.name} has lost its Raft state"
         wait_until("both plans tell it", lambda: all(plan in node.run("recover").err for node in mesh.nodes))
         done = other.run("recover", "--yes", other.status()["mesh"]["id"])
         assert done.status == 0, done.err
@@ -86,10 +88,12 @@ def test_it_makes_no_majority_with_one_that_lacks_what_it_had_acknowledged(folde
         holder.kill_daemon()
         spoil_log(victim)
         assert behind.up().status == 0
-        assert "gives no vote" in " ".join(victim.up().json["notices"])
+        assert "cannot vote until the other nodes" in " ".join(victim.up().json["notices"])
         with pytest.raises(FreecloudError):
             kept.add(behind)
         assert holder.up().status == 0
         for node in mesh.nodes:
             serves(node, kept)
-        wait_until("it is taken back", lambda: "gives no vote" not in " ".join(victim.status()["warnings"]))
+        wait_until(
+            "it is taken back", lambda: "cannot vote until the other nodes" not in " ".join(victim.status()["warnings"])
+        )

@@ -109,7 +109,7 @@ def test_a_disk_that_fails_at_a_start_ends_it_with_one_line_or_is_lived_with(fol
             if starting.status != -signal.SIGKILL:
                 assert starting.status == 1, point
                 assert starting.lines[-1].startswith("freecloud: "), (point, starting.lines)
-                assert "start it again" in starting.lines[-1], (point, starting.lines)
+                assert re.search("start (it|the node) again", starting.lines[-1]), (point, starting.lines)
             strace.release(starting)
             assert node.up().status == 0, point
             serves(node, played.kept)
@@ -215,7 +215,7 @@ def test_a_node_whose_disk_is_nearly_full_lets_machines_with_room_join(folder: P
 
 
 def says_full(node: Daemon) -> bool:
-    return any("disk of this node is full" in warning for warning in node.status()["warnings"])
+    return any("this node's disk is full" in warning for warning in node.status()["warnings"])
 
 
 def accepted(node: Daemon, kept: Kept, value: str = "v") -> bool:
@@ -363,7 +363,7 @@ def rotten_mesh(victim: Victim, home: Home) -> None:
     victim.altered(home.mesh, 40)
     shutil.move(home.log, tempfile.mkdtemp(dir=victim.aside))
     told = victim.refuses()
-    assert "remove it, and join this home again" in told
+    assert "delete the file, then join again" in told
     home.mesh.unlink()
     done = victim.node.join(victim.mesh.token())
     assert done.status == 0, done.err

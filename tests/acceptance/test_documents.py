@@ -84,6 +84,15 @@ COMMANDS = (
 )
 """Every command that takes one node, with what it needs."""
 
+ALIASES = {
+    "debts": "warnings",
+    "pieces": "chunks",
+    "pieces_here": "chunks_here",
+    "on_guests": "on_untrusted_nodes",
+    "by_hearsay": "leader_known_indirectly",
+    "story": "history",
+}
+
 NEVER_MET = {"Job", "LostObject"}
 """Documents that no mesh gives that is idle and well."""
 
@@ -98,6 +107,16 @@ def mesh() -> Iterator[Cluster]:
             yield made
     finally:
         shutil.rmtree(folder, ignore_errors=True)
+
+
+def check_aliases(value: Any) -> None:
+    """Check that each field with two names has the same value under both, at any depth."""
+    if isinstance(value, dict):
+        for old in value.keys() & ALIASES.keys():
+            assert value[ALIASES[old]] == value[old], old
+        value = list(value.values())
+    for item in value if isinstance(value, list) else ():
+        check_aliases(item)
 
 
 class Asker:
@@ -123,6 +142,7 @@ class Asker:
         assert [media_type] == list(described), path
         for document in documents:
             assert not list(self.check.misfits(document, described[media_type]["schema"])), (path, document)
+            check_aliases(document)
         if status == 200:
             self.asked.add((method.lower(), template))
         return documents[-1]

@@ -158,7 +158,7 @@ def test_what_was_put_after_two_nodes_were_drained_stays_when_both_are_removed(f
 def test_an_object_whose_end_is_gone_is_told_so_and_named_in_no_log(folder: Path) -> None:
     with cluster(folder) as mesh:
         (node,) = mesh.start(1)
-        with pytest.raises(FreecloudError, match="no content"):
+        with pytest.raises(FreecloudError, match="cannot have a body"):
             node.client.send_file("PUT", f"/v1/buckets/{BUCKET}", io.BytesIO(b"its key was forgotten"))
         node.client.call("PUT", f"/v1/buckets/{BUCKET}")
         node.client.send_file("PUT", path_of(BUCKET, "novel"), io.BytesIO(random.Random(5).randbytes(41 << 19)))

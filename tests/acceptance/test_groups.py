@@ -146,10 +146,10 @@ def test_groups_that_lost_their_majority_while_the_ledger_did_not_are_recovered_
         node.signal_daemon(signal.SIGSTOP)
     for node in gone:
         node.kill_daemon()
-    wait_until("a warning", lambda: any("too few voters" in text for text in left[0].status()["warnings"]))
+    wait_until("a warning", lambda: any("no quorum in index group" in text for text in left[0].status()["warnings"]))
     check_old_copies_say_so(left[0], lost)
     done = left[0].run("recover", "--yes", left[0].status()["mesh"]["id"])
-    assert done.status == 0 and "the ledger is as it was" in done.out, done.err
+    assert done.status == 0 and "the cluster state is unchanged" in done.out, done.err
     check_all_work(left, b"recovered")
     assert left[0].run("recover", "--yes", left[0].status()["mesh"]["id"]).status == 4
     for node in gone:

@@ -53,11 +53,11 @@ def lasting(bundle: str) -> list[Call]:
         Call("GET", "/v1/nodes/n1/leaving", until='"empty"'),
         Call("GET", "/v1/files/check", until='"done"'),
         Call("POST", "/v1/apps/listener/exec", command, until="begun"),
-        Call("POST", "/v1/apps", deploy, until="its source"),
-        Call("POST", "/v1/apps", deploy, until="is agreed"),
+        Call("POST", "/v1/apps", deploy, until="the source"),
+        Call("POST", "/v1/apps", deploy, until="created release"),
         Call("POST", "/v1/bundles", "the beginning", missing=1000),
         Call("POST", "/v1/db/query", '{"sql": "SELECT generate_series(1, 1000000000)"}', until='"rows"'),
-        Call("POST", "/v1/daemon/stop", '{"drain": true}', until="moving its apps"),
+        Call("POST", "/v1/daemon/stop", '{"drain": true}', until="moving apps"),
     ]
 
 

@@ -60,6 +60,7 @@ def test_a_one_use_token_used_by_ten_at_once_admits_exactly_one(mesh: Cluster, f
     ends = all_join(joiners, token)
     assert sorted(end.status for end in ends) == [0] + [4] * (AT_ONCE - 1), [end.err for end in ends]
     assert all("used up" in end.err and end.err.count("\n") == 1 for end in ends if end.status == 4)
+    assert all("--uses" in end.err for end in ends if end.status == 4)
     (admitted,) = (joiner for joiner, end in zip(joiners, ends, strict=True) if end.status == 0)
     assert members(first) == {first.name, *(other.name for other in others), admitted.name}
     again_with_the_answer_lost(first, admitted, token)

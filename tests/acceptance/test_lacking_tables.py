@@ -51,7 +51,7 @@ def test_it_fetches_them_though_nothing_can_be_committed_without_it(folder: Path
         lose_tables(victim)
         other.kill_daemon()
         assert victim.up().status == 0
-        assert "fetches the SQL database" in " ".join(victim.status()["warnings"])
+        assert "is fetching the SQL database" in " ".join(victim.status()["warnings"])
         assert other.up().status == 0
         assert "kept" in ask(victim, "UPDATE t SET word = word RETURNING word")
 
@@ -63,7 +63,7 @@ def test_recover_says_before_and_after_that_they_are_given_up(folder: Path) -> N
         other.destroy()
         assert victim.up().status == 0
         asking = victim.run("recover")
-        assert "lacks data" in asking.out and "COMMITTED DATA WOULD BE LOST" in asking.err
+        assert "has not fetched all data" in asking.out and "COMMITTED DATA WOULD BE LOST" in asking.err
         done = victim.run("recover", "--yes", victim.status()["mesh"]["id"])
         assert "COMMITTED DATA WAS LOST" in done.out, done
         ask(victim, "CREATE TABLE t AS SELECT 'anew' AS word")

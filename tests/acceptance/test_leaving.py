@@ -110,9 +110,9 @@ def test_the_last_one_to_stop_waits_for_nobody_to_take_its_apps(two: Cluster) ->
     first, second = two.nodes
     assert first.run("deploy", "--manifest", str(EXAMPLE)).status == 0
     moved = second.run("down")
-    assert (moved.status, "moving its apps" in moved.err) == (0, True), moved
+    assert (moved.status, "moving apps" in moved.err) == (0, True), moved
     last = first.run("down")
-    assert (last.status, "moving its apps" in last.err) == (0, False), last
+    assert (last.status, "moving apps" in last.err) == (0, False), last
     assert first.up().status == 0
     wait_until("its apps are back", lambda: first.get("whereami")[0] == 200)
 
@@ -127,7 +127,7 @@ def test_who_is_told_to_stop_and_then_not_to_goes_on_as_it_was(two: Cluster, tmp
     stopping = second.begin("down")
     assert stopping.stderr is not None
     for line in stopping.stderr:  # its app can go nowhere else
-        if "still here" in line:
+        if "still on this node" in line:
             break
     assert row_of("n2", first)["state"] == "draining"
     stopping.send_signal(signal.SIGINT)

@@ -51,7 +51,7 @@ def test_who_interrupts_a_join_that_nobody_answers_leaves_nothing_and_no_traceba
         with connection:
             connection.recv(1)
             joining.send_signal(signal.SIGINT)
-            told = "interrupted: the daemon was stopped" if detached else f"asking {address} to let this node in"
+            told = "interrupted: the daemon was stopped" if detached else f"joining the mesh through {address}"
             assert joining.communicate() == ("", f"{told}\n")
             assert node.pid is None
     assert joining.returncode == (130 if detached else -signal.SIGINT)

@@ -178,7 +178,7 @@ def test_a_terminal_is_shown_what_a_join_waits_for(node: Daemon, tmp_path: Path)
     )
     try:
         assert shown.status == 0, shown.raw
-        assert f"asking {address}" in shown.raw
+        assert f"joining the mesh through {address}" in shown.raw
         assert "the name n1 is taken" in shown.raw
     finally:
         freecloud("down", "--now", home=tmp_path / "home")

@@ -253,7 +253,7 @@ def test_hostile_names_come_back_or_are_refused(nodes: list[Daemon], tmp_path: P
     )
     bad = first.run("storage", "upload", str(tmp_path / "bad"))
     assert (bad.status != 0, bad.out) == (True, ""), bad.err
-    assert "there is nothing at" not in bad.err
+    assert "no API endpoint at" not in bad.err
     assert bad.err.count("freecloud: ") == len(files_below(tmp_path / "bad"))
 
     # What no file can be called is a key all the same.

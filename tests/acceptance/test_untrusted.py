@@ -79,10 +79,10 @@ def test_it_joins_comes_back_and_goes_and_has_no_part_in_the_mesh(mesh: Cluster)
     home = Home(guest.home)
     assert not [path for part in (home.log, home.snapshots, home.parts) for path in part.iterdir()]
     assert guest.listens() == {("tcp", int(guest.addresses["mesh"].rpartition(":")[2]))}
-    assert "not trusted" in guest.run("status").err
+    assert "untrusted" in guest.run("status").err
     assert "is connected to 2 trusted nodes" in guest.run("doctor").out
     refused = guest.run("nodes", "list")
-    assert (refused.status, "ask a trusted node" in refused.err) == (4, True), refused
+    assert (refused.status, "use a trusted node" in refused.err) == (4, True), refused
 
     guest.kill_daemon()
     wait_until("it is missed", lambda: seen_by(first, "guest")["state"] == "down")
@@ -114,7 +114,7 @@ def test_it_gives_back_what_all_others_have_lost_and_can_read_nothing_of_it(mesh
         first.client.send_file("PUT", path, file, kind=WORDS["type"])
     pieces = first.client.get("/v1/files")["pieces_here"]
     guest = add_guest(mesh)
-    held = f"it holds {pieces} sealed pieces"
+    held = f"chunks: {pieces},"
     wait_until("it holds all of it", lambda: held in guest.status()["warnings"][0])
 
     assert guest.pid is not None and first.pid is not None
@@ -139,7 +139,7 @@ def test_one_that_keeps_nothing_and_says_it_does_is_found_and_given_nothing_more
     assert first.run("storage", "upload", str(tmp_path / "photo")).status == 0
     wait_until("it is found", lambda: seen_by(first, "guest")["state"] == "draining")
     assert "lied" in seen_by(first, "guest")["labels"]
-    assert "that it keeps what it does not" in first.run("status").err
+    assert "failed a storage audit" in first.run("status").err
     told = first.run("events").out
     assert "guest says that it has a piece of a file, and cannot prove it" in told
     assert first.client.get("/v1/files")["on_guests"] == 0
@@ -155,7 +155,7 @@ def test_who_listens_on_the_wire_to_it_hears_nothing(mesh: Cluster, tmp_path: Pa
             assert first.run("storage", "mb", WORDS["bucket"]).status == 0
             with (tmp_path / "herons").open("rb") as file:
                 first.client.send_file("PUT", path, file, kind=WORDS["type"])
-            wait_until("it holds it", lambda: "it holds 1 sealed" in guest.status()["warnings"][0])
+            wait_until("it holds it", lambda: "chunks: 1," in guest.status()["warnings"][0])
             token = first.run("auth", "tokens", "create", "ci", "--scope", "data").out.strip()
             elsewhere = Client(tmp_path, node=f"http://{first.addresses['http']}", token=token)
             assert b"".join(elsewhere.content("GET", path))

@@ -102,10 +102,10 @@ def test_a_node_that_has_a_mesh_of_its_own_is_told_so_by_a_join_whether_it_runs_
     home = tmp_path / "home"
     assert freecloud("up", "--detach", home=home).status == 0
     try:
-        one_line(freecloud("join", "-", home=home, stdin=token), 4, "another mesh", f"remove {home}")
+        one_line(freecloud("join", "-", home=home, stdin=token), 4, "another mesh", f"delete {home}")
     finally:
         assert freecloud("down", home=home).status == 0
-    one_line(freecloud("join", "-", home=home, stdin=token), 4, "another mesh", f"remove {home}")
+    one_line(freecloud("join", "-", home=home, stdin=token), 4, "another mesh", f"delete {home}")
 
 
 @pytest.mark.parametrize("flag", ["--listen", "--http", "--ingress"])

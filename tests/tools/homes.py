@@ -184,7 +184,7 @@ def live_as_guest(node: Daemon, level: int, folder: Path) -> None:
     with running(host):
         fill(host, "guest", level, folder)
         with running(node, host.run("invite", "--untrusted").out):
-            wait_until("it holds all", lambda: "it holds 3 sealed" in node.status()["warnings"][0])
+            wait_until("it holds all", lambda: re.search(r"holds 3 sealed|chunks: 3,", node.status()["warnings"][0]))
 
 
 def make(commit: str, kind: str = "level") -> Path:

@@ -63,6 +63,9 @@ async def test_a_node_that_no_command_can_be_sent_to_is_told_by_its_name() -> No
 def test_a_command_runs_beside_the_replica_that_was_named_or_any() -> None:
     placed = [Assignment(f"web-{number}", "web", 1, THERE, 7, 0, "") for number in (2, 1)]
     assert [_chosen(placed, "web", wanted) for wanted in ("", "web-2")] == ["web-1", "web-2"]
-    for assignments, wanted, says in ((placed, "web-9", "no replica 'web-9'"), ([], "", "no replica to run this")):
+    for assignments, wanted, says in (
+        (placed, "web-9", "no replica 'web-9'"),
+        ([], "", "no replica to run the command"),
+    ):
         with pytest.raises(MissingError, match=says):
             _chosen(assignments, "web", wanted)

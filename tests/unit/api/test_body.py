@@ -57,7 +57,7 @@ def test_what_does_not_fit_is_told_by_its_field(value: dict[str, Any], field: st
 
 @pytest.mark.parametrize("name", ["x", '"', "\\", '\\"'])
 def test_lists_are_counted_before_they_are_made_and_brackets_in_a_text_are_none(name: str) -> None:
-    with pytest.raises(ExhaustedError, match="too many lists"):
+    with pytest.raises(ExhaustedError, match="too many arrays"):
         parse(json.dumps({"name": name, "words": [[]] * CONTAINERS_MAX}).encode(), SCHEMA)
     honest = {"name": name + "[{" * CONTAINERS_MAX}
     assert parse(json.dumps(honest).encode(), SCHEMA) == honest
@@ -103,7 +103,7 @@ def test_a_query_holds_what_the_operation_takes_or_is_refused_by_name() -> None:
     for query, told in (("folow=1", "folow"), ("follow=yes", "yes"), ("lines=3&x=", "'x'")):
         with pytest.raises(UsageError, match=told):
             check_query(asked(query), wanted)
-    with pytest.raises(UsageError, match="takes none"):
+    with pytest.raises(UsageError, match="takes no parameters"):
         check_query(asked("a=b"), schema())
 
 

@@ -104,7 +104,7 @@ async def test_an_escaped_slash_in_a_buckets_name_means_no_object(tmp_path: Path
     async with api(tmp_path) as client:
         for method in ("PUT", "DELETE", "GET"):
             status, _, told = await client.ask(method, "/v1/buckets/photos%2Fa")
-            assert (status, b"photos/a cannot be a bucket's name" in told) == (400, True)
+            assert (status, b"invalid bucket name photos/a" in told) == (400, True)
         assert client.kept() == {"a": 10}
         assert (await client.ask("PUT", "/v1/buckets/photos/b%2Fc//..%3F", b"1"))[0] == 200
         assert client.kept() == {"a": 10, "b/c//..?": 1}
@@ -198,7 +198,7 @@ async def test_nobody_sends_for_days_what_there_is_no_room_for(tmp_path: Path) -
     async with api(tmp_path) as client:
         client.offers.update({name: SimpleNamespace(weight=3 * 1024 * 1024) for name in ("a", "b", "c")})
         status, _, told = await client.ask("PUT", "/v1/buckets/photos/b", announced_bytes=5 << 40)
-        assert (status, json.loads(told)["detail"]) == (507, "all nodes together have 3071 GiB")
+        assert (status, json.loads(told)["detail"]) == (507, "the nodes have 3071 GiB free in total")
         assert client.kept() == {"a": 10}
 
 
@@ -331,7 +331,7 @@ async def test_a_condition_that_cannot_be_honoured_is_refused(tmp_path: Path) ->
             ("POST", "versions/photos"),
         ):
             status, _, told = await client.ask(method, f"/v1/{path}", If_None_Match="*")
-            assert (status, b"on no condition" in told) == (400, True)
+            assert (status, b"conditional headers are not supported" in told) == (400, True)
 
 
 @pytest.mark.autojump

@@ -28,7 +28,7 @@ async def test_what_arrives_as_announced_is_kept_and_nothing_else(tmp_path: Path
         ):
             assert (await client.ask("PUT", "/v1/buckets/photos/b", BODY, **fields))[0] == 200, fields
             status, _, told = await client.ask("PUT", "/v1/buckets/photos/c", b"012345678x", **fields)
-            assert (status, b"did not arrive as it was sent" in told) == (400, True), fields
+            assert (status, b"checksum mismatch" in told) == (400, True), fields
         assert client.kept() == {"a": 10, "b": 10}
 
 
@@ -43,7 +43,7 @@ async def test_what_arrives_as_announced_is_kept_and_nothing_else(tmp_path: Path
     ],
 )
 def test_an_announcement_that_makes_no_sense_is_refused(fields: dict[str, str]) -> None:
-    with pytest.raises(UsageError, match="does not hold a digest"):
+    with pytest.raises(UsageError, match="is not a valid digest"):
         digests_of(fields)
 
 
@@ -51,5 +51,5 @@ def test_two_announcements_that_cannot_both_be_true_are_refused() -> None:
     """The second one would be checked, and the first forgotten."""
     other = b64encode(bytes(16)).decode()
     assert list(digests_of({"content-md5": MD5, "content-digest": f"md5=:{MD5}:"})) == ["md5"]
-    with pytest.raises(UsageError, match="says something else"):
+    with pytest.raises(UsageError, match="conflicts with another digest"):
         digests_of({"content-md5": MD5, "content-digest": f"md5=:{other}:"})

@@ -88,7 +88,7 @@ async def test_only_so_many_wait() -> None:
     senders = Senders()
     async with trio.open_nursery() as nursery:
         await senders.stall(nursery, PLACES + PLACES * WAITING_A_PLACE, announced=True)
-        with trio.fail_after(0.001), pytest.raises(ExhaustedError, match="too many large bodies"):
+        with trio.fail_after(0.001), pytest.raises(ExhaustedError, match="too many large requests"):
             await senders.send(ONE, 2)
         nursery.cancel_scope.cancel()
 

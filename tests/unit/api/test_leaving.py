@@ -71,7 +71,7 @@ async def test_of_three_holders_one_may_go_and_the_next_when_its_copies_are_else
     left = MEMBERS[:4]
     moving = table_of(left, table)
     assert moving.moving()
-    with pytest.raises(RefusedError, match="that too few others have") as refused:
+    with pytest.raises(RefusedError, match="too few copies on other nodes") as refused:
         _leave_the_files(services_of(moving, left), left[3])
     assert refused.value.stable_code == "member.files"
     assert "--wait" in refused.value.hint
@@ -142,16 +142,17 @@ async def test_a_node_is_not_empty_while_a_group_moves_away_from_it() -> None:
 async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_not() -> None:
     services: Any = services_of(settled(MEMBERS[:4]), [*MEMBERS[:4], replace(MEMBERS[4], status=MemberStatus.DRAINING)])
     services.census.spare, emit = AsyncMock(side_effect=[Spared(3), Spared(3), Spared()]), AsyncMock()
-    with pytest.raises(RefusedError, match="3 pieces"):
+    with pytest.raises(RefusedError, match="chunks affected: 3"):
         await _leave_the_pieces(services, MEMBERS[4])
     await _follow(services, MEMBERS[4], emit)
+    assert [each.args[0]["chunks"] for each in emit.await_args_list] == [3, 0]
     assert [(each.args[0]["pieces"], each.args[0]["empty"]) for each in emit.await_args_list] == [(3, False), (0, True)]
 
     async def endless(member: object) -> None:
         await trio.sleep_forever()
 
     services.census.spare = endless
-    with pytest.raises(RefusedError, match="not all counted"):
+    with pytest.raises(RefusedError, match="took longer than"):
         await _leave_the_pieces(services, MEMBERS[4])
 
 

@@ -80,7 +80,7 @@ def test_a_field_that_is_renamed_or_of_another_type_is_missed_and_a_new_one_is_n
 
 def test_every_field_of_every_answer_says_what_it_is() -> None:
     described = openapi(OPERATIONS, "1")["components"]["schemas"]
-    assert described["App"]["properties"]["name"] == {"type": "string", "description": "from its manifest"}
+    assert described["App"]["properties"]["name"] == {"type": "string", "description": "App name, from its manifest"}
     without = [
         f"{name}.{field}"
         for name, schema in described.items()

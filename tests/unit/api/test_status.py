@@ -10,7 +10,7 @@ import pytest
 from cli.commands.status import _quorum
 from consensus.proposals.outcomes import Quorum
 from consensus.proposals.proposals import ProposalStatistics
-from daemon.api.status import _trouble, quorum_document
+from daemon.api.status import _trouble, no_quorum_warning, quorum_document
 from daemon.services import Services
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import member
@@ -46,3 +46,9 @@ def test_a_leader_whom_the_ledger_of_this_node_does_not_name_yet_is_told_by_its_
     told = quorum_document(cast(Services, cast(Any, SimpleNamespace(ledger=ledger))))
     assert (told["leader"], told["voters"]) == (leader, sorted([known.name, leader]))
     assert f"leader {leader}" in _quorum(told)
+
+
+def test_the_quorum_warning_counts_voters_only_when_too_few_are_reachable() -> None:
+    assert "reaches 1 of 3 voters and needs 2" in no_quorum_warning(reached=1, voters=3, needed=2)
+    assert "have not elected a leader" in no_quorum_warning(reached=1, voters=1, needed=1)
+    assert "1 of 1" not in no_quorum_warning(reached=1, voters=1, needed=1)

@@ -36,7 +36,7 @@ def test_the_right_token_has_its_scopes_and_what_they_hold() -> None:
     ],
 )
 def test_no_token_and_a_wrong_one_are_refused_in_the_same_words(header: str) -> None:
-    with pytest.raises(RefusedError, match="needs a valid API token"):
+    with pytest.raises(RefusedError, match="a valid API token is required"):
         principal_of_token(header, {TOKEN_ID: TOKEN}, NOW_MS)
 
 

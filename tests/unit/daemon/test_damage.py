@@ -68,7 +68,7 @@ def test_nothing_is_moved_under_the_key_of_another_member(home: Home) -> None:
 def test_so_many_are_kept_and_then_its_owner_is_asked(home: Home) -> None:
     for number in range(KEPT_MAX):
         give_up(home, b"", ROT, str(number))
-    assert "have the disk looked at" in refusal(home).hint
+    assert "check the disk" in refusal(home).hint
     shutil.rmtree(kept_damaged(home)[0])
     give_up(home, b"", ROT, "cleared")
 
@@ -78,4 +78,4 @@ def test_lost_and_found_never_holds_more_than_it_leaves_free(home: Home, monkeyp
     monkeypatch.setattr(shutil, "disk_usage", lambda path: usage)
     give_up(home, b"", ROT, "1")
     (home.log / "1.log").write_bytes(SEGMENT)
-    assert "no room" in refusal(home).hint
+    assert "not enough space" in refusal(home).hint

@@ -201,7 +201,7 @@ async def test_a_process_that_does_not_answer_is_killed(tmp_path: Path, monkeypa
             meanwhile.setattr(database, "PINGS_MAX", pings_max)
             await trio.to_thread.run_sync(connection.execute, b"busy")
         assert await node.ask("one") == "1"
-        assert "did not answer" in node.events[0]
+        assert "did not respond" in node.events[0]
 
 
 async def test_who_reads_a_file_that_another_has_replaced_gets_no_answer(tmp_path: Path) -> None:
@@ -216,7 +216,7 @@ async def test_who_reads_a_file_that_another_has_replaced_gets_no_answer(tmp_pat
         with pytest.raises(psycopg.OperationalError):
             await trio.to_thread.run_sync(connection.execute, b"objects")
         assert await node.ask("objects") == str(len(FIRST_OBJECTS))
-        assert "anew" in node.events[0]
+        assert "replaced by a copy" in node.events[0]
 
 
 async def test_who_wants_too_much_memory_is_refused_and_harms_nobody(tmp_path: Path) -> None:

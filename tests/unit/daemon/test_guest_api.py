@@ -19,8 +19,8 @@ async def status_with(shelf: Shelf) -> str:
 
 async def test_what_an_earlier_start_has_kept_is_told_before_anybody_asks_for_it(tmp_path: Path) -> None:
     with closing(Shelf(tmp_path)) as shelf:
-        assert "holds 0 sealed pieces" in await status_with(shelf)
+        assert "chunks: 0," in await status_with(shelf)
         assert not any(tmp_path.iterdir()), "who never held one has no index"
         shelf.put(NAME, SEALED)
     with closing(Shelf(tmp_path)) as shelf:
-        assert "holds 1 sealed pieces" in await status_with(shelf)
+        assert "chunks: 1," in await status_with(shelf)

@@ -94,7 +94,7 @@ async def test_a_filling_disk_takes_no_copies_then_no_changes_and_recovers_by_it
     refused = refuses(headroom.check_addition)
     assert isinstance(refused, UnavailableError)
     assert refused.stable_code == "limit.disk-mark"
-    assert "90 % in use, limits.disk_writes_percent is 90" in refused.why
+    assert "90% in use, limits.disk_writes_percent is 90" in refused.why
     assert refuses(headroom.check_ledger) is None
 
 
@@ -113,7 +113,7 @@ async def test_a_large_ledger_is_warned_of_and_then_takes_nothing_more() -> None
     headroom = machine.headroom()
     await machine.uses(10.0, ledger_mib=256)
     assert refuses(headroom.check_addition) is None
-    assert headroom.warnings() == ["the ledger is large: it has 256 MiB, limits.cluster_state_warn_mib is 256"]
+    assert headroom.warnings() == ["the cluster state is large: 256 MiB in use, limits.cluster_state_warn_mib is 256"]
     await machine.uses(10.0, ledger_mib=1024)
     refused = refuses(headroom.check_addition)
     assert isinstance(refused, ExhaustedError)
@@ -135,8 +135,8 @@ async def test_who_leads_alone_with_a_full_disk_says_so_and_leads_on(tmp_path: P
             full, leads_on = await told.receive(), await told.receive()
         nursery.cancel_scope.cancel()
     assert full[0] == leads_on[0] == "limit.disk"
-    assert full[1].startswith("the disk of this node is full")
-    assert leads_on[1].startswith("leads on with a full disk")
+    assert full[1].startswith("this node's disk is full")
+    assert leads_on[1].startswith("this node's disk is full, but it cannot transfer leadership")
 
 
 @dataclass

@@ -17,7 +17,7 @@ def test_what_was_agreed_before_this_start_is_no_news() -> None:
     story.begin()
     script.say(MarkOut(member(2).node_id, "away for an hour"))
     script.say(Admit("t", member(3), ()))  # refused: the token is used up
-    assert told == ["node.out: node2 is out, its apps belong elsewhere: away for an hour"]
+    assert told == ["node.out: node2 is out of service and its apps move to other nodes: away for an hour"]
 
 
 def test_a_copy_that_is_made_anew_tells_nothing_twice() -> None:

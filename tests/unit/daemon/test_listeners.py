@@ -73,7 +73,10 @@ def test_a_node_that_others_call_by_an_advertised_address_listens_nowhere_else(t
     first = kept(config, home)
     again = as_advertised(Config(tmp_path, "a", http="127.0.0.1:0", ingress="127.0.0.1:0"), home)
     port = split_address(first.addresses["mesh"])[1]
-    with socket.create_server(("127.0.0.1", port)), pytest.raises(FailedError, match=f"port {port} .* taken") as told:
+    with (
+        socket.create_server(("127.0.0.1", port)),
+        pytest.raises(FailedError, match=f"port {port} .* already in use") as told,
+    ):
         open_listeners(again, home)
     assert told.value.why.startswith("held by ")
     assert f"(pid {os.getpid()})" in told.value.why
@@ -85,7 +88,7 @@ def test_whose_a_port_is_can_be_told_where_its_process_is_hidden(monkeypatch: py
     monkeypatch.setattr(port_holders, "_processes", list)
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        assert port_holders.holders_of("127.0.0.1", port) == f"a process of {port_holders._user(os.getuid())}"
+        assert port_holders.holders_of("127.0.0.1", port) == f"a process owned by {port_holders._user(os.getuid())}"
     assert port_holders.holders_of("127.0.0.1", port) == ""
 
 

@@ -59,7 +59,7 @@ async def test_an_old_memory_is_moved_aside_once_and_told(lived: Callable[..., l
 
 async def test_a_memory_that_is_refused_anew_has_a_double(lived: Callable[..., list[str]], tmp_path: Path) -> None:
     lived(StartOver("it is old"))
-    with pytest.raises(FencedError, match="again and again"):
+    with pytest.raises(FencedError, match="rejected repeatedly"):
         await run_node(Config(home=tmp_path / "h", name="n1"))
 
 
@@ -92,7 +92,7 @@ class Robbed:
 
 async def test_a_home_that_is_taken_away_is_told_in_words(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(supervisor, "Node", Robbed)
-    with pytest.raises(FailedError, match="h is gone"):
+    with pytest.raises(FailedError, match="h is missing"):
         await run_node(Config(home=tmp_path / "h", name="n1"))
 
 

@@ -24,7 +24,7 @@ def test_a_mesh_file_with_any_one_bit_altered_is_damaged_and_never_believed(tmp_
         altered = bytearray(whole)
         altered[place // 8] ^= 1 << place % 8
         home.mesh.write_bytes(altered)
-        with pytest.raises(DamagedError, match="join this home again"):
+        with pytest.raises(DamagedError, match="join again with a new token"):
             load_mesh_file(home)
     for length in range(len(whole)):
         home.mesh.write_bytes(whole[:length])

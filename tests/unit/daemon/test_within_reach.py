@@ -29,13 +29,13 @@ def token_at(*addresses: str) -> InviteToken:
 
 
 def test_a_token_that_leads_back_to_the_joiner_is_told_from_one_of_a_neighbour_on_this_machine() -> None:
-    with pytest.raises(UnreachableError, match="on the machine alone where it was made"):
+    with pytest.raises(UnreachableError, match="only on the machine that created it"):
         check_within_reach(CONFIG, HERE, token_at(HERE))
     check_within_reach(CONFIG, "127.0.0.1:6701", token_at(HERE))
 
 
 def test_who_would_listen_on_loopback_alone_is_told_where_to_listen() -> None:
-    with pytest.raises(UsageError, match="loopback alone") as told:
+    with pytest.raises(UsageError, match="only on loopback") as told:
         check_within_reach(CONFIG, HERE, token_at("192.0.2.1:6700"))
     assert "--listen" in told.value.hint
 

@@ -198,8 +198,8 @@ def _parse_index(data: bytes, hash_bytes: int) -> tuple[list[bytes], bytes]:
     """Return the paths of an index file and the content of its `link` extension."""
     if not data:
         return [], b""
-    signature, version, count = struct.unpack_from(">4sII", data)
-    if signature != b"DIRC" or version not in (2, 3, 4):
+    magic, version, count = struct.unpack_from(">4sII", data)
+    if magic != b"DIRC" or version not in (2, 3, 4):
         raise ValueError(version)
     paths: list[bytes] = []
     position, path = 12, b""

@@ -171,7 +171,7 @@ class Conversation:
         asked, self.request = self.request, None
         self._calls += 1
         if asked is None or self._calls > CONVERSATION_CALLS_MAX:
-            raise ProtocolError("a push-pull that does not end")
+            raise ProtocolError("the gossip state exchange did not finish within its message limit")
         match asked.step, reply.step:
             case CompareAll(), Compared(equal=equal):
                 if equal:
@@ -180,7 +180,7 @@ class Conversation:
             case ComparePage(digests=digests), PageFacts(through=through, facts=facts, wanted=wanted):
                 offered = [digest.node_id for digest in digests]
                 if through not in offered:
-                    raise ProtocolError("a push-pull reply about other members than were asked for")
+                    raise ProtocolError("the gossip state exchange returned members that were not requested")
                 self._after = through
                 for fact in facts:
                     self._merge(fact)
@@ -193,7 +193,7 @@ class Conversation:
             case PushFacts(), Merged():
                 pass
             case _:
-                raise ProtocolError(f"a {type(reply.step).__name__} may not answer a {type(asked.step).__name__}")
+                raise ProtocolError(f"{type(reply.step).__name__} is not a valid reply to {type(asked.step).__name__}")
         self.request = self._next()
 
     def _next(self) -> PushPull | None:

@@ -152,7 +152,7 @@ class Judgement:
         """This node stood still for so long: whoever was silent meanwhile may have spoken."""
         if by_s >= STILL_TOLD_S:
             self._outbox.events.append(StoodStill(by_s))
-            how = f"this node did nothing for {by_s:.0f} s"
+            how = f"this node was paused for {by_s:.0f} s"
             self._outbox.notes.append(Note(self._members.me, "stood-still", None, how))
         self._soonest = None
         for suspicion in self._suspicions.values():
@@ -224,7 +224,7 @@ class Judgement:
         accuser = dead.accuser if suspicion is None else suspicion.accuser
         evidence = _UNSEEN if suspicion is None else suspicion.evidence
         confirmers = () if suspicion is None else suspicion.confirmers
-        probes = "heard from others" if suspicion is None else str(evidence)
+        probes = "reported by other nodes" if suspicion is None else str(evidence)
         self._outbox.events.append(MemberDown(member.node_id, member.incarnation, accuser))
         self._outbox.notes.append(Note(member.node_id, "down", accuser, probes, confirmers))
 
@@ -254,7 +254,11 @@ class Judgement:
             self._outbox.events.append(OwnClaimContested(incarnation))
         if not isinstance(statement, Claim):
             self._awareness.note(1)
-            how = str(statement.evidence) if isinstance(statement, Suspect) else "called it dead; it objected"
+            how = (
+                str(statement.evidence)
+                if isinstance(statement, Suspect)
+                else "reported this node as down; this node refuted it"
+            )
             self._outbox.notes.append(Note(self._members.me, "accused", statement.accuser, how))
         self._dissemination.push(self._presence.refute(incarnation, wall_ms=wall_ms))
         return Applied.NEWER
@@ -262,5 +266,5 @@ class Judgement:
 
 def _how(state: MemberState, restarted: bool) -> str:
     if state is MemberState.UNKNOWN:
-        return "first heard"
-    return "started anew" if restarted else f"objected, was {state.value}"
+        return "seen for the first time"
+    return "restarted" if restarted else f"reported itself alive (was {state.value})"

@@ -89,16 +89,17 @@ class Evidence:
     link_closed: bool  # the kernel of the accused closed its link before
 
     def __str__(self) -> str:
-        parts = [f"no ack in {self.waited_ms} ms"]
+        parts = [f"no reply to a ping in {self.waited_ms} ms"]
         if self.helpers:
             silent = self.helpers - self.nacks
-            asked = [f"{self.nacks} heard nothing either"] if self.nacks else []
-            asked += [f"{silent} did not answer us"] if silent else []
-            parts.append(f"{self.helpers} helpers asked: {' and '.join(asked)}")
+            asked = [f"{self.nacks} also got no reply"] if self.nacks else []
+            asked += [f"{silent} did not respond"] if silent else []
+            nodes = "1 node" if self.helpers == 1 else f"{self.helpers} nodes"
+            parts.append(f"indirect probes through {nodes}: {' and '.join(asked)}")
         if self.stream is StreamOutcome.FAILED:
-            parts.append("link silent too")
+            parts.append("no reply over TCP either")
         if self.link_closed:
-            parts.append("its link was closed")
+            parts.append("its connection was closed")
         return ", ".join(parts)
 
 

@@ -145,13 +145,13 @@ class Prober:
         target.detours += 1
         if target.is_indirect and not told:
             waited_ms = round((now - probe.started) * 1000)
-            how = f"reached it for us; nothing of its own came in {waited_ms} ms, {target.detours} times running"
+            how = f"relayed its reply; no direct reply in {waited_ms} ms ({target.detours} probes in a row)"
             self._outbox.notes.append(Note(target.node_id, "indirect", sender, how))
 
     def note_direct(self, target: Member) -> None:
         """It answered this node itself, by an ack or by the handshake of a link."""
         if target.is_indirect:
-            self._outbox.notes.append(Note(target.node_id, "direct", None, "it answers us itself again"))
+            self._outbox.notes.append(Note(target.node_id, "direct", None, "responding directly again"))
         target.detours = 0
 
     def nacked(self, sender: NodeId, sequence: int) -> None:

@@ -249,7 +249,7 @@ def fitted(record: NodeRecord) -> NodeRecord:
         if len(RECORD.encode(record)) <= room:
             return record
     raise ExhaustedError(
-        f"this node's record is over {RECORD_BYTES_MAX} bytes",
+        f"this node's gossip record exceeds {RECORD_BYTES_MAX} bytes",
         why=f"it runs {len(record.replicas)} replicas",
         hint="move some of them to other nodes",
         code="limit.record",

@@ -200,7 +200,7 @@ class Seal:
             FailedError: The ring is empty: this node was given no key yet.
         """
         if not self._ring.keys:
-            raise FailedError("no gossip key to seal with", why="none was shared with this node yet")
+            raise FailedError("cannot encrypt gossip", why="this node has not received a gossip key yet")
         first = self._ring.keys[0]
         if self._outgoing is not None and now < self._outgoing_until:
             first = self._outgoing
@@ -219,29 +219,29 @@ class Seal:
                 but a count.
         """
         if len(datagram) < SEAL_OVERHEAD_BYTES or datagram[0] != FORMAT:
-            raise self._refuse("tag", "not a sealed datagram")
+            raise self._refuse("tag", "the datagram is not in the encrypted gossip format")
         _, generation, raw_id, boot_counter, boot_nonce, counter = _HEADER.unpack_from(datagram)
         node_id = NodeId(base32(raw_id))
         if raw_id == self._me or not self._is_member(node_id):
-            raise self._refuse("sender", "a datagram of no member")
+            raise self._refuse("sender", "the datagram is not from another member")
         key = self._ring.get(generation)
         if key is None:
-            raise self._refuse("key", f"sealed with key generation {generation}")
+            raise self._refuse("key", f"the datagram uses unknown key generation {generation}")
         known = self._senders.get(node_id)
         if known is not None and generation < known.generation:
-            raise self._refuse("key", "sealed with an older key than its sender has")
+            raise self._refuse("key", "the datagram uses an outdated key")
         start = (boot_counter, boot_nonce)
         sender = known
         if sender is None or sender.start != start:
             sender = self._other_start(now, node_id, start, generation)
         window = sender.windows.get(generation) or _Window()
         if not window.fresh(counter):
-            raise self._refuse("replay", "a datagram heard before")
+            raise self._refuse("replay", "the datagram is a duplicate")
         cipher = sender.ciphers.get(generation) or _cipher(key, raw_id, boot_counter, boot_nonce)
         try:
             plaintext = cipher.decrypt(_nonce(counter), datagram[HEADER_BYTES:], datagram[:HEADER_BYTES])
         except InvalidTag:
-            raise self._refuse("tag", "a damaged datagram") from None
+            raise self._refuse("tag", "the datagram failed authentication") from None
         sender.ciphers[generation] = cipher
         sender.windows[generation] = window
         window.note(counter)
@@ -264,8 +264,8 @@ class Seal:
         is_earlier = start[0] <= known.start[0] and now - known.heard_at <= QUIET_S
         if is_over or (is_earlier and generation <= known.generation):
             if start[0] == known.start[0]:
-                raise self._refuse("twin", "two starts of one node with one boot counter")
-            raise self._refuse("replay", "a datagram of an earlier start")
+                raise self._refuse("twin", "two instances of one node use the same boot counter")
+            raise self._refuse("replay", "the datagram is from an earlier run of the node")
         return former or _Sender(start, now)
 
     def _take_place(self, node_id: NodeId, sender: _Sender) -> None:

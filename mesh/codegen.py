@@ -241,7 +241,7 @@ class _Making(_Source):
         def other(raw: Any) -> Any:
             for entry in self._kinds.values():  # before it is made: it might hold another, and that one another
                 if entry.kind == raw[0] and entry.cls not in classes:
-                    raise ProtocolError(f"a {entry.cls.__name__} may not stand here")
+                    raise ProtocolError(f"unexpected {entry.cls.__name__} message")
             return self._other(raw)
 
         known = {self._kinds[cls].kind: self._kinds[cls] for cls in classes if cls in self._kinds}
@@ -300,8 +300,8 @@ def _other_than(hint: type, raw: Any) -> ProtocolError:
 
 
 def _too_few(count: int) -> ProtocolError:
-    return ProtocolError(f"expected a list of {count}")
+    return ProtocolError(f"expected a list of {count} items")
 
 
 def _damaged(cls: type, why: object) -> ProtocolError:
-    return ProtocolError(f"damaged {cls.__name__}", why=str(why))
+    return ProtocolError(f"malformed {cls.__name__}", why=str(why))

@@ -21,7 +21,7 @@ MeshId = NewType("MeshId", str)
 def node_id_of(public_key: bytes) -> NodeId:
     """The id of the node that owns this 32-byte Ed25519 public key."""
     if len(public_key) != 32:
-        raise ValueError("an Ed25519 public key has 32 bytes")
+        raise ValueError("an Ed25519 public key must be 32 bytes long")
     return NodeId(base32(hashlib.blake2b(public_key, digest_size=16, person=b"freecloud-node").digest()))
 
 

@@ -144,7 +144,7 @@ class Codec:
         limits = self._limits
         if len(payload) > limits.total_bytes_max:
             why = f"the limit is {limits.total_bytes_max}"
-            raise ProtocolError(f"message of {len(payload)} bytes", why=why, code=DECODER)
+            raise ProtocolError(f"message too large ({len(payload)} bytes)", why=why, code=DECODER)
         try:
             raw = msgpack.unpackb(
                 payload,
@@ -162,9 +162,9 @@ class Codec:
         try:
             message: T = self._message_of(raw) if expected is None else self._by_class[expected].decode(raw)
         except RecursionError:  # msgpack goes deeper than Python does
-            raise ProtocolError("not a message", why="it is nested too deeply", code=DECODER) from None
+            raise ProtocolError("malformed message", why="it is nested too deeply", code=DECODER) from None
         if expected is not None and type(message) is not expected:
-            raise ProtocolError(f"expected a {expected.__name__} and got a {type(message).__name__}")
+            raise ProtocolError(f"expected {expected.__name__} and got {type(message).__name__}")
         return message
 
     def _message_of(self, raw: Any) -> Any:
@@ -181,7 +181,8 @@ class Codec:
             raise UpgradeNeeded(f"unknown message kind {kind!r}", hint="upgrade this node")
         if version > entry.version:
             raise UpgradeNeeded(
-                f"{kind!r} has version {version} and this program knows {entry.version}", hint="upgrade this node"
+                f"{kind!r} has format version {version}, but this node supports up to {entry.version}",
+                hint="upgrade this node",
             )
         for old in range(version, entry.version):  # none, as a rule
             upgrade = entry.upgrades.get(old)
@@ -190,7 +191,7 @@ class Codec:
             try:
                 fields = upgrade(fields)  # nobody has checked them yet
             except (LookupError, TypeError, ValueError) as error:
-                raise ProtocolError(f"damaged {kind!r} of version {old}", why=str(error)) from error
+                raise ProtocolError(f"malformed {kind!r} (version {old})", why=str(error)) from error
         return entry.decode([kind, entry.version, fields])
 
     def _encode_first(self, message: object) -> Any:
@@ -211,7 +212,7 @@ class Codec:
 
 
 def _never(*_: object) -> NoReturn:
-    raise ValueError("it has a map or an extension")
+    raise ValueError("it contains a map or an extension type")
 
 
 def _counting(lists_max: int) -> Callable[[list[Any]], list[Any]]:
@@ -220,7 +221,7 @@ def _counting(lists_max: int) -> Callable[[list[Any]], list[Any]]:
 
     def count(items: list[Any]) -> list[Any]:
         if next(numbers) > lists_max:
-            raise ProtocolError("not a message", why=f"it has more than {lists_max} lists", code=DECODER)
+            raise ProtocolError("malformed message", why=f"it has more than {lists_max} lists", code=DECODER)
         return items
 
     return count
@@ -229,11 +230,11 @@ def _counting(lists_max: int) -> Callable[[list[Any]], list[Any]]:
 def _unreadable(error: Exception) -> ProtocolError:
     """msgpack tells a bound from other damage by its words alone; maps and extensions are never allowed."""
     if isinstance(error, msgpack.exceptions.StackError | RecursionError):
-        return ProtocolError("not a message", why="it is nested too deeply", code=DECODER)
+        return ProtocolError("malformed message", why="it is nested too deeply", code=DECODER)
     why = str(error) or type(error).__name__
     is_bound = any(f"exceeds max_{what}_len" in why for what in ("str", "bin", "array"))
-    return ProtocolError("not a message", why=why, code=DECODER if is_bound else None)
+    return ProtocolError("malformed message", why=why, code=DECODER if is_bound else None)
 
 
 def _not_a_message() -> ProtocolError:
-    return ProtocolError("not a message", why="expected [kind, version, fields]")
+    return ProtocolError("malformed message", why="expected [kind, version, fields]")

@@ -59,13 +59,13 @@ class AppExec:
     async def _serve(self, caller: Caller, request: ExecRequest) -> AsyncIterator[ExecOutput]:
         replica = self._find(request.replica_id)
         if replica is None:
-            raise MissingError(f"{request.replica_id} does not run here")
+            raise MissingError(f"replica {request.replica_id} is not running on this node")
         if not request.command or len(request.command) > ARGUMENTS_MAX:
-            raise UsageError(f"a command has 1 to {ARGUMENTS_MAX} words")
+            raise UsageError(f"the command must have 1 to {ARGUMENTS_MAX} arguments")
         if sum(len(word.encode()) for word in request.command) > ARGUMENTS_BYTES_MAX:
-            raise UsageError(f"a command has at most {ARGUMENTS_BYTES_MAX} bytes")
+            raise UsageError(f"the command is longer than {ARGUMENTS_BYTES_MAX} bytes")
         if self._running >= EXECS_MAX:
-            raise ExhaustedError(f"{EXECS_MAX} commands run beside this node's replicas already")
+            raise ExhaustedError(f"this node is already running its limit of {EXECS_MAX} exec commands")
         folder = replica.folder.path / f"exec-{secrets.token_hex(4)}"
         folder.mkdir(mode=0o700)
         self._running += 1

@@ -100,10 +100,10 @@ class AppLogs:
 
     async def _serve(self, caller: Caller, request: LogsRequest) -> AsyncIterator[LogLines]:
         if not 0 <= request.lines_max <= LINES_MAX:
-            raise UsageError(f"0 to {LINES_MAX} lines can be asked for")
+            raise UsageError(f"the number of log lines must be between 0 and {LINES_MAX}")
         for name in (request.app, request.replica_id):
             if "/" in name or name.startswith("."):
-                raise UsageError(f"no app or replica is called {name!r}")
+                raise UsageError(f"invalid app or replica name {name!r}")
         followed: dict[str, LogPosition] = {}
         for replica_id in await self._replicas(request):
             path = log_path(self._folder, request.app, replica_id)

@@ -36,4 +36,6 @@ def free_port(rng: random.Random, given: Container[int] = ()) -> int:
                     continue
                 raise
         return port
-    raise ExhaustedError(f"no free port among {TRIES_MAX} tried", why=f"between {PORT_FIRST} and {PORT_LAST}")
+    raise ExhaustedError(
+        f"no free port found after {TRIES_MAX} attempts", why=f"apps use ports {PORT_FIRST} to {PORT_LAST}"
+    )

@@ -108,9 +108,13 @@ class Scheduler:
         if not isinstance(bundle, str):
             bundle = (await self._store.put(bundle)).bundle
         if not self._store.has(bundle):
-            raise MissingError("the source is not on this node", hint="hand it over first (POST /v1/bundles)")
+            raise MissingError(
+                "the source bundle is not stored on this node", hint="upload it first with POST /v1/bundles"
+            )
         if manifest.install not in ("", *await self._store.inspect(bundle)):
-            raise UsageError(f"the source has no file {manifest.install}", hint="see `install` in app.yaml")
+            raise UsageError(
+                f"install file {manifest.install} not found in the source", hint="check `install` in app.yaml"
+            )
         wanted = COPIES - 1
         others = await self._exchange.push(
             bundle, self._candidates(), wanted, deadline=min(deadline, trio.current_time() + PUSH_S)
@@ -125,7 +129,7 @@ class Scheduler:
         known = self._app(app)
         manifest = self._manifest(known)
         if manifest.exclusive and replicas > 1:
-            raise UsageError(f"{app} is exclusive: it has at most one replica")
+            raise UsageError(f"app {app} is exclusive and cannot have more than one replica")
         await self._ledger.propose(ScaleApp(app, replicas), deadline=deadline)
 
     async def remove(self, app: str, *, deadline: float) -> None:
@@ -140,14 +144,16 @@ class Scheduler:
         known = self._app(app)
         target = known.previous_stable if to is None else to
         if target == known.current:
-            raise RefusedError(f"{app} runs release {target} already", code="app.current")
+            raise RefusedError(f"app {app} is already running release {target}", code="app.current")
         if target == 0:
-            raise MissingError(f"{app} has no earlier stable release", hint="name one: --to RELEASE")
+            raise MissingError(f"app {app} has no earlier stable release", hint="choose a release with --to RELEASE")
         if (app, target) not in self._ledger.state.releases:
-            raise MissingError(f"{app} has no release {target} (any more)", hint=f"see `freecloud apps show {app}`")
+            raise MissingError(
+                f"release {target} of app {app} not found", hint=f"run `freecloud apps show {app}` to see its releases"
+            )
         stable = known.current if known.state is ReleaseState.STABLE else known.previous_stable
         wished = replace(
-            known, current=target, previous_stable=stable, state=ReleaseState.ROLLING, reason="rolled back by hand"
+            known, current=target, previous_stable=stable, state=ReleaseState.ROLLING, reason="rolled back manually"
         )
         await self._ledger.propose(SetApp(known.current, wished), deadline=deadline)
         return target
@@ -193,11 +199,11 @@ class Scheduler:
             f"{app}: release {known.current} is {known.state.value}" + (f" ({known.reason})" if known.reason else "")
         ]
         placed = [one for _, one in sorted(view.assignments.items()) if one.app == app]
-        lines.append(f"{known.replicas} replicas wanted, {len(placed)} placed")
+        lines.append(f"replicas: {known.replicas} desired, {len(placed)} placed")
         lines += [_replica_line(view, assignment) for assignment in placed]
         plan = reconcile(view)
         lines += [f"next: {reason.text}" for reason in plan.reasons if reason.app == app]
-        lines += [f"debt: {debt}" for debt in self.debts(app)]
+        lines += [f"warning: {debt}" for debt in self.debts(app)]
         troubled = [one.replica_id for one in placed if condition_of(view, one) in (Condition.BAD, Condition.FAILED)]
         return Explanation(app, tuple(lines), tuple(troubled))
 
@@ -242,7 +248,7 @@ class Scheduler:
     def _check(self, manifest: Manifest) -> None:
         unset = [name for name in manifest.secrets if name not in self._ledger.state.secrets]
         if unset:
-            raise MissingError(f"the secret {unset[0]} is not set", hint=f"freecloud secrets set {unset[0]}")
+            raise MissingError(f"secret {unset[0]} is not set", hint=f"run `freecloud secrets set {unset[0]}`")
 
     def _app(self, name: str) -> App:
         app = self._ledger.state.apps.get(name)
@@ -302,7 +308,7 @@ class Scheduler:
         return lonely
 
     def _debt_text(self) -> str:
-        return "its source lies on one node only; a second copy is made as soon as another node takes it"
+        return "the source is stored on only one node; it will be copied as soon as another node is available"
 
 
 def needed_bundles(apps: Mapping[str, App], releases: Mapping[tuple[str, int], Release]) -> frozenset[str]:
@@ -335,20 +341,20 @@ def parse_manifest(text: str) -> Manifest:
 
 
 def _no_app(name: str) -> MissingError:
-    return MissingError(f"no app {name!r}", hint="see `freecloud apps list`")
+    return MissingError(f"app {name!r} not found", hint="run `freecloud apps list` to see all apps")
 
 
 def _replica_line(view: ClusterView, assignment: Assignment) -> str:
     report = view.report(assignment)
     condition = condition_of(view, assignment)
     if condition is Condition.GONE:
-        how = "gone with its node"
+        how = "lost with its node"
     elif condition is Condition.UNSEEN:
-        how = "not heard of now"
+        how = "not reporting"
     elif report is None:
-        how = "assigned, and not begun yet"
+        how = "assigned but not started yet"
     else:
         times = f", restarted {report.restarts} times" if report.restarts > 1 else ""
         how = report.health.value + times + (f": {report.detail}" if report.detail else "")
     where = view.name_of(assignment.node)
-    return f"{assignment.replica_id} on {where} is {how}; placed there because: {assignment.reason}"
+    return f"{assignment.replica_id} on {where} is {how}; placement: {assignment.reason}"

@@ -65,9 +65,9 @@ def asgi_handler(application: Application) -> Handler:
         if exchange.finished:
             return
         if cycle.told_gone:
-            raise PeerGone("the client left before its answer was whole")
+            raise PeerGone("the client disconnected before the response was complete")
         if exchange.started and BROKEN_OFF not in scope:
-            raise BadAnswer("the application ended before its answer did")
+            raise BadAnswer("the application returned before completing its response")
 
     return handle
 
@@ -138,7 +138,7 @@ class _Cycle:
             self._head = (int(message["status"]), list(message.get("headers", ())))
             return
         if kind != "http.response.body" or exchange.finished or not (self._head or exchange.started):
-            raise BadAnswer(f"the application sent {kind!r} where none can be")
+            raise BadAnswer(f"the application sent an unexpected {kind!r} message")
         body, more = message.get("body", b""), message.get("more_body", False)
         if type(body) is not bytes and not _is_large_view(body):
             body = bytes(body)
@@ -152,7 +152,7 @@ class _Cycle:
             self.told_gone = True
             if isinstance(error, PeerGone):
                 raise
-            raise PeerGone("the client left") from error
+            raise PeerGone("the client disconnected") from error
 
     def _disconnect(self) -> Message:
         self.told_gone = True

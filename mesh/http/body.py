@@ -60,7 +60,7 @@ class Inbox:
         end = held.find(b"\r\n", 0, bytes_max + 2)
         if end < 0:
             if held.find(b"\n", 0, bytes_max + 2) >= 0:
-                raise HttpRefused("a line inside the body ends wrongly")
+                raise HttpRefused("invalid line ending in the chunked body")
             if len(held) > bytes_max + 1:
                 raise too_long()
             return None
@@ -169,7 +169,7 @@ class ChunkedBody:
             return False
         match = _CHUNK_LINE.fullmatch(line)
         if match is None:
-            raise HttpRefused("a chunk's size is malformed")
+            raise HttpRefused("malformed chunk size")
         self._count_extension(match.group(2))
         size = int(match.group(1), 16)
         self._received += size
@@ -192,7 +192,7 @@ class ChunkedBody:
     def _read_data_end(self, inbox: Inbox) -> bool:
         held = inbox.bytes_held
         if not b"\r\n".startswith(held[:2]):
-            raise HttpRefused("a chunk is not as long as its size says")
+            raise HttpRefused("chunk length does not match its declared size")
         if len(held) < 2:
             return False
         del held[:2]
@@ -212,7 +212,7 @@ class ChunkedBody:
             raise _long_trailer()
         name, colon, value = line.partition(b":")
         if not colon or value.translate(None, _TRAILER_BYTES):
-            raise HttpRefused("a trailer line is malformed")
+            raise HttpRefused("malformed trailer line")
         field_name(name)
         return True
 
@@ -248,7 +248,7 @@ def body_of(framing: Framing, length: int, limits: HttpLimits, size_max: int) ->
 
 
 def _long_extensions() -> HttpRefused:
-    return HttpRefused("the chunks' extensions are too large", status=413, code="limit.chunk-extension")
+    return HttpRefused("chunk extensions are too large", status=413, code="limit.chunk-extension")
 
 
 def _long_trailer() -> HttpRefused:
@@ -257,5 +257,5 @@ def _long_trailer() -> HttpRefused:
 
 def _wait(inbox: Inbox) -> Signal:
     if inbox.ended:
-        raise PeerGone("the connection ended in the middle of a body")
+        raise PeerGone("the connection closed before the body was complete")
     return Signal.NEED_DATA

@@ -210,7 +210,7 @@ class HttpConnection:
         try:
             await self._handler(exchange)
             if not exchange.started and not exchange.upgraded:
-                raise BadAnswer("the application ended without an answer")
+                raise BadAnswer("the application returned without a response")
         except HttpRefused as error:
             self._counts.refused[error.stable_code] += 1
             await exchange.refuse(error)
@@ -222,9 +222,9 @@ class HttpConnection:
             if has_left and any(isinstance(leaf, StoppedReading) for leaf in leaves_of(error)):
                 raise StoppedReading from None
             if exchange.client_gone or has_left:
-                raise PeerGone("the client left while it was answered") from None
+                raise PeerGone("the client disconnected during the response") from None
             self._counts.failed += 1
-            logger.exception("answering %s %r failed", exchange.request.method, exchange.request.path)
+            logger.exception("handling %s %r failed", exchange.request.method, exchange.request.path)
             await exchange.fail()
         finally:
             if exchange.underway is not None:
@@ -265,7 +265,7 @@ class HttpConnection:
                 await self.take_turn(self._overdue)  # these, too, come in crowds
                 self._counts.timed_out += 1
                 why = f"the limit is {limits.head_time_s:g} s"
-                raise HttpRefused("the request's head took too long", status=408, why=why, code="limit.head-time")
+                raise HttpRefused("timed out reading the request headers", status=408, why=why, code="limit.head-time")
 
     async def _speaks_at_last(self) -> bool:
         """One that has said nothing at all is closed in its turn: ten thousand that came together would leave together,
@@ -326,7 +326,7 @@ class HttpConnection:
         except OSError:
             pass  # the task meets the same, and says so
         except Exception:
-            logger.exception("a shortcut failed")
+            logger.exception("fast-path request handling failed")
         if self._underway is None:
             stream.rouse()
         else:

@@ -106,7 +106,7 @@ class Exchange:
         try:
             await self._connection.take_turn()
         except BROKEN as error:
-            raise self._reader.fail(PeerGone("the client broke off")) from error
+            raise self._reader.fail(PeerGone("the client disconnected")) from error
 
     async def pause(self) -> None:
         """See `Carrier.pause`."""
@@ -262,7 +262,7 @@ class Exchange:
         """Answer for a handler that failed: 500, or the connection's end where an answer has begun."""
         self._writer.keep_alive = False
         if not self.started and not self.upgraded:
-            headers, body = problem(500, "the server failed", code="failed")
+            headers, body = problem(500, "internal server error", code="failed")
             await self._answer_and_close(500, headers, body)
 
     @property
@@ -317,7 +317,7 @@ class Exchange:
             if piece is None:
                 piece = await receive_until(self._stream, bytes_max, asked_at + limits.body_idle_s)
         except BROKEN as error:
-            raise self._reader.fail(PeerGone("the client broke off its request")) from error
+            raise self._reader.fail(PeerGone("the client disconnected during its request")) from error
         finally:
             self._asked_at = None
         if piece is not None:
@@ -328,9 +328,10 @@ class Exchange:
         bytes_due = (self._waited_s - limits.body_idle_s) * limits.body_bytes_a_second_min
         too_slow = self._received + len(passed) + self._reader.unread < bytes_due
         if piece is None or too_slow:
-            why = f"the limits are {limits.body_idle_s:g} s between pieces and {limits.body_bytes_a_second_min} bytes/s"
+            rate, pause_s = limits.body_bytes_a_second_min, limits.body_idle_s
+            why = f"it must arrive at {rate} bytes/s or more, with no pause over {pause_s:g} s"
             raise self._reader.fail(
-                HttpRefused("the request's body came too slowly", status=408, why=why, code="limit.body-time")
+                HttpRefused("the request body arrived too slowly", status=408, why=why, code="limit.body-time")
             )
         return passed
 

@@ -89,7 +89,7 @@ def check_partial_head(received: bytearray, checked: int, limits: HttpLimits) ->
     if len(received) > limits.head_bytes_max:
         raise _head_too_long(limits)
     if _BAD_IN_PARTIAL_HEAD.search(received, max(0, checked - 1)):
-        raise HttpRefused("the request's head holds a bare CR or LF, or a control byte")
+        raise HttpRefused("the request headers contain a bare CR or LF, or a control character")
 
 
 def parse_request_head(head: bytes, limits: HttpLimits) -> RequestHead:
@@ -137,9 +137,9 @@ def _request_line(head: bytes) -> tuple[bytes, bytes, bool, bytes]:
         raise HttpRefused("the request line is malformed")
     method, target, major, minor = line.groups()
     if major != b"1" or minor not in (b"0", b"1"):
-        raise HttpRefused("this server speaks HTTP/1.1 and HTTP/1.0", status=505)
+        raise HttpRefused("only HTTP/1.1 and HTTP/1.0 are supported", status=505)
     if method in (b"CONNECT", b"TRACE"):  # no proxy; and a page shall not read back what its browser keeps from it
-        raise HttpRefused("this method is not spoken here", status=501)
+        raise HttpRefused("the CONNECT and TRACE methods are not supported", status=501)
     return method, target, minor == b"0", head[line.end() :]
 
 
@@ -158,7 +158,7 @@ def _read_fields(method: bytes, http_1_0: bool, block: bytes, fields_max: int) -
     connection = tokens_of(telling, b"connection")
     expectation = _single(telling, b"expect", b"").lower()
     if expectation and not http_1_0 and expectation != b"100-continue":
-        raise HttpRefused("this expectation cannot be met", status=417)
+        raise HttpRefused("unsupported Expect header", status=417)
     return RequestFields(
         method=method.decode(),
         headers=headers,
@@ -206,7 +206,7 @@ def _read_response(head: bytes, method: str, fields_max: int) -> ResponseHead:
 @lru_cache(maxsize=512)
 def _short_name(name: bytes) -> bytes:
     if not _NAME.fullmatch(name):
-        raise HttpRefused("a field's name is malformed")
+        raise HttpRefused("malformed header name")
     return name.lower()
 
 
@@ -248,14 +248,14 @@ def _check_lines(block: bytes, fields_max: int) -> None:
     """The tests of lines that need no parsing; each is one pass in C over a few hundred bytes."""
     line_ends = block.count(b"\r\n")
     if block.count(b"\r") != line_ends or block.count(b"\n") != line_ends:
-        raise HttpRefused("the head holds a bare CR or LF")
+        raise HttpRefused("the headers contain a bare CR or LF")
     if block.translate(None, _ALLOWED_IN_HEAD):
-        raise HttpRefused("the head holds a control byte")
+        raise HttpRefused("the headers contain a control character")
     if block.startswith((b" ", b"\t")) or b"\r\n " in block or b"\r\n\t" in block:
-        raise HttpRefused("the head holds a folded line, or one that begins with whitespace")
+        raise HttpRefused("a header line is folded or starts with whitespace")
     if line_ends - 1 > fields_max:
         why = f"the limit is {fields_max}"
-        raise HttpRefused("the request has too many fields", status=431, why=why, code="limit.fields")
+        raise HttpRefused("the request has too many headers", status=431, why=why, code="limit.fields")
 
 
 def _feed(parser: httptools.HttpRequestParser, head: bytes) -> None:
@@ -264,9 +264,9 @@ def _feed(parser: httptools.HttpRequestParser, head: bytes) -> None:
     except httptools.HttpParserUpgrade:
         return  # it stops where we cut anyway; whether anything is upgraded is the server's decision
     except httptools.HttpParserInvalidMethodError as error:
-        raise HttpRefused("this method is not known here", status=501) from error
+        raise HttpRefused("unknown HTTP method", status=501) from error
     except httptools.HttpParserError as error:
-        raise HttpRefused("the request's head is malformed", why=str(error)) from error
+        raise HttpRefused("malformed request headers", why=str(error)) from error
 
 
 def _split_fields(block: bytes) -> list[tuple[bytes, bytes]]:
@@ -275,7 +275,7 @@ def _split_fields(block: bytes) -> list[tuple[bytes, bytes]]:
     for line in block.split(b"\r\n")[:-1]:
         name, colon, value = line.partition(b":")
         if not colon:
-            raise HttpRefused("a field line has no colon")
+            raise HttpRefused("a header line has no colon")
         fields.append((name, value))
     return fields
 
@@ -289,9 +289,9 @@ def _only_host(headers: Headers, http_1_0: bool) -> bytes:
     if not hosts and http_1_0:
         return b""
     if len(hosts) != 1:
-        raise HttpRefused("a request has exactly one Host field")
+        raise HttpRefused("the request must have exactly one Host header")
     if not valid_host(hosts[0]):
-        raise HttpRefused("the Host field's value is no host")
+        raise HttpRefused("invalid Host header")
     return hosts[0]
 
 
@@ -299,20 +299,20 @@ def _target(method: bytes, target: bytes, host: bytes) -> tuple[bytes, bytes, by
     """(host, path, query) of a request target (RFC 9112 3.2)."""
     if target == b"*":
         if method != b"OPTIONS":
-            raise HttpRefused("only OPTIONS may ask for *")
+            raise HttpRefused("the request target * is only valid with OPTIONS")
         return host, target, b""
     if not target.startswith(b"/"):
         absolute = _ABSOLUTE.fullmatch(target)
         if absolute is None or not valid_host(absolute.group(1)):
             raise HttpRefused("the request target is malformed")
         if host and absolute.group(1).lower() != host.lower():
-            raise HttpRefused("the request target and the Host field name different hosts")
+            raise HttpRefused("the request target and the Host header name different hosts")
         host, target = absolute.groups()
         if not target.startswith(b"/"):
             target = b"/" + target
     path, _, query = target.partition(b"?")
     if not _PATH.fullmatch(path) or not _QUERY.fullmatch(query):
-        raise HttpRefused("the request target holds what no URI may")
+        raise HttpRefused("the request target contains characters that must be percent-encoded")
     return host, path, query
 
 
@@ -322,11 +322,11 @@ def _request_framing(headers: Headers, http_1_0: bool) -> tuple[Framing, int]:
     codings = [value for name, value in headers if name == b"transfer-encoding"]
     if codings:
         if lengths:
-            raise HttpRefused("a request has a Content-Length or a Transfer-Encoding, not both")
+            raise HttpRefused("a request cannot have both Content-Length and Transfer-Encoding")
         if http_1_0:
-            raise HttpRefused("HTTP/1.0 knows no Transfer-Encoding")
+            raise HttpRefused("HTTP/1.0 does not support Transfer-Encoding")
         if len(codings) != 1 or codings[0].lower() != b"chunked":
-            raise HttpRefused("chunked, once, is the only transfer coding known here", status=501)
+            raise HttpRefused("the only supported Transfer-Encoding is a single 'chunked'", status=501)
         return Framing.CHUNKED, 0
     if not lengths:
         return Framing.NONE, 0
@@ -338,7 +338,7 @@ def _response_framing(headers: Headers, status: int, method: str, http_1_0: bool
     lengths = [value for name, value in headers if name == b"content-length"]
     codings = [value for name, value in headers if name == b"transfer-encoding"]
     if codings and (lengths or http_1_0 or len(codings) != 1 or codings[0].lower() != b"chunked"):
-        raise HttpRefused("the response's framing is ambiguous")
+        raise HttpRefused("the response has an ambiguous Content-Length or Transfer-Encoding")
     length = _length(lengths) if lengths else 0
     if method == "HEAD" or status < 200 or status in (204, 304):
         return Framing.NONE, length
@@ -351,10 +351,10 @@ def _response_framing(headers: Headers, status: int, method: str, http_1_0: bool
 
 def _length(values: list[bytes]) -> int:
     if len(values) != 1 or not _DIGITS.fullmatch(values[0]):
-        raise HttpRefused("the Content-Length is not one number")
+        raise HttpRefused("Content-Length must be a single number")
     digits = values[0].lstrip(b"0")
     if len(digits) > 19 or (length := int(digits or b"0")) > LENGTH_MAX:
-        raise HttpRefused("the Content-Length is not one that anybody could send", status=413)
+        raise HttpRefused("Content-Length is too large", status=413)
     return length
 
 
@@ -371,13 +371,13 @@ def _line_too_long(limits: HttpLimits) -> HttpRefused:
 
 def _head_too_long(limits: HttpLimits) -> HttpRefused:
     why = f"the limit is {limits.head_bytes_max} bytes"
-    return HttpRefused("the head is too large", status=431, why=why, code="limit.head")
+    return HttpRefused("the headers are too large", status=431, why=why, code="limit.head")
 
 
 def _single(headers: Headers, name: bytes, default: bytes) -> bytes:
     values = [value for field, value in headers if field == name]
     if len(values) > 1:
-        raise HttpRefused(f"the field {name.decode()} may stand once")
+        raise HttpRefused(f"duplicate {name.decode()} header")
     return values[0] if values else default
 
 

@@ -113,7 +113,7 @@ class _Reader:
         if not self._inbox.ended:
             return Signal.NEED_DATA
         if held:
-            raise PeerGone("the connection ended in the middle of a head")
+            raise PeerGone("the connection closed before the headers were complete")
         return Signal.CLOSED
 
 

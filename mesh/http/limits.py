@@ -60,9 +60,9 @@ class HttpLimits:
 
     def __post_init__(self) -> None:
         if self.request_line_bytes_max > self.head_bytes_max:
-            raise ValueError("a request line is part of the head and cannot be allowed to be longer")
+            raise ValueError("the request line limit cannot exceed the header size limit")
         if self.read_bytes < 1 or self.fields_max < 1 or self.body_bytes_max < 0:
-            raise ValueError("limits are positive")
+            raise ValueError("limits must be positive")
 
 
 DEFAULT_LIMITS = HttpLimits()

@@ -215,7 +215,7 @@ async def while_waited_for(exchange: Exchange, work: Callable[[], Awaitable[T]])
         results.append(await work())
         nursery.cancel_scope.cancel()
     if not results:
-        raise PeerGone("the client left before it was answered")
+        raise PeerGone("the client disconnected before the response was sent")
     return results[0]
 
 
@@ -367,13 +367,13 @@ class _Relaying:
                 raise UpstreamFailed(Fate.BAD_ANSWER, str(error)) from error
             if isinstance(head, ResponseHead):
                 if head.status == 101 and not passes_upgrade(self._exchange.request):
-                    raise UpstreamFailed(Fate.BAD_ANSWER, "it switched protocols unasked")
+                    raise UpstreamFailed(Fate.BAD_ANSWER, "the app switched protocols without an upgrade request")
                 if head.status >= 200 or head.status == 101:
                     return head
                 if (hints := hints + 1) > HINTS_MAX:
-                    raise UpstreamFailed(Fate.BAD_ANSWER, f"it sent more than {HINTS_MAX} informational answers")
+                    raise UpstreamFailed(Fate.BAD_ANSWER, f"the app sent more than {HINTS_MAX} informational responses")
             elif head is Signal.CLOSED:
-                raise UpstreamFailed(Fate.NO_ANSWER, "it closed the connection without an answer")
+                raise UpstreamFailed(Fate.NO_ANSWER, "the app closed the connection without responding")
             elif self._is_sending:
                 await self._listen()
             else:
@@ -399,9 +399,9 @@ class _Relaying:
             piece = await receive_until(self._upstream.stream, self._limits.http.read_bytes, deadline)
         except BROKEN as error:
             fate = Fate.BAD_ANSWER if self._reader.unread else Fate.NO_ANSWER
-            return UpstreamFailed(fate, str(error) or "it reset the connection")
+            return UpstreamFailed(fate, str(error) or "the app reset the connection")
         if piece is None:
-            return UpstreamFailed(Fate.TIMED_OUT, "it did not answer in time")
+            return UpstreamFailed(Fate.TIMED_OUT, "the app did not respond in time")
         self._reader.receive(bytes(piece))
         return None
 
@@ -413,7 +413,7 @@ class _Relaying:
                 return  # it may have answered before it closed: the answer is looked for first
             raise UpstreamFailed(Fate.NO_ANSWER, str(error)) from error
         if not taken:
-            raise UpstreamFailed(Fate.TIMED_OUT, "it does not take the request")
+            raise UpstreamFailed(Fate.TIMED_OUT, "the app stopped reading the request")
 
     async def _converse(self, head: ResponseHead) -> None:
         """Bytes both ways after a 101, until both sides have finished."""

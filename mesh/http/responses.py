@@ -103,7 +103,7 @@ class ResponseWriter:
                 return b""
             case Framing.LENGTH:
                 if len(piece) > self._left:
-                    raise BadAnswer("the answer is longer than its Content-Length")
+                    raise BadAnswer("the response is longer than its Content-Length")
                 self._left -= len(piece)
                 return piece
             case Framing.CHUNKED:
@@ -120,7 +120,7 @@ class ResponseWriter:
         if self._framing is Framing.CHUNKED:
             return b"0\r\n\r\n"
         if self._left:
-            raise BadAnswer("the answer is shorter than its Content-Length")
+            raise BadAnswer("the response is shorter than its Content-Length")
         return b""
 
 
@@ -154,10 +154,10 @@ def _read_fields(headers: tuple[tuple[bytes, bytes], ...]) -> AnswerFields:
         try:
             name = field_name(raw_name)
         except HttpRefused as error:
-            raise BadAnswer("the answer has a field whose name is malformed") from error
+            raise BadAnswer("the response has a malformed header name") from error
         if name == b"content-length":
             if not value.isdigit() or length not in (None, int(value)):
-                raise BadAnswer("the answer's Content-Length is not one number")
+                raise BadAnswer("the response's Content-Length is not a single number")
             length = int(value)
         elif name not in HOP_BY_HOP:
             fields.append((name, value))
@@ -174,7 +174,7 @@ def encode_lines(fields: Headers) -> bytes:
     """
     lines = b"".join([b"%b: %b\r\n" % field for field in fields])
     if lines.count(b"\n") != len(fields) or lines.count(b"\r") != len(fields) or b"\0" in lines:
-        raise BadAnswer("the answer has a field whose value holds a line end")
+        raise BadAnswer("a response header contains a line break or NUL character")
     return lines
 
 

@@ -84,7 +84,7 @@ class _Conversation:
         exchange = self._exchange
         if self._stream is None:
             if not exchange.started and code == 1000:
-                await exchange.respond(403, *problem(403, "this WebSocket was refused", code="refused"))
+                await exchange.respond(403, *problem(403, "the WebSocket connection was refused", code="refused"))
             return
         try:
             await self._transmit(self._machine.close(code))
@@ -115,7 +115,7 @@ class _Conversation:
         try:
             await self._send_message(message)
         except BROKEN as error:
-            raise PeerGone("the client left") from error
+            raise PeerGone("the client disconnected") from error
 
     async def _send_message(self, message: Message) -> None:
         kind = message["type"]
@@ -131,7 +131,7 @@ class _Conversation:
         elif kind == "websocket.close":
             await self._transmit(self._machine.close(message.get("code", 1000), message.get("reason") or ""))
         else:
-            raise BadAnswer(f"the application sent {kind!r} in an open WebSocket")
+            raise BadAnswer(f"the application sent {kind!r} on an open WebSocket")
 
     async def _answer_handshake(self, kind: str, message: Message) -> None:
         exchange = self._exchange
@@ -144,7 +144,7 @@ class _Conversation:
             self._stream = await exchange.upgrade(headers)
             self._accepted.set()
         elif kind == "websocket.close":
-            await exchange.respond(403, *problem(403, "this WebSocket was refused", code="refused"))
+            await exchange.respond(403, *problem(403, "the WebSocket connection was refused", code="refused"))
             self._queue.append(Closed(ABNORMAL, ""))
             self._changed.unpark_all()
         elif kind == "websocket.http.response.start":
@@ -197,7 +197,7 @@ class _Conversation:
             if self._machine.may_send:
                 await self._transmit(self._machine.ping())
         self._exchange.note_reached("websocket_ping_s")
-        raise PeerGone("the client answers no ping")
+        raise PeerGone("the client did not respond to a ping")
 
     async def _wait_for_room(self) -> None:
         if self._is_full():

@@ -21,11 +21,11 @@ def handshake_fault(request: RequestHead) -> str:
     versions = [value for name, value in request.headers if name == b"sec-websocket-version"]
     keys = [value for name, value in request.headers if name == b"sec-websocket-key"]
     if request.method != "GET" or request.framing is not Framing.NONE:
-        return "a WebSocket is opened by a GET without content"
+        return "a WebSocket handshake must be a GET request without a body"
     if versions != [b"13"]:
-        return "this server speaks WebSocket version 13"
+        return "only WebSocket version 13 is supported"
     if len(keys) != 1 or not _is_key(keys[0]):
-        return "Sec-WebSocket-Key is not sixteen bytes in base64"
+        return "Sec-WebSocket-Key must be 16 bytes in base64"
     return ""
 
 

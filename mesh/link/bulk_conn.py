@@ -131,7 +131,7 @@ class BulkLine:
         try:
             self._opening.decrypt_into(_nonce(self._received), sealed, _LENGTH.pack(length), message)
         except InvalidTag as error:
-            raise AlteredError("a message does not open") from error
+            raise AlteredError("cannot decrypt a message") from error
         return memoryview(message).toreadonly()
 
     async def _fill(self, room: memoryview) -> bool:
@@ -166,15 +166,15 @@ async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> B
     await tls.handshake()
     stream = tls.carry_bulk()
     if tls.protocol() != ALPN_BULK or tls.peer_certificate() != certificate or stream is None:
-        raise UnreachableError("there can be no line on this connection")
+        raise UnreachableError("this connection does not support bulk transfers")
     mine, theirs = secrets.token_bytes(KEY_BYTES), secrets.token_bytes(KEY_BYTES)
     try:
         await tls.send_all(bytes((len(boot_nonce),)) + boot_nonce + mine + theirs)
         if await tls.receive_some(1) == SERVED:
             return BulkLine(stream, mine, theirs)
     except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-        raise UnreachableError("the peer did not take the line", why=str(error)) from error
-    raise UnreachableError("the peer did not take the line")
+        raise UnreachableError("the peer refused the bulk connection", why=str(error)) from error
+    raise UnreachableError("the peer refused the bulk connection")
 
 
 async def read_opening(tls: TlsStream) -> tuple[bytes, bytes, bytes]:
@@ -186,7 +186,7 @@ async def read_opening(tls: TlsStream) -> tuple[bytes, bytes, bytes]:
     """
     opening = await _exactly(tls, 1)
     if not 0 < opening[0] <= NONCE_BYTES_MAX:
-        raise ProtocolError("a line begins with a nonce", why=f"the peer's has {opening[0]} bytes")
+        raise ProtocolError("invalid nonce on a bulk connection", why=f"got {opening[0]} bytes")
     opening = await _exactly(tls, opening[0] + 2 * KEY_BYTES)
     return opening[: -2 * KEY_BYTES], opening[-2 * KEY_BYTES : -KEY_BYTES], opening[-KEY_BYTES:]
 
@@ -197,10 +197,10 @@ async def _exactly(tls: TlsStream, count: int) -> bytes:
         while len(found) < count:
             piece = await tls.receive_some(count - len(found))
             if not piece:
-                raise UnreachableError("the peer closed the line before it was opened")
+                raise UnreachableError("the peer closed the bulk connection during the handshake")
             found += piece
     except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-        raise UnreachableError("the line broke before it was opened", why=str(error)) from error
+        raise UnreachableError("the bulk connection failed during the handshake", why=str(error)) from error
     return found
 
 
@@ -225,7 +225,7 @@ def read_call(message: memoryview) -> tuple[int, str, memoryview]:
         end = _HEAD.size + length
         name = bytes(message[_HEAD.size : end]).decode()
     except (struct.error, UnicodeDecodeError) as error:
-        raise ProtocolError("not a call", why=str(error)) from error
+        raise ProtocolError("malformed request", why=str(error)) from error
     if len(message) < end:
-        raise ProtocolError("not a call", why="it ends within the method's name")
+        raise ProtocolError("malformed request", why="the method name is truncated")
     return remaining_ms, name, message[end:]

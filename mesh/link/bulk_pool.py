@@ -135,7 +135,9 @@ class _Line:
         self.scope = trio.CancelScope()
         self._waiting: Waiting[memoryview | FreecloudError] | None = None
         self._reply_bytes_max = 0
-        self._over: FreecloudError = OutcomeUnknown("the line was lost before the answer", why=MAYBE)
+        self._over: FreecloudError = OutcomeUnknown(
+            "the bulk connection was lost before the response arrived", why=MAYBE
+        )
 
     async def run(self) -> None:
         """Read replies until the line ends, or is not used for `IDLE_S`."""
@@ -143,7 +145,9 @@ class _Line:
             with self.scope, suppress(trio.BrokenResourceError, trio.ClosedResourceError):
                 while (length := await self._line.next_length()) is not None:
                     if length > self._reply_bytes_max:
-                        self._over = ExhaustedError(f"an answer of {length} bytes", why="the limit is less")
+                        self._over = ExhaustedError(
+                            f"response too large ({length} bytes)", why=f"the limit is {self._reply_bytes_max}"
+                        )
                         break
                     reply = await self._line.message(length)
                     if reply is None or self._waiting is None:

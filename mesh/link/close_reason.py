@@ -37,7 +37,7 @@ class Dismissed(RefusedError):
     """The peer has closed the link for good, and said why."""
 
     def __init__(self, word: LastWord) -> None:
-        super().__init__("the peer does not speak to this node", why=word.reason.value, code="link.dismissed")
+        super().__init__("the peer rejected this node", why=word.reason.value, code="link.dismissed")
         self.word = word
 
 

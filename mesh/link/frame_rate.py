@@ -28,5 +28,5 @@ class FrameRate:
         self._left = min(AT_ONCE_MAX, self._left + (now - self._at) * A_SECOND_MAX) - 1
         self._at = now
         if self._left < 0:
-            why = f"the limit is {A_SECOND_MAX} a second, {AT_ONCE_MAX} at once"
-            raise ProtocolError("the peer sends too many small frames", why=why, code="limit.frame-rate")
+            why = f"the limit is {A_SECOND_MAX} per second, with bursts of {AT_ONCE_MAX}"
+            raise ProtocolError("the peer sent too many small frames", why=why, code="limit.frame-rate")

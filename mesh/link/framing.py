@@ -132,5 +132,5 @@ def _no_frame(kind: int, flags: int, stream: int, length: int) -> ProtocolError:
     name = f"a {FrameKind(kind).name}" if kind in _SHAPE else f"unknown kind {kind}"
     why = f"{name} with flags {flags:#x} and {length} bytes on stream {stream}"
     if length > PAYLOAD_BYTES_MAX:
-        return ProtocolError("not a frame", why=f"{why}; the limit is {PAYLOAD_BYTES_MAX}", code="limit.frame")
-    return ProtocolError("not a frame", why=why)
+        return ProtocolError("invalid frame", why=f"{why}; the limit is {PAYLOAD_BYTES_MAX}", code="limit.frame")
+    return ProtocolError("invalid frame", why=why)

@@ -70,19 +70,19 @@ async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> Greet
         while not frames:
             received = await tls.receive_some(_RECEIVE_BYTES)
             if not received:
-                raise UnreachableError("the peer closed the link before it said who it is")
+                raise UnreachableError("the peer closed the connection before identifying itself")
             frames.extend(decoder.feed(received))
     except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
         if tls.refused:
-            raise RefusedError("the peer does not know this node as a member", code=STRANGER) from error
-        raise UnreachableError("the link broke before the peer said who it is", why=str(error)) from error
+            raise RefusedError("the peer does not recognize this node as a member", code=STRANGER) from error
+        raise UnreachableError("the connection failed before the peer identified itself", why=str(error)) from error
     if frames[0].kind == FrameKind.LAST_WORD:
         raise Dismissed(read_last_word(frames[0].payload))
     if frames[0].kind != FrameKind.HELLO:
-        raise ProtocolError("a link begins with a hello", why=f"the peer sent a {FrameKind(frames[0].kind).name}")
+        raise ProtocolError("expected a HELLO frame", why=f"got {FrameKind(frames[0].kind).name}")
     hello = LINK.decode(frames[0].payload, Hello)
     if hello.node_id != expected:
-        raise ProtocolError("the peer's hello names another node than its certificate")
+        raise ProtocolError("the peer's node id does not match its certificate")
     if hello.mesh_id != own.mesh_id:
         raise RefusedError("the peer belongs to another mesh", why=hello.mesh_id, code=FOREIGN)
     return Greeted(hello, decoder, frames[1:])

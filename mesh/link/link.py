@@ -282,7 +282,7 @@ class Link:
     def _take_frame(self, now: float, frame: Frame) -> None:
         if frame.kind == FrameKind.LAST_WORD:
             self._user.take_last_word(self, read_last_word(frame.payload))
-            self._end(LinkOver(by_kernel=False, why="the peer closed the link for good"))
+            self._end(LinkOver(by_kernel=False, why="the peer rejected this node"))
             return
         if frame.kind == FrameKind.PONG and frame.payload in self._proofs:
             self._proofs[frame.payload].set()
@@ -305,7 +305,7 @@ class Link:
                         self._note_tail()
                     self._hand_out()
                 elif self._closing:
-                    self._end(LinkOver(by_kernel=False, why="replaced by another link"))
+                    self._end(LinkOver(by_kernel=False, why="replaced by another connection"))
                     return
                 else:
                     self._parked = True
@@ -395,7 +395,7 @@ class Link:
                     stream.writable()
             case StreamReset():
                 if (stream := self._streams.pop(event.stream, None)) is not None:
-                    stream.broke(event.reason, f"the peer ended the stream (reason {event.reason})")
+                    stream.broke(event.reason, f"the peer reset the stream (reason {event.reason})")
             case PeerRetired():
                 self._user.link_retired(self)
             case CloseWanted(reason=LinkEnd.DRAINED):
@@ -403,7 +403,8 @@ class Link:
                 self.wake()
             case CloseWanted():
                 fault = "limit.unread-frames" if event.reason is LinkEnd.FLOODED else ""
-                self._end(LinkOver(by_kernel=False, why=f"the peer is {event.reason.value}", fault=fault))
+                why = "the peer is not reading what it requested" if fault else "the peer stopped responding"
+                self._end(LinkOver(by_kernel=False, why=why, fault=fault))
 
     def _serve(self, event: StreamOpened) -> None:
         stream = MuxStream(self, event.stream, event.lane, event.header)
@@ -424,8 +425,8 @@ class Link:
         why = self._over.why if self._over is not None else ""
         streams, self._streams = self._streams, {}
         for stream in streams.values():
-            stream.broke(None, f"the link is gone: {why}")
-        self.questions.broke(f"the link is gone: {why}")
+            stream.broke(None, f"connection lost: {why}")
+        self.questions.broke(f"connection lost: {why}")
         with trio.move_on_after(_CLOSE_S, shield=True):
             if self._last_word:
                 with suppress(trio.BrokenResourceError, trio.ClosedResourceError):

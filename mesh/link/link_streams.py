@@ -184,7 +184,7 @@ class MuxStream:
     async def _next_piece(self, bytes_max: int = MESSAGE_BYTES_MAX) -> tuple[bytes, bool] | None:
         while not self._arrived:
             if self._closed:
-                raise trio.ClosedResourceError("this stream was closed here")
+                raise trio.ClosedResourceError("the stream was closed locally")
             if self._end_arrived:
                 await trio.lowlevel.checkpoint()
                 return None
@@ -207,9 +207,9 @@ class MuxStream:
             self._link.mux.watch_writable(self._number)
             await self._writable.park()
         if self._closed:
-            raise trio.ClosedResourceError("this stream was closed here")
-        raise StreamBroken(*(self._broken or (None, "the stream broke")))
+            raise trio.ClosedResourceError("the stream was closed locally")
+        raise StreamBroken(*(self._broken or (None, "the stream failed")))
 
     def _refuse(self, reason: ResetReason) -> NoReturn:
         self.reset(reason)
-        raise StreamBroken(reason, f"ended here (reason {reason})")
+        raise StreamBroken(reason, f"stream reset locally (reason {reason})")

@@ -115,7 +115,7 @@ class LinkTable:
             old.retire()
         else:
             self._tell(LinkClosed(node_id, by_kernel=True))
-            old.close("the peer has started anew")
+            old.close("the peer restarted")
         self._tell(LinkOpened(node_id, link.hello))
         return True
 

@@ -28,7 +28,7 @@ ANSWER = b"\0"
 FAILURE = b"\1"
 FAILURE_BYTES_MAX = 4096
 
-MAYBE = "it may or may not have happened"
+MAYBE = "the operation may or may not have taken effect"
 
 SHORT_BYTES = 256
 HEARD_MAX = 32

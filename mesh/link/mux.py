@@ -91,7 +91,7 @@ class Mux:
         `answers`: it carries the answer to something that the peer waits for, though the link may be retired.
         """
         if len(header) > OPEN_BYTES_MAX:
-            raise ExhaustedError(f"a stream header of {len(header)} bytes", why=f"the limit is {OPEN_BYTES_MAX}")
+            raise ExhaustedError(f"stream header too large ({len(header)} bytes)", why=f"the limit is {OPEN_BYTES_MAX}")
         if self.retiring and not answers:
             raise AssertionError("no stream may be opened on a retired link")
         if len(self._streams) - self._opened_by_peer >= self._config.streams_max:
@@ -233,14 +233,14 @@ class Mux:
                 self.events.append(PeerRetired())
                 self._close_if_drained()
             case _:
-                raise ProtocolError("a frame out of place", why=f"{FrameKind(frame.kind).name} after the beginning")
+                raise ProtocolError("unexpected frame", why=f"{FrameKind(frame.kind).name} after the handshake")
 
     def _receive_open(self, frame: Frame) -> None:
         number = frame.stream
         if (number % 2 == 1) is self._dialled:
-            raise ProtocolError("a frame out of place", why="the peer opened a stream of our numbers")
+            raise ProtocolError("unexpected frame", why="the peer opened a stream with an id reserved for this node")
         if number in self._streams:
-            raise ProtocolError("a frame out of place", why="the peer opened a stream twice")
+            raise ProtocolError("unexpected frame", why="the peer opened a stream twice")
         if self._opened_by_peer >= self._config.streams_max:
             self.over_limit += 1
             self._urge(encode_frame(FrameKind.RESET, bytes([ResetReason.LIMIT]), stream=number))
@@ -260,11 +260,11 @@ class Mux:
             self._give_back(Lane(frame.flags & LANE_BITS), size)
             return
         if stream.end_received:
-            raise ProtocolError("a frame out of place", why="bytes after the end of a stream")
+            raise ProtocolError("unexpected frame", why="data after the end of a stream")
         if frame.flags & LANE_BITS != stream.lane:
-            raise ProtocolError("a frame out of place", why="a stream changed its lane")
+            raise ProtocolError("unexpected frame", why="a stream changed its priority")
         if size > stream.receive_window:
-            raise ProtocolError("the peer sent more than a stream's window allows", code="limit.window")
+            raise ProtocolError("the peer exceeded a stream's flow-control window", code="limit.window")
         self._lanes[stream.lane].use(size)
         stream.receive_window -= size
         stream.unread_bytes += size
@@ -282,7 +282,7 @@ class Mux:
             state = self._lanes[frame.flags & LANE_BITS]
             state.send_window += credit
             if state.send_window > self._config.lane_window_bytes:
-                raise ProtocolError("the peer gave back more than was sent", why="a lane's window")
+                raise ProtocolError("the peer acknowledged more than was sent", why="invalid priority window")
             blocked, state.blocked = state.blocked, {}
             for number in blocked:
                 if (stream := self._streams.get(number)) is not None:
@@ -291,7 +291,7 @@ class Mux:
         if (stream := self._streams.get(frame.stream)) is not None:
             stream.send_window += credit
             if stream.send_window > self._config.stream_window_bytes:
-                raise ProtocolError("the peer gave back more than was sent", why="a stream's window")
+                raise ProtocolError("the peer acknowledged more than was sent", why="invalid stream window")
             self._schedule(frame.stream, stream)
 
     # Time.

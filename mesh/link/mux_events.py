@@ -113,4 +113,6 @@ class MuxStatistics:
 
 def too_many_calls(limit: int) -> ExhaustedError:
     """What the caller of one more is told."""
-    return ExhaustedError("too many calls at once on one link", why=f"the limit is {limit}", code="limit.calls")
+    return ExhaustedError(
+        "too many concurrent requests on one connection", why=f"the limit is {limit}", code="limit.calls"
+    )

@@ -75,7 +75,7 @@ class LaneState:
     def use(self, count: int) -> None:
         """The peer has sent that many bytes on one of the lane's streams."""
         if count > self._receive_window:
-            raise ProtocolError("the peer sent more than a lane's window allows", code="limit.window")
+            raise ProtocolError("the peer exceeded a priority's flow-control window", code="limit.window")
         self._receive_window -= count
 
     def give_back(self, count: int) -> int:

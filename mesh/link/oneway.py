@@ -25,7 +25,7 @@ class Notices:
     def put(self, payload: bytes) -> bool:
         """Queue a message; False when the queue is full, and nothing was queued."""
         if len(payload) > MESSAGE_BYTES_MAX:
-            raise ExhaustedError(f"a message of {len(payload)} bytes", why=f"the limit is {MESSAGE_BYTES_MAX}")
+            raise ExhaustedError(f"message too large ({len(payload)} bytes)", why=f"the limit is {MESSAGE_BYTES_MAX}")
         full = len(self.queue) >= self._config.notices_max
         if full or self.queued_bytes + len(payload) > self._config.notice_bytes_max:
             return False
@@ -48,7 +48,7 @@ class Notices:
     def arrived(self, payload: bytes, flags: int) -> bytes | None:
         """The message that this frame completes, or None; a frame that is all of one need not be shown."""
         if len(self.arriving) + len(payload) > MESSAGE_BYTES_MAX:
-            raise ProtocolError("a message without end", why=f"the limit is {MESSAGE_BYTES_MAX} bytes")
+            raise ProtocolError("incoming message too large", why=f"the limit is {MESSAGE_BYTES_MAX} bytes")
         if flags & MORE:
             self.arriving += payload
             return None

@@ -88,9 +88,9 @@ def read_notice(lane: Lane, payload: bytes, now: float) -> Question | tuple[int,
             deadline = inf if remaining_ms < 0 else now + remaining_ms / 1000
             return Question(number, lane, deadline, payload[_ASK_HEAD.size : end].decode(), payload[end:])
     except (struct.error, UnicodeDecodeError) as error:
-        raise ProtocolError("not a question", why=str(error)) from error
+        raise ProtocolError("malformed request", why=str(error)) from error
     if kind not in (ANSWER, GIVE_UP):
-        raise ProtocolError("not a question", why=f"unknown kind {kind}")
+        raise ProtocolError("malformed request", why=f"unknown kind {kind}")
     return kind, number
 
 
@@ -171,7 +171,7 @@ class Questions:
     def start(self, question: Question, answer: Callable[[trio.CancelScope], Awaitable[None]]) -> None:
         """Answer a question in a task, in a scope that ends when the peer gives the question up."""
         if question.number in self._running:
-            raise ProtocolError("the peer asks two questions under one number")
+            raise ProtocolError("the peer reused the id of a running request")
         scope = self._running[question.number] = trio.CancelScope()
         self._link.spawn(self._run, question.number, scope, answer)
 
@@ -205,7 +205,7 @@ class Questions:
         try:
             number = mux.open_stream(lane, head, answers=True)
         except ExhaustedError:
-            self._link.close("the peer asks more than it reads")
+            self._link.close("the peer is not reading its responses")
         else:
             mux.send(number, reply, end=True)
 
@@ -242,7 +242,7 @@ class Questions:
             ProtocolError: Its header is not that of an answer.
         """
         if len(stream.header) != _HEAD.size or stream.header[1] != ANSWER:
-            raise ProtocolError("a stream for no answer")
+            raise ProtocolError("invalid response stream header")
         asked = self._take(_HEAD.unpack(stream.header)[2])
         if asked is None:
             stream.reset(ResetReason.CANCELLED)

@@ -124,10 +124,10 @@ class Ways:
             if (link := self._links.get(node_id)) is not None:
                 return link
             if self._trust.get(node_id) is None:
-                raise UnreachableError(f"{node_id} is no member that this node knows")
+                raise UnreachableError(f"{node_id} is not a known member of this mesh")
             state = self.state(node_id)
             if not self.start(node_id):
-                why = "no address of it is known" if not state.addresses else str(state.last_error or "")
+                why = "it has no known address" if not state.addresses else str(state.last_error or "")
                 raise UnreachableError(f"{node_id} cannot be reached", why=why)
             waiting = state.waiting()
             with trio.move_on_at(deadline) as scope:
@@ -142,7 +142,7 @@ class Ways:
         Raises:
             FreecloudError: There can be none.
         """
-        error: FreecloudError = UnreachableError("no address of the peer is known")
+        error: FreecloudError = UnreachableError("the peer has no known address")
         state = self._states.get(link.hello.node_id)
         for address in () if state is None else state.addresses:
             try:
@@ -205,7 +205,7 @@ class Ways:
             await _close(stream)
         now = trio.current_time()
         if now - link.opened_at < SETTLED_S and self._links.get(peer.node_id) is None:
-            state.failed(now, UnreachableError("the link was lost at once", why=over.why))
+            state.failed(now, UnreachableError("the connection was lost right after it opened", why=over.why))
         else:
             state.settled()
 
@@ -226,7 +226,7 @@ class Ways:
                 raise error from None
 
     async def _go_straight(self, peer: TrustedPeer, state: DialState, *, connect_s: float = DIAL_S) -> Found:
-        error: FreecloudError = UnreachableError("no address of the peer is known")
+        error: FreecloudError = UnreachableError("the peer has no known address")
         for address in state.addresses:
             try:
                 stream = await self._connect(address, connect_s)
@@ -242,18 +242,20 @@ class Ways:
     async def _connect(self, address: str, connect_s: float) -> Stream:
         with trio.move_on_after(connect_s):
             return await self._dial_address(address)
-        raise _TookLong(f"{address} did not answer in time")
+        raise _TookLong(f"{address} did not respond in time")
 
     async def _go_over_others(self, peer: TrustedPeer) -> Found:
         """Whoever has no way says so at once; one that carries nothing is not to keep the next from being asked."""
-        error: FreecloudError = UnreachableError(f"nobody else reaches {peer.node_id}")
+        error: FreecloudError = UnreachableError(f"no other node can relay to {peer.node_id}")
         with trio.move_on_after(DIAL_S):
             for helper in self._bridge.helpers(peer.node_id):
                 try:
                     with trio.fail_after(OVER_ONE_S):
                         return await self._greet(await self._bridge.dial(helper, peer.node_id), peer)
                 except trio.TooSlowError:
-                    error = UnreachableError(f"{peer.node_id} did not answer over {helper.hello.node_id} in time")
+                    error = UnreachableError(
+                        f"{peer.node_id} did not respond in time through relay {helper.hello.node_id}"
+                    )
                 except FreecloudError as failure:
                     error = failure
                     if is_final(failure):
@@ -269,7 +271,7 @@ class Ways:
                 link = await self._greeter.greet(tls, peer, True)
                 link.is_bridged = isinstance(stream, BridgedStream)
                 return link, stream
-            raise UnreachableError("it did not answer in time")
+            raise UnreachableError("the peer did not respond in time")
         except BaseException:
             await _close(stream)
             raise

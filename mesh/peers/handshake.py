@@ -52,11 +52,11 @@ class Greeter:
         if peer is None and self._trust.was_removed(certificate):
             await self._send_away(tls, Reason.REMOVED)
         if peer is None or certificate != peer.certificate:
-            raise RefusedError("the peer is no member that this node knows", code=STRANGER)
+            raise RefusedError("the peer is not a known member of this mesh", code=STRANGER)
         greeted = await exchange_hellos(tls, self._hello(), peer.node_id)
         await self._choose_twin(tls, greeted.hello)
         if self._trust.by_certificate(peer.certificate) is None:
-            raise RefusedError("the peer was removed a moment ago", code=STRANGER)
+            raise RefusedError("the peer was just removed from the mesh", code=STRANGER)
         link = Link(
             tls,
             certificate=peer.certificate,
@@ -83,9 +83,9 @@ class Greeter:
         named = peer.boot_nonce if peer is not None else b""
         if older_stays(old.hello, new, named):
             await self._send_away(tls, why_not(old.hello, named))
-        old.dismiss(self.last_word(why_not(new, named)), "another start of the peer stays")
+        old.dismiss(self.last_word(why_not(new, named)), "another instance of the peer is already connected")
 
     async def _send_away(self, tls: TlsStream, reason: Reason) -> NoReturn:
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             await tls.send_all(self.last_word(reason))
-        raise RefusedError("the peer was sent away", why=reason.value, code=SENT_AWAY)
+        raise RefusedError("the peer's connection was rejected", why=reason.value, code=SENT_AWAY)

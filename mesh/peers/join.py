@@ -92,7 +92,7 @@ class JoinProfile:
 
     def __post_init__(self) -> None:
         if len(self.public_key) != 32 or len(self.store_id) != 16 or len(self.boot_nonce) != 8:
-            raise ValueError("a key has 32 bytes, a store id 16, a boot nonce 8")
+            raise ValueError("expected a 32-byte key, a 16-byte store id and an 8-byte boot nonce")
 
     def check(self) -> None:
         """Whether every member can live with what this joiner says of itself; a token makes nobody trustworthy.
@@ -106,15 +106,17 @@ class JoinProfile:
         check_text("provider", self.provider)
         check_labels(self.labels)
         if not 1 <= len(self.addresses) <= ADDRESSES_MAX:
-            raise UsageError(f"a node has 1 to {ADDRESSES_MAX} addresses", why=f"these are {len(self.addresses)}")
+            raise UsageError(f"a node must have 1 to {ADDRESSES_MAX} addresses", why=f"got {len(self.addresses)}")
         for address in self.addresses:
             check_address(address)
         if not (0 < self.boot_counter < COUNTER_MAX and 0 <= self.feature_level < LEVEL_MAX):
-            raise RefusedError("the joiner's start or feature level is out of range", code="join.range")
+            raise RefusedError("the joining node's boot counter or feature level is out of range", code="join.range")
         try:
             check_certificate(self.certificate, self.public_key)
         except ProtocolError as error:
-            raise RefusedError(f"the joiner's certificate is refused: {error.what}", code="join.certificate") from error
+            raise RefusedError(
+                f"the joining node's certificate is invalid: {error.what}", code="join.certificate"
+            ) from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,7 +216,7 @@ async def _admit(tls: TlsStream, desk: AdmissionDesk, identity: Identity, proved
         with trio.fail_after(ANSWER_S):
             return await desk.admit(verified, trio.current_time() + ANSWER_S)
     except trio.TooSlowError:
-        raise DeadlineError("joining took too long", hint="try again") from None
+        raise DeadlineError("the join request timed out", hint="try again") from None
 
 
 async def _verify(tls: TlsStream, desk: AdmissionDesk, identity: Identity) -> VerifiedJoin:
@@ -226,14 +228,16 @@ async def _verify(tls: TlsStream, desk: AdmissionDesk, identity: Identity) -> Ve
     invite_key = await desk.invite_key(request.token_id, trio.current_time() + HANDSHAKE_S)
     if invite_key is None:
         raise InviteRefused(
-            "this mesh has no such invite", hint="ask for a new one: freecloud invite", code="invite.unknown"
+            "this mesh does not recognize the invite token",
+            hint="create a new token with `freecloud invite`",
+            code="invite.unknown",
         )
     profile = request.profile
     statement = _statement(request.mesh_id, request.token_id, profile, identity.public_key, nonce)
     if not _signed_by_invite(invite_key, statement, request.by_invite):
-        raise InviteRefused("this invite token was altered", why="its secret is wrong", code="invite.damaged")
+        raise InviteRefused("invalid invite token", why="its secret is wrong", code="invite.damaged")
     if not verify_signature(profile.public_key, SIGNING_DOMAIN, statement, request.by_node):
-        raise RefusedError("the joiner does not own the key that it shows", code="join.key")
+        raise RefusedError("the joining node could not prove that it owns its key", code="join.key")
     profile.check()
     verified = VerifiedJoin(request.token_id, node_id_of(profile.public_key), profile)
     await desk.check(verified, trio.current_time() + HANDSHAKE_S)
@@ -273,7 +277,7 @@ async def join(
             except _WrongServer as error:
                 strangers.append(error)
             continue
-        errors.append(DeadlineError(f"{address} did not answer in time"))
+        errors.append(DeadlineError(f"{address} did not respond in time"))
     if strangers and not any(isinstance(error, NoQuorumError) for error in errors):
         raise strangers[0].refusal
     raise _worst(errors)
@@ -295,12 +299,12 @@ async def _join_through(
         with trio.move_on_after(CONNECT_S):
             stream = await dial(address)
         if stream is None:
-            raise UnreachableError(f"cannot connect to {address}", why="it does not answer")
+            raise UnreachableError(f"cannot connect to {address}", why="the connection timed out")
         tls = TlsStream(stream, join_context(), server_side=False)
         with trio.move_on_after(HANDSHAKE_S) as handshake:
             await tls.handshake()
         if handshake.cancelled_caught:
-            raise UnreachableError(f"{address} does not answer", why="the TLS handshake took too long")
+            raise UnreachableError(f"{address} is not responding", why="the TLS handshake timed out")
         _check_pin(tls, pin, address)
         challenge = _REPLY.decode(await _receive(tls, REQUEST_BYTES_MAX), Challenge)
         statement = _statement(token.mesh_id, token.token_id, profile, pin.public_key, challenge.nonce)
@@ -311,7 +315,7 @@ async def _join_through(
         await _send(tls, _REQUEST.encode(request))
         reply: object = _REPLY.decode(await _receive(tls, WELCOME_BYTES_MAX))
     except (trio.BrokenResourceError, ProtocolError) as error:
-        raise UnreachableError(f"{address} did not let us join", why=str(error)) from error
+        raise UnreachableError(f"cannot join through {address}", why=str(error)) from error
     finally:
         if stream is not None:
             with trio.move_on_after(1.0, shield=True):
@@ -322,7 +326,7 @@ async def _join_through(
         case JoinRefusal():
             raise _rebuilt(reply)
         case _:
-            raise UnreachableError(f"{address} answered with nonsense")
+            raise UnreachableError(f"{address} sent an invalid response")
 
 
 def _check_pin(tls: TlsStream, pin: InvitePin, address: str) -> None:
@@ -331,9 +335,9 @@ def _check_pin(tls: TlsStream, pin: InvitePin, address: str) -> None:
     if not matches or certificate_public_key(certificate) != pin.public_key or tls.protocol() != ALPN_JOIN:
         raise _WrongServer(
             InviteRefused(
-                f"{address} is not the node that this token names",
-                why="another node, perhaps of another mesh, listens there",
-                hint="ask for a new one: freecloud invite",
+                f"{address} is not the node named in the invite token",
+                why="a different node, possibly of another mesh, listens at that address",
+                hint="create a new token with `freecloud invite`",
                 code="invite.foreign",
             )
         )
@@ -356,9 +360,9 @@ def _worst(errors: list[FreecloudError]) -> FreecloudError:
     if len(errors) == 1:
         return errors[0]
     return UnreachableError(
-        "none of the members that this token names can be reached",
+        "cannot reach any node named in the invite token",
         why="; ".join(str(error) for error in errors[:3]),
-        hint="check the network, or ask for a new token: freecloud invite",
+        hint="check the network, or create a new token with `freecloud invite`",
     )
 
 
@@ -388,7 +392,7 @@ async def _tell(tls: TlsStream, message: bytes) -> None:
 async def _receive(tls: TlsStream, bytes_max: int) -> bytes:
     length = int.from_bytes(await _exactly(tls, 4), "big")
     if length > bytes_max:
-        raise ProtocolError(f"a joining message of {length} bytes", why=f"the limit is {bytes_max}")
+        raise ProtocolError(f"join message too large ({length} bytes)", why=f"the limit is {bytes_max}")
     return await _exactly(tls, length)
 
 

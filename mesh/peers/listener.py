@@ -63,7 +63,7 @@ class Port:
     async def serve_bridged(self, stream: Stream, helper: NodeId) -> None:
         """Somebody who does not reach the mesh port has come through another member."""
         if (place := self._budget.enter(helper)) is None:
-            what = "too many have come through this node, and not said who they are"
+            what = "too many unauthenticated connections are being relayed through one node"
             raise ExhaustedError(what, code="limit.handshakes-an-address")
         await self._serve(stream, place, None)
 
@@ -111,5 +111,5 @@ class Port:
             place.scope.deadline = inf  # joining has its own, and tells the joiner when it has passed
             await self._join(tls, lambda: self._budget.proved(place))
         elif not tls.peer_certificate():  # a member of a newer version may well ask
-            raise ProtocolError("the peer names no protocol that is spoken here")
+            raise ProtocolError("the peer did not offer a supported protocol")
         return None

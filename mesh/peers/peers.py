@@ -316,7 +316,7 @@ class Peers:
     def _check_asked(self, node_id: NodeId, method: Method[RequestT, ResponseT] | None = None) -> None:
         """Raises RefusedError before a member that is not trusted is asked what others go by."""
         if (method is None or not method.for_guests) and self._is_guest(node_id):
-            raise RefusedError(f"{node_id} is not trusted, and is not asked for that", code="member.untrusted")
+            raise RefusedError(f"this request cannot be sent to untrusted node {node_id}", code="member.untrusted")
 
     def statistics(self) -> PeersStatistics:
         now = trio.current_time()

@@ -117,7 +117,7 @@ class Bridge:
         try:
             return BridgedStream(await tunnel_on(helper, BRIDGE, to.encode(), trio.current_time() + OPEN_S))
         except LinkWentAway:
-            raise UnreachableError(f"the link to {helper.hello.node_id} was lost a moment ago") from None
+            raise UnreachableError(f"the connection to {helper.hello.node_id} was just lost") from None
 
     def _straight(self, node_id: NodeId) -> Link | None:
         """The link to this node, if it is one that something can be brought over."""
@@ -130,25 +130,25 @@ class Bridge:
         try:
             wanted = NodeId(header.decode("ascii"))
         except UnicodeDecodeError as error:
-            raise ProtocolError("not the id of a node") from error
+            raise ProtocolError("invalid node id") from error
         if wanted == self._me:
             await self._land(BridgedStream(tunnel), caller.node_id)
             return
         link = self._straight(wanted)
         if wanted == caller.node_id:
-            raise RefusedError("nobody needs a way to itself")
+            raise RefusedError("a node cannot relay a connection to itself")
         if link is None:
             self._reach(wanted)  # for the next time: in a large mesh not all are linked
-            raise UnreachableError(f"this node does not reach {wanted} either")
+            raise UnreachableError(f"the relay node cannot reach {wanted} either")
         if self.carried >= CARRIED_MAX or self._carried_for[caller.node_id] >= CARRIED_FOR_ONE_MAX:
-            raise ExhaustedError("this node carries as many links of others as it may")
+            raise ExhaustedError("the relay node has reached its limit of relayed connections")
         self.carried += 1
         self._carried_for[caller.node_id] += 1
         try:
             try:
                 onward = await tunnel_on(link, BRIDGE, header, caller.deadline)
             except LinkWentAway:
-                raise UnreachableError(f"the link to {wanted} was lost a moment ago") from None
+                raise UnreachableError(f"the connection to {wanted} was just lost") from None
             tunnel.spare()
             onward.spare()
             try:

@@ -55,14 +55,14 @@ class LineService:
         """
         peer = self._trust.by_certificate(tls.peer_certificate() or b"")
         if peer is None:
-            raise RefusedError("the peer is no member that this node knows", code=STRANGER)
+            raise RefusedError("the peer is not a known member of this mesh", code=STRANGER)
         nonce, theirs, mine = await read_opening(tls)
         link = self._links.get(peer.node_id)
         if link is None or link.certificate != peer.certificate or link.hello.boot_nonce != nonce:
-            raise RefusedError("a line needs a link", code=NO_LINK)
+            raise RefusedError("a bulk connection requires an open mesh connection", code=NO_LINK)
         stream = tls.carry_bulk()
         if link.lines_served >= SERVED_MAX or stream is None:
-            raise RefusedError("there are lines enough", code=NO_LINK)
+            raise RefusedError("too many bulk connections", code=NO_LINK)
         return link, BulkLine(stream, mine, theirs)
 
     async def serve(self, tls: TlsStream, link: Link, line: BulkLine) -> None:
@@ -106,7 +106,7 @@ class LineService:
                 return None
             if length > CALL_BYTES_MAX:
                 raise ProtocolError(
-                    f"a call of {length} bytes", why=f"the limit is {CALL_BYTES_MAX}", code="limit.frame"
+                    f"request too large ({length} bytes)", why=f"the limit is {CALL_BYTES_MAX}", code="limit.frame"
                 )
             message = await line.message(length)
             if message is None:

@@ -60,7 +60,7 @@ async def call_on(link: Link, method: Method[RequestT, ResponseT], request: Requ
     is_bulk = method.lane is Lane.BULK
     parts = method.codec.encode_parts(request) if is_bulk else [method.codec.encode(request)]
     if trio.current_time() >= deadline:
-        raise DeadlineError(f"{method.name} was not sent in time")
+        raise DeadlineError(f"{method.name} timed out before it was sent")
     with trio.move_on_at(deadline):
         await link.acquire(method.lane)
         try:
@@ -78,7 +78,7 @@ async def call_on(link: Link, method: Method[RequestT, ResponseT], request: Requ
             return _answer_in(method, reply)
         finally:
             link.release(method.lane)
-    raise DeadlineError(f"{method.name} was not answered in time")
+    raise DeadlineError(f"{method.name} timed out waiting for a response")
 
 
 async def _ask_on_link(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes:
@@ -117,7 +117,7 @@ async def _reply_on(stream: MuxStream, method: Method[Any, Any], payload: bytes 
     finally:
         stream.close()
     if reply is None:
-        raise ProtocolError(f"{method.name} ended without an answer")
+        raise ProtocolError(f"{method.name} ended without a response")
     return reply
 
 
@@ -185,17 +185,17 @@ async def tunnel_on(link: Link, kind: str, header: bytes, deadline: float) -> Re
         try:
             reply = await stream.receive(FAILURE_BYTES_MAX)
             if reply is None or reply[:1] not in (ANSWER, FAILURE):
-                raise ProtocolError(f"the tunnel {kind!r} was answered wrongly")
+                raise ProtocolError(f"invalid response when opening tunnel {kind!r}")
             if reply[:1] == FAILURE:
                 raise rebuilt(reply[1:])
         except StreamBroken as broken:
             stream.reset(ResetReason.CANCELLED)
-            _explain(broken, stream, f"the tunnel {kind!r}")
+            _explain(broken, stream, f"tunnel {kind!r}")
         except BaseException:
             stream.reset(ResetReason.CANCELLED)
             raise
         return RemoteTunnel(stream)
-    raise DeadlineError(f"the tunnel {kind!r} was not accepted in time")
+    raise DeadlineError(f"timed out opening tunnel {kind!r}")
 
 
 @asynccontextmanager
@@ -203,7 +203,7 @@ async def _stream(link: Link, lane: Lane, header: bytes, deadline: float = float
     with trio.move_on_at(deadline) as waiting:
         await link.acquire(lane)
     if waiting.cancelled_caught:
-        raise DeadlineError("too many calls wait for this peer")
+        raise DeadlineError("timed out behind other requests to this peer")
     try:
         if not link.open:
             raise LinkWentAway
@@ -226,7 +226,7 @@ def _answer_in(method: Method[Any, ResponseT], reply: bytes | memoryview) -> Res
         case b"\1":
             raise rebuilt(reply[1:])
         case _:
-            raise ProtocolError(f"{method.name} was answered wrongly")
+            raise ProtocolError(f"invalid response to {method.name}")
 
 
 def _explain(broken: StreamBroken, stream: MuxStream, what: str) -> NoReturn:
@@ -236,14 +236,17 @@ def _explain(broken: StreamBroken, stream: MuxStream, what: str) -> NoReturn:
 def _explanation(broken: StreamBroken, was_sent: bool, what: str) -> FreecloudError:
     match broken.reason:
         case None if was_sent:
-            return OutcomeUnknown(f"{what} was sent and not answered: {broken.why}", why=MAYBE)
+            return OutcomeUnknown(f"{what} was sent but got no response: {broken.why}", why=MAYBE)
         case None:
             return UnreachableError(f"{what} was not sent", why=broken.why)
         case ResetReason.LIMIT:
-            return ExhaustedError(f"{what} met a limit of the link", why="too many calls, or too large a message")
+            return ExhaustedError(
+                f"{what} exceeded a connection limit",
+                why="too many concurrent requests, or a message that is too large",
+            )
         case ResetReason.CANCELLED:
-            return OutcomeUnknown(f"the peer gave {what} up", why=MAYBE)
+            return OutcomeUnknown(f"the peer cancelled {what}", why=MAYBE)
         case ResetReason.FAILED:
-            return FailedError(f"{what} failed at the peer")
+            return FailedError(f"{what} failed on the peer")
         case _:
-            return ProtocolError(f"{what} broke the protocol", why=broken.why)
+            return ProtocolError(f"protocol error in {what}", why=broken.why)

@@ -47,4 +47,4 @@ def leaves_of(error: BaseException) -> list[BaseException]:
 def _of_the_tree(leaf: BaseException) -> BaseException:
     if not isinstance(leaf, OSError):
         return leaf
-    return FailedError("that node's machine refused it", why=leaf.strerror or str(leaf))
+    return FailedError("operating system error on the remote node", why=leaf.strerror or str(leaf))

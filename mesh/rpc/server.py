@@ -202,7 +202,7 @@ class RpcServer:
                 tunnel.close()
         if not tunnel.used:
             if scope.cancelled_caught:
-                raise _late(f"the tunnel {kind!r}")
+                raise _late(f"tunnel {kind!r}")
             task_status.started()
 
     def notice_here(
@@ -220,7 +220,7 @@ class RpcServer:
         try:
             method, handler = self._admit(trust, caller, name, Shape.NOTICE)
             if method.lane is not lane:
-                raise ProtocolError(f"{name} came on another lane than its own")
+                raise ProtocolError(f"{name} was sent with the wrong priority")
             request = method.decode_notice(payload)
         except FreecloudError as error:
             self._dropped_notices += 1
@@ -277,7 +277,7 @@ class RpcServer:
     def _read_question(self, trust: TrustStore, caller: Caller, question: Question) -> tuple[Method[Any, Any], Any]:
         method, _ = self._admit(trust, caller, question.method, Shape.UNARY)
         if method.lane is not question.lane:
-            raise ProtocolError(f"{method.name} was called in another way than it is meant")
+            raise ProtocolError(f"{method.name} was called with the wrong priority")
         return method, method.codec.decode(question.request, method.request)
 
     def _failure(self, error: FreecloudError) -> bytes:
@@ -329,10 +329,10 @@ class RpcServer:
                     await self._complete.wait()
                 method, handler = self._admit(trust, caller, name, None)
                 if method.lane is not stream.lane or method.shape is Shape.NOTICE:
-                    raise ProtocolError(f"{name} was called in another way than it is meant")
+                    raise ProtocolError(f"{name} was called with the wrong priority or call type")
                 payload = await stream.receive(method.message_bytes_max)
                 if payload is None:
-                    raise ProtocolError("a call without a request")
+                    raise ProtocolError("the call has no request body")
                 request = method.decode_request(payload)
                 if self._keep_up is not None and not method.early:
                     await self._keep_up(caller)
@@ -369,7 +369,7 @@ class RpcServer:
                     await tunnel.accept()
                     stream.end()
             if scope.cancelled_caught:
-                raise _late(f"the tunnel {kind!r}")
+                raise _late(f"tunnel {kind!r}")
         except FreecloudError as error:
             await self._fail_tunnel(tunnel, stream, error, caller.deadline)
         except trio.BrokenResourceError:
@@ -400,10 +400,12 @@ class RpcServer:
         entry = self._methods.get(name)
         if entry is None or (shape is not None and entry[0].shape is not shape):
             self._refused += 1
-            raise RefusedError(f"this node does not answer {name}", why="it may be of an older version")
+            raise RefusedError(f"this node does not support {name}", why="it may be running an older version")
         if entry[0].role not in trust.roles.get(caller.node_id, ROLES_OF_STRANGERS):
             self._refused += 1
-            raise RefusedError(f"{name} is not for this caller", why=f"it has to be {entry[0].role.value}")
+            raise RefusedError(
+                f"the caller is not allowed to call {name}", why=f"it requires the {entry[0].role.value} role"
+            )
         self._served[name] += 1
         return entry
 
@@ -411,7 +413,7 @@ class RpcServer:
         entry = self._tunnels.get(kind)
         if entry is None or not trust.role_ok(caller.node_id, entry[0]):
             self._refused += 1
-            raise RefusedError(f"this node opens no tunnel {kind!r} for this caller")
+            raise RefusedError(f"tunnel {kind!r} is unknown or not allowed for this caller")
         self._served[f"tunnel {kind}"] += 1
         return entry[1]
 

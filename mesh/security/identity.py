@@ -50,7 +50,7 @@ CERTIFICATE_BYTES_MAX = 1024
 """Ours have about 300; what a joiner may make every member keep is bounded."""
 
 
-RESTORE = "restore it from a backup; without its key this node is lost: remove it, and join anew from another --home"
+RESTORE = "restore it from a backup; otherwise remove this node from the mesh and join again with a new --home"
 """The key is nowhere else, and what lies in the home is sealed under it."""
 
 
@@ -89,7 +89,7 @@ class Identity:
         try:
             return SealedBox(self._signing_key.to_curve25519_private_key()).decrypt(sealed)
         except (CryptoError, ValueError, TypeError) as error:
-            raise DamagedError("cannot open what was sealed to this node") from error
+            raise DamagedError("cannot decrypt data that was encrypted for this node") from error
 
 
 def create_identity(folder: Path, passphrase: bytes = b"") -> Identity:
@@ -102,7 +102,7 @@ def create_identity(folder: Path, passphrase: bytes = b"") -> Identity:
     """
     path = folder / KEY_FILE
     if path.exists():
-        raise FileExistsError(f"{path} holds a key already")
+        raise FileExistsError(f"{path} already contains a key")
     signing_key = SigningKey.generate()
     certificate = _self_signed(signing_key, node_id_of(bytes(signing_key.verify_key)))
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -125,9 +125,11 @@ def load_identity(folder: Path, passphrase: bytes = b"") -> Identity:
     try:
         text = path.read_text("ascii")
     except FileNotFoundError:
-        raise MissingError(f"no node key in {folder}", hint="`freecloud up` or `freecloud join` makes one") from None
+        raise MissingError(
+            f"no node key in {folder}", hint="create one with `freecloud up` or `freecloud join`"
+        ) from None
     except UnicodeDecodeError as error:
-        raise DamagedError(f"{path} is not a key file", hint=RESTORE) from error
+        raise DamagedError(f"{path} is not a valid key file", hint=RESTORE) from error
     sealed = key_file.is_sealed(text)
     if sealed:
         text = key_file.unseal(text, passphrase, path)
@@ -137,12 +139,12 @@ def load_identity(folder: Path, passphrase: bytes = b"") -> Identity:
         own = certificate_public_key(certificate) == bytes(signing_key.verify_key)
         whole = own and _signed_by_itself(certificate, signing_key.verify_key)
     except ProtocolError as error:
-        raise DamagedError(f"{path} holds a damaged certificate", why=str(error), hint=RESTORE) from error
+        raise DamagedError(f"{path} contains a corrupt certificate", why=str(error), hint=RESTORE) from error
     if not own:
-        raise DamagedError(f"{path} holds a certificate of another key", hint=RESTORE)
+        raise DamagedError(f"the certificate in {path} does not match its key", hint=RESTORE)
     if not whole:
         # Links accept a certificate byte for byte: one altered bit would make this node a stranger everywhere.
-        raise DamagedError(f"{path} holds a damaged certificate", why="its signature does not fit", hint=RESTORE)
+        raise DamagedError(f"{path} contains a corrupt certificate", why="its signature is invalid", hint=RESTORE)
     if passphrase and not sealed:
         _write_secret(path, key_file.seal(text, passphrase))
     return _identity(signing_key, certificate, key_file.in_memory(text) if passphrase else path)
@@ -162,7 +164,7 @@ def seal_to(public_key: bytes, plaintext: bytes) -> bytes:
     try:
         return SealedBox(VerifyKey(public_key).to_curve25519_public_key()).encrypt(plaintext)
     except (ValueError, TypeError, CryptoError, RuntimeError) as error:
-        raise ProtocolError("cannot seal to this key", why="it is no Ed25519 key") from error
+        raise ProtocolError("cannot encrypt for this key", why="it is not an Ed25519 key") from error
 
 
 def certificate_public_key(certificate: bytes) -> bytes:
@@ -177,13 +179,13 @@ def certificate_public_key(certificate: bytes) -> bytes:
         raise ProtocolError("certificate too large", why=f"the limit is {CERTIFICATE_BYTES_MAX} bytes")
     outer, rest = _der_element(certificate, 0x30)
     if rest:
-        raise ProtocolError("not a certificate", why="bytes after its end")
+        raise ProtocolError("invalid certificate", why="unexpected trailing bytes")
     inner, _ = _der_element(outer, 0x30)
     for tag in (0xA0, 0x02, 0x30, 0x30, 0x30, 0x30):  # version, serial, algorithm, issuer, validity, subject
         _, inner = _der_element(inner, tag)
     length = len(_SPKI_PREFIX) + 32
     if inner[: len(_SPKI_PREFIX)] != _SPKI_PREFIX or len(inner) < length:
-        raise ProtocolError("not a certificate of an Ed25519 key")
+        raise ProtocolError("the certificate does not contain an Ed25519 key")
     return inner[len(_SPKI_PREFIX) : length]
 
 
@@ -197,13 +199,13 @@ def check_certificate(certificate: bytes, public_key: bytes) -> None:
         ProtocolError: It is of another key, was altered, or cannot be read.
     """
     if certificate_public_key(certificate) != public_key:
-        raise ProtocolError("the certificate is of another key")
+        raise ProtocolError("the certificate does not match the key")
     if not _signed_by_itself(certificate, VerifyKey(public_key)):
-        raise ProtocolError("the certificate is damaged", why="its signature does not fit")
+        raise ProtocolError("the certificate is corrupt", why="its signature is invalid")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificate)
     except (ssl.SSLError, ValueError) as error:
-        raise ProtocolError("the certificate is damaged", why="TLS cannot read it") from error
+        raise ProtocolError("the certificate is corrupt", why="the TLS library cannot parse it") from error
 
 
 def _signed_by_itself(certificate: bytes, key: VerifyKey) -> bool:
@@ -225,15 +227,15 @@ def _signed_by_itself(certificate: bytes, key: VerifyKey) -> bool:
 def _der_element(encoded: bytes, tag: int) -> tuple[bytes, bytes]:
     """Content of the first element, which must have this tag, and what follows it; lengths below 64 KiB only."""
     if len(encoded) < 2 or encoded[0] != tag:
-        raise ProtocolError("not a certificate", why="unexpected structure")
+        raise ProtocolError("invalid certificate", why="unexpected structure")
     length, start = encoded[1], 2
     if length & 0x80:
         size = length & 0x7F
         if size not in (1, 2) or len(encoded) < 2 + size:
-            raise ProtocolError("not a certificate", why="unexpected length")
+            raise ProtocolError("invalid certificate", why="unexpected length")
         length, start = int.from_bytes(encoded[2 : 2 + size], "big"), 2 + size
     if len(encoded) < start + length:
-        raise ProtocolError("not a certificate", why="it ends too early")
+        raise ProtocolError("invalid certificate", why="it is truncated")
     return encoded[start : start + length], encoded[start + length :]
 
 
@@ -293,9 +295,9 @@ def _from_pem(text: str, path: Path) -> tuple[bytes, bytes]:
         if key[: len(_PKCS8_PREFIX)] != _PKCS8_PREFIX or len(key) != len(_PKCS8_PREFIX) + 32:
             raise ValueError("not an Ed25519 key")
         if text != _to_pem(certificate, key[len(_PKCS8_PREFIX) :]):
-            raise ValueError("it is not as it was written")  # OpenSSL reads it too, and less forgivingly
+            raise ValueError("the file was modified")  # OpenSSL reads it too, and less forgivingly
     except ValueError as error:
-        raise DamagedError(f"{path} is not a key file", why=str(error), hint=RESTORE) from error
+        raise DamagedError(f"{path} is not a valid key file", why=str(error), hint=RESTORE) from error
     return certificate, key[len(_PKCS8_PREFIX) :]
 
 

@@ -34,7 +34,7 @@ _BYTE_ORDER_MARKS = ("\ufeff", "\udcff\udcfe", "\udcfe\udcff")
 """The mark of a UTF-8 file, and those of UTF-16 files as they appear in an argument such as "$(cat FILE)"."""
 
 _CHECKSUM_BYTES = 6
-_HINT = "ask for a new one: freecloud invite"
+_HINT = "copy it again, or create a new token with `freecloud invite`"
 
 _TOKEN = Codec(Limits(total_bytes_max=TOKEN_BYTES_MAX, text_bytes_max=128, bytes_max=64, items_max=16))
 
@@ -63,12 +63,12 @@ class InviteToken:
 
     def __post_init__(self) -> None:
         if len(self.secret) != SECRET_BYTES or not 0 < len(self.pins) <= PINS_MAX:
-            raise ValueError("an invite has a 16-byte secret and one to three pins")
+            raise ValueError("an invite needs a 16-byte secret and one to three pinned nodes")
         for pin in self.pins:
             if len(pin.public_key) != 32 or len(pin.certificate_hash) != 32:
-                raise ValueError("a pin holds a key and a hash of 32 bytes each")
+                raise ValueError("a pinned node needs a 32-byte key and a 32-byte certificate hash")
             if not 0 < len(pin.addresses) <= ADDRESSES_MAX:
-                raise ValueError(f"a pin holds one to {ADDRESSES_MAX} addresses")
+                raise ValueError(f"a pinned node needs 1 to {ADDRESSES_MAX} addresses")
 
     def __repr__(self) -> str:
         """Without the secret, which must not end in a log."""
@@ -81,7 +81,7 @@ def encode_token(token: InviteToken) -> str:
     raw = len(body).to_bytes(2, "big") + body
     text = _PREFIX + base64.urlsafe_b64encode(raw + _checksum(raw)).decode().rstrip("=")
     if len(text) > TOKEN_BYTES_MAX:
-        raise ValueError(f"an invite of {len(text)} characters; the limit is {TOKEN_BYTES_MAX}")
+        raise ValueError(f"the invite token has {len(text)} characters; the limit is {TOKEN_BYTES_MAX}")
     return text
 
 
@@ -96,20 +96,20 @@ def decode_token(text: str) -> InviteToken:
     text = text.strip()
     _check_prefix(text)
     if len(text) > TOKEN_BYTES_MAX:
-        raise _damaged("it is longer than any token")
+        raise _damaged(f"it is longer than {TOKEN_BYTES_MAX} characters")
     raw = _from_base64(text[len(_PREFIX) :])
     length = int.from_bytes(raw[:2], "big")
     if len(raw) < 2 + length + _CHECKSUM_BYTES:
         if len(raw) < 2 or length <= TOKEN_BYTES_MAX:
             raise InviteRefused(
-                "this invite token is cut off",
+                "the invite token is incomplete",
                 why="its end is missing",
-                hint="copy it again",
+                hint="copy the whole token",
                 code="invite.truncated",
             )
-        raise _damaged("its length makes no sense")
+        raise _damaged("its length field is invalid")
     if len(raw) > 2 + length + _CHECKSUM_BYTES:
-        raise _damaged("something follows its end")
+        raise _damaged("it has extra characters at the end")
     if not hmac.compare_digest(_checksum(raw[: 2 + length]), raw[2 + length :]):
         raise _damaged("its checksum does not match")
     try:
@@ -129,10 +129,10 @@ def _check_prefix(text: str) -> None:
     if text.startswith(_PREFIX):
         return
     if _PREFIX.startswith(text):
-        raise InviteRefused("this invite token is cut off", hint="copy it again", code="invite.truncated")
+        raise InviteRefused("the invite token is incomplete", hint="copy the whole token", code="invite.truncated")
     if text.startswith("fc") and text[2:3].isdigit() and text[3:4] == "_":
         raise _too_new()
-    raise _damaged("a token begins with fc1_")
+    raise _damaged("it does not start with fc1_")
 
 
 def _from_base64(text: str) -> bytes:
@@ -141,7 +141,7 @@ def _from_base64(text: str) -> bytes:
     try:
         raw = base64.b64decode(usable + "=" * (-len(usable) % 4), altchars=b"-_", validate=True)
     except (binascii.Error, ValueError) as error:
-        raise _damaged("it holds a character that no token has") from error
+        raise _damaged("it contains an invalid character") from error
     if usable is not text or base64.urlsafe_b64encode(raw).decode().rstrip("=") != text:
         length = int.from_bytes(raw[:2], "big")
         if len(raw) >= 2 + length + _CHECKSUM_BYTES:
@@ -154,13 +154,13 @@ def _checksum(raw: bytes) -> bytes:
 
 
 def _damaged(why: str) -> InviteRefused:
-    return InviteRefused("this invite token was altered", why=why, hint=_HINT, code="invite.damaged")
+    return InviteRefused("invalid invite token", why=why, hint=_HINT, code="invite.damaged")
 
 
 def _too_new() -> InviteRefused:
     return InviteRefused(
-        "this invite token is of another version",
-        why="a newer program made it",
-        hint="upgrade",
+        "unsupported invite token version",
+        why="it was created by a newer version of freecloud",
+        hint="upgrade freecloud on this machine",
         code="invite.version",
     )

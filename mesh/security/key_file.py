@@ -55,25 +55,25 @@ def unseal(text: str, passphrase: bytes, path: Path) -> str:
 
     if not passphrase:
         raise RefusedError(
-            f"{path} is under a passphrase",
-            why="none was given",
+            f"{path} is protected by a passphrase",
+            why="no passphrase was given",
             hint="set FREECLOUD_PASSPHRASE_FILE, or the systemd credential freecloud-passphrase",
             code="key.passphrase",
         )
     try:
         raw = base64.b64decode("".join(text.removeprefix(BEGIN).removesuffix(END + "\n").split()), validate=True)
     except ValueError as error:
-        raise DamagedError(f"{path} is not a key file", why=str(error)) from error
+        raise DamagedError(f"{path} is not a valid key file", why=str(error)) from error
     if not raw.startswith(_MAGIC):
-        raise DamagedError(f"{path} is not a key file", why="it is of another form")
+        raise DamagedError(f"{path} is not a valid key file", why="unknown format")
     salt, sealed = raw[len(_MAGIC) :][:SALT_BYTES], raw[len(_MAGIC) + SALT_BYTES :]
     try:
         return SecretBox(_key(passphrase, salt)).decrypt(sealed).decode("ascii")
     except (CryptoError, ValueError, TypeError) as error:
         raise RefusedError(
-            f"{path} does not open",
-            why="the passphrase is another one, or the file was changed",
-            hint="look at FREECLOUD_PASSPHRASE_FILE, or restore the file from a backup",
+            f"cannot decrypt {path}",
+            why="the passphrase is wrong, or the file was modified",
+            hint="check FREECLOUD_PASSPHRASE_FILE, or restore the file from a backup",
             code="key.passphrase",
         ) from error
 

@@ -100,7 +100,9 @@ class TlsContexts:
         except OSError as error:
             if error.errno not in (errno.EMFILE, errno.ENFILE):
                 raise
-            raise UnreachableError("no descriptor is left for a link", why=str(error.strerror)) from error
+            raise UnreachableError(
+                "no file descriptor is available for a new connection", why=str(error.strerror)
+            ) from error
 
 
 def join_context() -> ssl.SSLContext:
@@ -152,7 +154,7 @@ class TlsStream:
                 self._incoming.write(received)
             await self._flush()
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise UnreachableError("the connection broke during the handshake", why=str(error)) from error
+            raise UnreachableError("the connection failed during the handshake", why=str(error)) from error
         except ssl.SSLError as error:
             with trio.move_on_after(_ALERT_S), suppress(trio.BrokenResourceError, trio.ClosedResourceError):
                 await self._flush()
@@ -270,7 +272,7 @@ class TlsStream:
 def _translated(error: ssl.SSLError, *, server_side: bool) -> RefusedError | ProtocolError:
     if isinstance(error, ssl.SSLCertVerificationError):
         code = STRANGER if server_side else OTHER_HOST
-        return RefusedError("the peer is no member that this node knows", why=error.verify_message, code=code)
+        return RefusedError("the peer is not a known member of this mesh", why=error.verify_message, code=code)
     if error.reason in REFUSALS:
-        return RefusedError("the peer does not know this node as a member", code=STRANGER)
+        return RefusedError("the peer does not recognize this node as a member", code=STRANGER)
     return ProtocolError("the TLS handshake failed", why=str(error.reason or error))

@@ -31,19 +31,19 @@ def check_name(name: str) -> str:
     """Raises UsageError unless this can be a node's name."""
     if not NAME.fullmatch(name):
         raise UsageError(
-            f"{name[:80]!r} cannot be a node's name",
-            why=f"1 to {NAME_CHARS_MAX} of a-z, 0-9 and -, not - at an end",
+            f"invalid node name {name[:80]!r}",
+            why=f"use 1 to {NAME_CHARS_MAX} lowercase letters, digits and hyphens, with no hyphen at either end",
             hint="set --name",
         )
     if NODE_ID.fullmatch(name):
-        raise UsageError(f"{name!r} cannot be a node's name", why="it looks like a node's id", hint="set --name")
+        raise UsageError(f"invalid node name {name!r}", why="it looks like a node id", hint="set --name")
     return name
 
 
 def check_text(what: str, text: str) -> str:
     """Raises UsageError unless this is a short text that can be shown."""
     if len(text) > TEXT_CHARS_MAX or not text.isprintable():
-        raise UsageError(f"a {what} has at most {TEXT_CHARS_MAX} printable characters", hint=f"set --{what}")
+        raise UsageError(f"the {what} must be at most {TEXT_CHARS_MAX} printable characters", hint=f"set --{what}")
     return text
 
 
@@ -51,14 +51,14 @@ def check_labels(labels: Iterable[tuple[str, str]]) -> None:
     """Raises UsageError unless these can be a node's labels."""
     pairs = list(labels)
     if len(pairs) > LABELS_MAX:
-        raise UsageError(f"a node has at most {LABELS_MAX} labels", why=f"these are {len(pairs)}")
+        raise UsageError(f"a node can have at most {LABELS_MAX} labels", why=f"got {len(pairs)}")
     if len({key for key, _ in pairs}) < len(pairs):
-        raise UsageError("a label is given twice")
+        raise UsageError("the same label key is given twice")
     for key, value in pairs:
         if not LABEL_KEY.fullmatch(key) or len(value) > TEXT_CHARS_MAX or not value.isprintable():
             raise UsageError(
-                f"{key[:80]!r}={value[:80]!r} cannot be a label",
-                why=f"keys: 1 to 63 of A-Z a-z 0-9 . _ / -; values: {TEXT_CHARS_MAX} printable characters",
+                f"invalid label {key[:80]!r}={value[:80]!r}",
+                why=f"keys use 1 to 63 of A-Z a-z 0-9 . _ / -, values up to {TEXT_CHARS_MAX} printable characters",
             )
 
 
@@ -68,7 +68,7 @@ def labels_of(texts: Iterable[str]) -> dict[str, str]:
     for text in texts:
         key, separator, value = text.partition("=")
         if not separator:
-            raise UsageError(f"a label is key=value, not {text[:80]!r}")
+            raise UsageError(f"invalid label {text[:80]!r}: expected KEY=VALUE")
         pairs[key] = value
     check_labels(pairs.items())
     return pairs
@@ -78,9 +78,13 @@ def check_address(address: str) -> str:
     """Raises UsageError unless this is HOST:PORT that can be dialled: a name, an IPv4, or an IPv6 in brackets."""
     host, separator, port = address.rpartition(":")
     if not separator or not (port.isascii() and port.isdigit() and len(port) < 6) or not 0 < int(port) < 65536:
-        raise UsageError(f"{address[:80]!r} is no address", why="its port is 1 to 65535", hint="write HOST:PORT")
+        raise UsageError(
+            f"invalid address {address[:80]!r}", why="the port must be between 1 and 65535", hint="use HOST:PORT"
+        )
     if not is_host(host):
-        raise UsageError(f"{address[:80]!r} is no address", why="its host is none", hint="write HOST:PORT")
+        raise UsageError(
+            f"invalid address {address[:80]!r}", why="the host is not a valid name or IP address", hint="use HOST:PORT"
+        )
     return address
 
 

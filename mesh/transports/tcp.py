@@ -101,7 +101,7 @@ class TcpStream:
     async def receive_some(self, bytes_max: int) -> bytes:
         while True:
             if self._closed:
-                raise trio.ClosedResourceError("this stream was closed here")
+                raise trio.ClosedResourceError("the stream was closed locally")
             try:
                 if self._emptied:
                     await trio.lowlevel.wait_readable(self._descriptor)
@@ -140,7 +140,7 @@ class TcpStream:
     async def receive_into(self, room: memoryview) -> int:
         while True:
             if self._closed:
-                raise trio.ClosedResourceError("this stream was closed here")
+                raise trio.ClosedResourceError("the stream was closed locally")
             try:
                 if self._emptied:
                     await trio.lowlevel.wait_readable(self._descriptor)
@@ -177,8 +177,8 @@ class TcpStream:
 
     def _translated(self, error: OSError) -> trio.BrokenResourceError | trio.ClosedResourceError:
         if self._closed or error.errno == errno.EBADF:
-            return trio.ClosedResourceError("this stream was closed here")
-        reason = "the connection broke" if error.errno in _BROKEN else "the connection failed"
+            return trio.ClosedResourceError("the stream was closed locally")
+        reason = "the connection was lost" if error.errno in _BROKEN else "the connection failed"
         return trio.BrokenResourceError(f"{reason}: {error.strerror}")
 
 
@@ -195,7 +195,7 @@ async def dial_tcp(address: str) -> TcpStream:
     except OSError as error:
         raise UnreachableError(f"cannot connect to {address}", why=_cause(error)) from error
     except (UnicodeError, ValueError) as error:  # of the resolver: a host that no name can be, such as "a..b"
-        raise UnreachableError(f"cannot connect to {address!r}", why="there can be no such host") from error
+        raise UnreachableError(f"cannot connect to {address!r}", why="invalid host name") from error
     return TcpStream(stream.socket)
 
 
@@ -207,7 +207,7 @@ def split_address(address: str) -> tuple[str, int]:
     elif ":" in host:
         colon = ""
     if not colon or not host or not port.isascii() or not port.isdigit() or len(port) > 5 or not 0 < int(port) < 65536:
-        raise UsageError(f"{address!r} is no address", hint="write HOST:PORT, or [IPV6]:PORT")
+        raise UsageError(f"invalid address {address!r}", hint="use HOST:PORT or [IPV6]:PORT")
     return host, int(port)
 
 

@@ -141,7 +141,9 @@ class Dependencies:
         run = await self.runtime.start(launch, deadline=trio.current_time() + 20)
         ended = await _see_through(run)
         if ended.code != 0:
-            raise FailedError("dependencies could not be installed", why=str(ended), hint="see the app's logs")
+            raise FailedError(
+                "dependencies could not be installed", why=str(ended), hint="see the app's logs for pip's output"
+            )
         await trio.to_thread.run_sync(_finish, venv)
 
 
@@ -165,7 +167,7 @@ async def _see_through(run: Run) -> RunExit:
         if run.facts.exit is None:
             with trio.CancelScope(shield=True):
                 await run.stop(0.0)
-    raise FailedError("dependencies could not be installed", why=f"not done within {INSTALL_S_MAX:g} s")
+    raise FailedError("dependencies could not be installed", why=f"timed out after {INSTALL_S_MAX:g} s")
 
 
 def venv_key(requirements: bytes, bundle: str, interpreter: str) -> str:

@@ -63,9 +63,9 @@ class DiskWatch:
         used_bytes += removed_and_open(self.processes(), {folder.stat().st_dev for folder in self.folders})
         self._free_bytes, self._walked_at, self._walk_s = free_bytes, now, time.monotonic() - now
         if entries > ENTRIES_MAX:
-            return f"more than {ENTRIES_MAX} files"
+            return f"file limit exceeded: more than {ENTRIES_MAX} files"
         if used_bytes > self.limit_bytes:
-            return f"{used_bytes >> 20} MiB of disk used, {self.limit_bytes >> 20} MiB allowed"
+            return f"disk limit exceeded: {used_bytes >> 20} MiB of disk used, {self.limit_bytes >> 20} MiB allowed"
         return None
 
 

@@ -35,9 +35,9 @@ async def probe(port: int, path: str, timeout_s: float) -> str | None:
                 return await _get(sock, port, path) if path else None
         except OSError as error:
             if is_connected:
-                return "the connection broke before an answer came"
-            return f"no connection to port {port}: {error.strerror}"
-    return f"no answer within {timeout_s:g} s"
+                return "the app closed the connection without responding"
+            return f"cannot connect to port {port}: {error.strerror}"
+    return f"no response within {timeout_s:g} s"
 
 
 async def _connect(sock: socket.socket, port: int) -> None:
@@ -64,9 +64,9 @@ async def _get(sock: socket.socket, port: int, path: str) -> str | None:
         chunk = sock.recv(STATUS_LINE_BYTES_MAX)
         received += chunk
         if not chunk or len(received) > STATUS_LINE_BYTES_MAX:
-            return "the answer is not HTTP"
+            return "the response is not valid HTTP"
     words = received.partition(b"\r\n")[0].split(b" ", 2)
     if len(words) < 2 or not words[0].startswith(b"HTTP/1.") or not words[1].isdigit():
-        return "the answer is not HTTP"
+        return "the response is not valid HTTP"
     status = int(words[1])
-    return None if status in GOOD_STATUSES else f"GET {path} answered {status}"
+    return None if status in GOOD_STATUSES else f"GET {path} returned {status}"

@@ -132,7 +132,7 @@ class Replica:
             UnavailableError: The replica has not been unpacked yet, or is on its way out.
         """
         if self.retiring or not self._folder.work.exists():
-            raise UnavailableError(f"{self.plan.replica_id} is not ready", why=self._detail)
+            raise UnavailableError(f"replica {self.plan.replica_id} is not ready", why=self._detail)
         plan, around = self.plan, self._around
         venv = await dependencies_of(plan, around, self._folder)
         values = await around.open_secrets(plan.secrets) if plan.secrets else {}
@@ -216,7 +216,7 @@ class Replica:
         )
         if run is not None:
             self._run, self._port = run, self._record.port
-            self._tell(ReplicaHealth.STARTING, "adopted")
+            self._tell(ReplicaHealth.STARTING, "reattached after a daemon restart")
         return run
 
     async def _prepare(self) -> None:
@@ -339,11 +339,11 @@ class Replica:
         self._ended_by = why
         wait_s = self._backoff.failed(healthy_s)
         if wait_s is None:
-            self._tell(ReplicaHealth.FAILED, f"given up: {why}")
+            self._tell(ReplicaHealth.FAILED, f"gave up restarting: {why}")
             await trio.sleep_forever()
         else:
             self._around.reached["restart_pause"] += 1
-            again = f"; starts again in {wait_s:.0f} s"
+            again = f"; restarting in {wait_s:.0f} s"
             self._tell(ReplicaHealth.BACKING_OFF, why[: DETAIL_CHARACTERS_MAX - len(again)] + again)
             await trio.sleep(wait_s)
 
@@ -377,6 +377,6 @@ class Replica:
         if health_now is ReplicaHealth.HEALTHY:
             self._ended_by = ""
         if health_now is ReplicaHealth.STARTING and self._ended_by:
-            detail += f"; before: {self._ended_by}"
+            detail += f"; previous run: {self._ended_by}"
         self._health, self._detail = health_now, detail
         self._on_change()

@@ -113,7 +113,9 @@ def finish_unpacking(folder: ReplicaFolder, sandbox: Sandbox, plan: ReplicaPlan)
     if plan.install:
         source = folder.unpacking / plan.install
         if not source.resolve().is_relative_to(folder.unpacking.resolve()) or not source.is_file():
-            raise FailedError(f"the source of {plan.app} has no file {plan.install}", hint="see `install` in app.yaml")
+            raise FailedError(
+                f"install file {plan.install} not found in the source of {plan.app}", hint="check `install` in app.yaml"
+            )
         if source.stat().st_size > REQUIREMENTS_BYTES_MAX:
             raise FailedError(f"{plan.install} is larger than {REQUIREMENTS_BYTES_MAX} bytes")
         folder.requirements.write_bytes(source.read_bytes())
@@ -174,7 +176,7 @@ def write_secrets(values: Mapping[str, str], owner: int | None) -> Path | None:
     try:
         for name, value in values.items():
             if "/" in name or name in ("", ".", "..") or len(name.encode()) > SECRET_NAME_BYTES_MAX:
-                raise FailedError(f"a secret cannot be called {name!r}")
+                raise FailedError(f"invalid secret name {name!r}")
             fd = os.open(folder / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o400)
             with os.fdopen(fd, "wb") as file:
                 file.write(value.encode())
@@ -195,7 +197,7 @@ def memory_folder() -> Path:
     for place in MEMORY_FOLDERS:
         if kinds.get(place) in ("tmpfs", "ramfs") and os.access(place, os.W_OK | os.X_OK):
             return Path(place)
-    raise FailedError("this node has no folder in memory for secrets", hint="mount a tmpfs on /dev/shm")
+    raise FailedError("this node has no in-memory file system to hold secrets", hint="mount a tmpfs on /dev/shm")
 
 
 def environment_of(

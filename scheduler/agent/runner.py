@@ -182,7 +182,7 @@ class Runner:
 
     async def stop_all(self, *, deadline: float) -> None:
         """End every replica of this node, gracefully, and start none: `down`. Their assignments stay in the ledger."""
-        self._stopping = "this node goes down"
+        self._stopping = "this node is shutting down"
         for replica in self._replicas.values():
             # Whoever drains a node has done so before; what is still in flight is short, or is not waited for.
             replica.retire(self._stopping, leave_s=0.0, idle_s=STOP_IDLE_S)
@@ -205,7 +205,9 @@ class Runner:
             release = state.releases.get((assignment.app, assignment.release))
             try:
                 if release is None:
-                    self._refused[assignment.replica_id] = f"the ledger has no release {assignment.release} of it"
+                    self._refused[assignment.replica_id] = (
+                        f"release {assignment.release} is missing from the cluster state"
+                    )
                 else:
                     self._begin(nursery, plan_of(assignment, release), None)
             except FreecloudError as error:
@@ -273,7 +275,7 @@ class Runner:
         """
         asked_at = await self._ask_leader()
         if not belongs(self._assigned(), plan.replica_id, plan.assignment_index):
-            raise ConflictError(f"{plan.replica_id} is not assigned to this node any more")
+            raise ConflictError(f"replica {plan.replica_id} is no longer assigned to this node")
         return asked_at
 
     async def _ask_leader(self) -> float:

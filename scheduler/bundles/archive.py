@@ -61,7 +61,7 @@ def extract(archive: IO[bytes], folder: Path, limits: Limits = LIMITS) -> int:
         packed = os.fstat(archive.fileno()).st_size
         folder.mkdir(mode=0o700)
     except OSError as error:
-        raise FailedError(f"cannot make {folder}", why=os.strerror(error.errno or 0)) from error
+        raise FailedError(f"cannot create {folder}", why=os.strerror(error.errno or 0)) from error
     root = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         with _told():
@@ -92,9 +92,9 @@ def _told() -> Iterator[None]:
     try:
         yield
     except DAMAGED as error:
-        raise UsageError("the source is a damaged archive", why=str(error)[:200]) from error
+        raise UsageError("the source archive is corrupt", why=str(error)[:200]) from error
     except OSError as error:
-        raise FailedError("cannot unpack the source", why=os.strerror(error.errno or 0)) from error
+        raise FailedError("cannot unpack the source archive", why=os.strerror(error.errno or 0)) from error
 
 
 class _Reader:
@@ -122,14 +122,14 @@ class _Reader:
     def _take(self, entry: Entry) -> None:
         self._names_bytes += len(os.fsencode(entry.name))
         if self._names_bytes > NAMES_BYTES_MAX:
-            why = f"more than {NAMES_BYTES_MAX >> 20} MiB together"
+            why = f"their total length exceeds {NAMES_BYTES_MAX >> 20} MiB"
             raise ExhaustedError("the archive's paths are too long", why=why, code="limit.archive-entries")
         parts = _parts(entry.name)
         if entry.pieces is None:
             self._make(parts)
             return
         if not parts or (path := "/".join(parts)) in self._seen:
-            raise UsageError(f"the archive has {entry.name[:200]!r} twice, or as a file without a name")
+            raise UsageError(f"duplicate or empty file name {entry.name[:200]!r} in the archive")
         self._seen.add(path)
         self._write(parts, entry, self._counted(entry.pieces))
 
@@ -150,7 +150,8 @@ class _Reader:
                 )
             if self._bytes > RATIO_FREE_BYTES and self._bytes > self._packed * self._limits.ratio_max:
                 raise ExhaustedError(
-                    f"the archive unpacks to over {self._limits.ratio_max} times its size", code="limit.archive-ratio"
+                    f"the archive unpacks to more than {self._limits.ratio_max} times its compressed size",
+                    code="limit.archive-ratio",
                 )
             yield piece
 
@@ -175,7 +176,7 @@ class _Writer(_Reader):
             try:
                 below = os.open(part, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=current)
             except OSError as error:
-                raise UsageError(f"{'/'.join(parts)!r} is a file and a folder in this archive") from error
+                raise UsageError(f"{'/'.join(parts)!r} is both a file and a folder in the archive") from error
             finally:
                 os.close(current)
             # mkdir's mode is cut by the umask, and an app's own user must be able to read its source.
@@ -202,9 +203,12 @@ def _parts(name: str) -> tuple[str, ...]:
     """The path's parts; refused if it could mean anything but a path below the folder."""
     if name.startswith("/") or "\\" in name or "\0" in name:
         raise UsageError(
-            f"the archive has the path {name[:200]!r}", why="paths are relative, with / between their parts"
+            f"invalid path {name[:200]!r} in the archive", why="paths must be relative and use / as the separator"
         )
     parts = tuple(part for part in name.split("/") if part not in ("", "."))
     if ".." in parts or len(parts) > DEPTH_MAX or any(len(os.fsencode(part)) > NAME_BYTES_MAX for part in parts):
-        raise UsageError(f"the archive has the path {name[:200]!r}", why="no .., no long names, not too deep")
+        raise UsageError(
+            f"invalid path {name[:200]!r} in the archive",
+            why=f"it contains '..', a name over {NAME_BYTES_MAX} bytes or more than {DEPTH_MAX} levels",
+        )
     return parts

@@ -104,7 +104,7 @@ class _Inflated(io.RawIOBase):
                 buffer[: len(piece)] = piece
                 return len(piece)
             if not packed:
-                raise EOFError("it ends too soon")
+                raise EOFError("unexpected end of file")
         return 0
 
 
@@ -123,14 +123,18 @@ class _Tar:
             name, size_bytes = extended.get("path", header.name), int(extended.get("size", header.size))
             extended = {}
             if header.type not in (*_FILES, tarfile.DIRTYPE):
-                raise UsageError(f"the archive has {name[:200]!r}", why="only files and folders may be in it")
+                raise UsageError(
+                    f"unsupported archive entry {name[:200]!r}", why="only regular files and folders are allowed"
+                )
             yield Entry(name, bool(header.mode & 0o100), None if header.isdir() else self._pieces(size_bytes))
         self._inflated.read(PIECE_BYTES)  # behind the padding stands gzip's checksum
 
     def _extended(self, header: tarfile.TarInfo) -> dict[str, str]:
         """What this header says of the next entry's path and size; a global one has nothing to say of these."""
         if header.size > HEADER_BYTES_MAX:
-            raise UsageError("the archive has a header that is too long", why=f"{header.size} bytes")
+            raise UsageError(
+                "an archive header is too long", why=f"{header.size} bytes; the limit is {HEADER_BYTES_MAX}"
+            )
         self._headers_bytes += BLOCK_BYTES + header.size + -header.size % BLOCK_BYTES
         if self._headers_bytes > HEADERS_BYTES_MAX or self._records > ALL_RECORDS_MAX:
             raise ExhaustedError("the archive has too many extended headers", code="limit.archive-entries")
@@ -145,14 +149,14 @@ class _Tar:
 
     def _pieces(self, size_bytes: int) -> Iterator[bytes]:
         if size_bytes < 0:
-            raise ValueError("a size is negative")
+            raise ValueError("an entry has a negative size")
         for begin in range(0, size_bytes, PIECE_BYTES):
             yield self._exactly(min(PIECE_BYTES, size_bytes - begin))
         self._exactly(-size_bytes % BLOCK_BYTES)
 
     def _exactly(self, size_bytes: int) -> bytes:
         if len(piece := self._inflated.read(size_bytes)) < size_bytes:
-            raise EOFError("the tar has no end within the first gzip")
+            raise EOFError("the tar data is truncated or spans several gzip members")
         return piece
 
 
@@ -165,12 +169,12 @@ def _records(content: bytes) -> Iterator[tuple[bytes, bytes]]:
         length = int(digits) if digits.isdigit() else 0
         key, equals, value = content[len(digits) + 1 : length].partition(b"=")
         if not equals or length > len(content) or not value.endswith(b"\n"):
-            raise ValueError("an extended header is none")
+            raise ValueError("malformed extended header")
         if key.startswith(b"GNU.sparse."):
-            raise UsageError("the archive has a sparse file", why="only plain files and folders may be in it")
+            raise UsageError("the archive contains a sparse file", why="only regular files and folders are allowed")
         yield key, value[:-1]
         content = content[length:]
-    raise UsageError("the archive has a header that is too long", why=f"more than {RECORDS_MAX} records")
+    raise UsageError("an archive header is too long", why=f"more than {RECORDS_MAX} records")
 
 
 def _text(raw: bytes) -> str:
@@ -198,8 +202,8 @@ def _zip_entries(archive: IO[bytes], entries_max: int) -> Iterator[Entry]:
             kind = stat.S_IFMT(mode)
             plain = member.compress_type in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) and not member.flag_bits & 0x1
             if kind not in (0, stat.S_IFREG, stat.S_IFDIR) or not plain:
-                why = "only plain files and folders may be in it"
-                raise UsageError(f"the archive has {member.filename[:200]!r}", why=why)
+                why = "only regular, unencrypted files and folders are allowed"
+                raise UsageError(f"unsupported archive entry {member.filename[:200]!r}", why=why)
             is_folder = member.filename.endswith("/")  # `is_dir` fails on an empty name
             yield Entry(member.filename, bool(mode & 0o100), None if is_folder else _zip_pieces(whole, member))
 
@@ -217,10 +221,10 @@ def _check_directory(archive: IO[bytes], entries_max: int) -> None:
     tail = archive.read()
     found = tail.rfind(b"PK\x05\x06")
     if found < 0 or len(tail) < found + END_BYTES:
-        raise UsageError("the source is a damaged archive", why="its directory is missing")
+        raise UsageError("the source archive is corrupt", why="the zip central directory is missing")
     size_bytes = int.from_bytes(tail[found + 12 : found + 16], "little")
     if b"PK\x06\x07" in tail or size_bytes > DIRECTORY_BYTES_MAX:
-        raise ExhaustedError("the archive has too large a directory", code="limit.archive-entries")
+        raise ExhaustedError("the zip central directory is too large", code="limit.archive-entries")
     archive.seek(max(0, begin + found - size_bytes))
     if archive.read(size_bytes).count(b"PK\x01\x02") > entries_max:
         raise too_many(entries_max)

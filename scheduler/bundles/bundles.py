@@ -119,7 +119,7 @@ class BundleStore:
         try:
             stored = await self._write(path, content, expected)
         except OSError as error:
-            raise disk_failure(error, "keep a source in", str(self._folder)) from error
+            raise disk_failure(error, "store the app source in", str(self._folder)) from error
         finally:
             path.unlink(missing_ok=True)
         self._names.add(stored.bundle)
@@ -140,7 +140,7 @@ class BundleStore:
                 await trio.to_thread.run_sync(sealer.write, bytes(piece))
             name = digest.hexdigest()
             if expected is not None and name != expected:
-                raise DamagedError("the source that came is not the one that was asked for", why=name[:SHORT_HEX])
+                raise DamagedError("the received source does not match the requested hash", why=name[:SHORT_HEX])
             if size == 0:
                 raise UsageError("the source is empty")
             await trio.to_thread.run_sync(lambda: sealer.finish(self._folder / (name + SUFFIX), path))
@@ -188,7 +188,7 @@ class BundleStore:
                     digest.update(piece)
                     plain.write(piece)
                 if digest.hexdigest() != bundle:
-                    raise DamagedError(f"the source {bundle[:SHORT_HEX]} is damaged on this disk")
+                    raise DamagedError(f"source bundle {bundle[:SHORT_HEX]} is corrupt on this node's disk")
                 plain.seek(0)
                 return use(plain)
 
@@ -219,7 +219,7 @@ class BundleStore:
 
     def _path(self, bundle: str) -> Path:
         if bundle not in self._names:
-            raise MissingError(f"the source {bundle[:SHORT_HEX]} is not on this node")
+            raise MissingError(f"source bundle {bundle[:SHORT_HEX]} is not stored on this node")
         return self._folder / (bundle + SUFFIX)
 
 
@@ -227,7 +227,7 @@ def _open(path: Path) -> IO[bytes]:
     try:
         return path.open("rb")
     except FileNotFoundError as error:
-        raise DamagedError("a source is gone from this disk") from error
+        raise DamagedError("a source bundle is missing from this node's disk") from error
 
 
 class _Sealer:
@@ -278,7 +278,7 @@ class _Opener:
         try:
             piece = self._cipher.decrypt(_nonce(self._number), sealed, b"last" if self._ended else b"more")
         except InvalidTag as error:
-            raise DamagedError("a source on this disk is damaged") from error
+            raise DamagedError("a source bundle on this node's disk is corrupt") from error
         self._number += 1
         return piece
 

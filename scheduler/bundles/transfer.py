@@ -144,13 +144,13 @@ class BundleExchange:
                     if await self._fetch(bundle, holder, deadline, silence_s if len(holders) > 1 else inf):
                         return
                     silent.append(holder)
-                    reasons[holder] = f"the source {bundle[:SHORT_HEX]} did not come in time"
+                    reasons[holder] = f"timed out fetching source bundle {bundle[:SHORT_HEX]}"
                 except FreecloudError as error:
                     reasons[holder] = str(error)
             holders, silence_s = silent, 2 * silence_s
-        nobody = "there was no time to ask" if holders else "no node says that it has it"
+        nobody = "the request timed out" if holders else "no node reports having it"
         why = "; ".join(reasons.values()) or nobody
-        raise UnavailableError(f"no node could give the source {bundle[:SHORT_HEX]}", why=why)
+        raise UnavailableError(f"cannot fetch source bundle {bundle[:SHORT_HEX]} from any node", why=why)
 
     async def _fetch(self, bundle: str, holder: NodeId, deadline: float, silence_s: float) -> bool:
         """False when it was silent for so long, or the time is up."""

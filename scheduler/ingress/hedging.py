@@ -162,10 +162,10 @@ class Hedging:
                 race.moved()
                 await self._listen(runner, runner.upstream, math.inf)
         except (FreecloudError, *BROKEN) as error:
-            runner.detail = str(error) or "it could not be reached"
+            runner.detail = str(error) or "the replica is unreachable"
         except Exception:
-            logger.exception("asking a replica failed")  # one request's fault is not to end those of others
-            runner.detail = "asking it failed"
+            logger.exception("request to a replica failed")  # one request's fault is not to end those of others
+            runner.detail = "the request to the replica failed"
         finally:
             runner.over.set()
             race.moved()

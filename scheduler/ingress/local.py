@@ -112,19 +112,19 @@ async def open_loopback(port: int, *, deadline: float, on_closed: Callable[[], N
     sock = trio.socket.socket(socket.AF_INET, socket.SOCK_STREAM)
     if not is_for_outsiders(sock.fileno()):
         sock.close()
-        raise UnreachableError("this node has too many connections", hint="raise its limit of open files")
+        raise UnreachableError("this node has too many connections", hint="raise its open file limit")
     with trio.CancelScope(deadline=deadline) as scope:
         try:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             await sock.connect(("127.0.0.1", port))
         except OSError as error:
             sock.close()
-            raise UnreachableError(f"nobody answers on port {port} of this node", why=str(error)) from error
+            raise UnreachableError(f"cannot connect to port {port} on this node", why=str(error)) from error
         except BaseException:
             sock.close()
             raise
     if scope.cancelled_caught:
-        raise DeadlineError(f"port {port} of this node took no connection in time")
+        raise DeadlineError(f"timed out connecting to port {port} on this node")
     return LoopbackStream(socket.socket(socket.AF_INET, socket.SOCK_STREAM, fileno=sock.detach()), on_closed)
 
 
@@ -151,8 +151,8 @@ class LocalReplicas:
         port = self._local_port(replica_id, assignment_index)
         if port is None:
             raise RefusedError(
-                f"{replica_id} does not run here under assignment {assignment_index}",
-                hint="the asking node's routes are older than this one's: another replica answers",
+                f"replica {replica_id} (assignment {assignment_index}) is not running on this node",
+                hint="the requesting node has outdated routes; retry with another replica",
                 code="tunnel.stale",
             )
 

@@ -286,13 +286,15 @@ class Serving:
             case Fate.BROKEN:
                 self._status, self.end = outcome.status, End.BROKEN
             case Fate.TIMED_OUT:
-                await self._answer(End.TIMED_OUT, 504, f"{self._app} did not answer in time", "ingress.timeout")
+                await self._answer(End.TIMED_OUT, 504, f"app {self._app} did not respond in time", "ingress.timeout")
             case Fate.NO_ANSWER:
-                hint = "" if self._safe else "it may have been done all the same: look before you send it again"
-                title = f"{self._app} ended the connection without an answer"
+                hint = "" if self._safe else "the request may have been processed; check before you retry"
+                title = f"app {self._app} closed the connection without responding"
                 await self._answer(End.NO_ANSWER, 502, title, "ingress.no-answer", hint=hint)
             case Fate.BAD_ANSWER:
-                await self._answer(End.BAD_ANSWER, 502, f"{self._app} answered with no HTTP", "ingress.bad-answer")
+                await self._answer(
+                    End.BAD_ANSWER, 502, f"app {self._app} sent an invalid HTTP response", "ingress.bad-answer"
+                )
 
     async def _give_up(self) -> None:
         """Nobody took the request: say whether there is nobody, or nobody free, or nobody reachable."""
@@ -304,25 +306,25 @@ class Serving:
             await self._conclude(self._outcome)
         elif self._tried:
             title = f"no replica of {name} could be reached"
-            hint = f"nothing was done; `freecloud apps show {name}` tells where it runs"
+            hint = f"the request was not delivered; run `freecloud apps show {name}` to see its replicas"
             await self._answer(End.UNREACHABLE, 502, title, "ingress.unreachable", hint=hint, extra=again)
         elif candidates:
-            title = f"every replica of {name} is busy"
-            hint = f"`freecloud apps scale {name} --replicas N` adds more"
+            title = f"all replicas of {name} are busy"
+            hint = f"add replicas with `freecloud apps scale {name} --replicas N`"
             await self._answer(End.BUSY, 503, title, "ingress.busy", hint=hint, extra=again)
         else:
             title = f"{name} has no healthy replica"
-            hint = f"`freecloud apps why {name}` tells why"
+            hint = f"run `freecloud apps why {name}` for details"
             await self._answer(End.NO_REPLICA, 503, title, "ingress.no-replica", hint=hint, extra=again)
 
     async def _refuse_unknown(self, asked: Asked | None) -> None:
         if asked is not None:
             self._app = asked.app
-            title, hint = f"there is no app {asked.app}", "`freecloud apps list` shows all"
+            title, hint = f"app {asked.app} not found", "run `freecloud apps list` to see all apps"
             await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
             return
-        title = "this address names no app"
-        hint = f"ask for NAME.{self._context.config.suffixes[0]} or /apps/NAME/"
+        title = "this URL does not match any app"
+        hint = f"use the host NAME.{self._context.config.suffixes[0]} or the path /apps/NAME/"
         await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
 
     async def _redirect(self, redirect: Redirect) -> None:

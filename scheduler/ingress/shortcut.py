@@ -140,7 +140,7 @@ class Taken:
         except OSError:
             pass  # the task meets the same, and says so
         except Exception:
-            logger.exception("passing on an answer failed")
+            logger.exception("forwarding a response failed")
         self._client.hand_over()
 
     def _pass_on(self, stream: ReplicaStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:

@@ -90,7 +90,7 @@ class Uploads:
             if not here:
                 del self._at[target]
         if scope.cancelled_caught:
-            raise self._refused("this upload gave way to another", 408)
+            raise self._refused("this upload was cancelled to make room for another", 408)
 
     async def pace(self, size_bytes: int) -> None:
         """Wait until a piece of this size may pass."""
@@ -116,11 +116,13 @@ class Uploads:
         self._overrun_until = trio.current_time() + REMEMBERED_S
         leaver = _who_gives_way(staying, source) if len(unfinished) < self._with_leaving_max else None
         if leaver is None:
-            raise self._refused("too many uploads are under way", 503)
+            raise self._refused("too many uploads in progress", 503)
         self._at[target][leaver].cancel()
 
     def _refused(self, what: str, status: int) -> HttpRefused:
-        return HttpRefused(what, status=status, why=f"the limit is {self._uploads_max} a replica", code="limit.uploads")
+        return HttpRefused(
+            what, status=status, why=f"the limit is {self._uploads_max} per replica", code="limit.uploads"
+        )
 
 
 def _who_gives_way(uploads: list[Exchange], newcomer: str) -> Exchange | None:

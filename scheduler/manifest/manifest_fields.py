@@ -24,8 +24,8 @@ class Section:
 
     def __init__(self, node: Node, name: str, known: Collection[str]) -> None:
         if not isinstance(node, Mapping):
-            subject = f"{name} has to be a mapping" if name else "a manifest is a mapping of keys to values"
-            raise mistake(node, subject, why=f"this is {describe(node)}", hint=_example(name, known))
+            subject = f"{name} must be a mapping" if name else "the manifest must be a mapping of keys to values"
+            raise mistake(node, subject, why=f"got {describe(node)}", hint=_example(name, known))
         self.node = node
         self._name = name
         self._values = {key.text: value for key, value in node.entries}
@@ -49,7 +49,7 @@ class Section:
         if value is None:
             return default
         if not isinstance(value, Scalar) or value.kind is not ScalarKind.FLAG:
-            raise mistake(value, f"{self._path(key)} is true or false", why=f"this is {describe(value)}")
+            raise mistake(value, f"{self._path(key)} must be true or false", why=f"got {describe(value)}")
         return value.text.lower() in ("true", "yes", "on")
 
     def integer(self, key: str, default: int, low: int, high: int) -> int:
@@ -73,15 +73,15 @@ def nearest(word: str, known: Collection[str]) -> str:
     import difflib  # of no use while nobody mistypes
 
     found = difflib.get_close_matches(word.lower(), known, n=1, cutoff=0.6)
-    return f"did you mean {found[0]!r}?" if found else f"known are {', '.join(known)}"
+    return f"did you mean {found[0]!r}?" if found else f"valid keys: {', '.join(known)}"
 
 
 def text_of(node: Node, path: str, *, bytes_max: int = 4096) -> str:
     """Any scalar as it was written: `MODE: yes` is the text "yes" and `DEBUG: 1` the text "1"."""
     if not isinstance(node, Scalar) or node.kind is ScalarKind.NULL:
-        raise mistake(node, f"{path} is a text", why=f"this is {describe(node)}")
+        raise mistake(node, f"{path} must be a string", why=f"got {describe(node)}")
     if "\0" in node.text:
-        raise mistake(node, f"{path} may not contain a NUL character")
+        raise mistake(node, f"{path} must not contain a NUL character")
     if len(node.text.encode("utf-8", "surrogatepass")) > bytes_max:
         raise mistake(node, f"{path} is longer than {bytes_max} bytes")
     return node.text
@@ -90,7 +90,7 @@ def text_of(node: Node, path: str, *, bytes_max: int = 4096) -> str:
 def integer_of(node: Node, path: str, low: int, high: int) -> int:
     text = text_of(node, path)
     if not re.fullmatch(r"-?(0|[1-9]\d{0,17})", text):
-        raise mistake(node, f"{path} is a whole number", why=f"this is {describe(node)}")
+        raise mistake(node, f"{path} must be a whole number", why=f"got {describe(node)}")
     return int(_bounded(node, path, int(text), low, high, str))
 
 
@@ -98,7 +98,7 @@ def number_of(node: Node, path: str, low: float, high: float) -> float:
     text = text_of(node, path)
     if not re.fullmatch(r"\d{1,9}(\.\d{1,6})?", text):
         hint = f"write {int(text[:-1]) / 1000:g}" if re.fullmatch(r"\d{1,6}m", text) else ""
-        raise mistake(node, f"{path} is a number", why=f"this is {describe(node)}", hint=hint)
+        raise mistake(node, f"{path} must be a number", why=f"got {describe(node)}", hint=hint)
     return _bounded(node, path, float(text), low, high, lambda number: f"{number:g}")
 
 
@@ -110,11 +110,15 @@ def duration_range_of(node: Node, path: str, low: float, high: float) -> tuple[f
     """`1s..60s`: both ends within the bounds, the first not above the second."""
     first, dots, second = text_of(node, path).partition("..")
     if not dots:
-        raise mistake(node, f"{path} is a range of durations", why=f"this is {describe(node)}", hint="such as 1s..60s")
+        raise mistake(
+            node, f"{path} must be a range of durations", why=f"got {describe(node)}", hint="for example, 1s..60s"
+        )
     start = _bounded(node, path, _seconds(node, path, first.strip()), low, high, show_duration)
     end = _bounded(node, path, _seconds(node, path, second.strip()), low, high, show_duration)
     if start > end:
-        raise mistake(node, f"{path} ends before it begins", hint=f"write {second.strip()}..{first.strip()}")
+        raise mistake(
+            node, f"{path} must give the shorter duration first", hint=f"write {second.strip()}..{first.strip()}"
+        )
     return start, end
 
 
@@ -132,13 +136,13 @@ def size_of(node: Node, path: str, low: int, high: int) -> int:
 def choice_of(node: Node, path: str, known: Collection[str]) -> str:
     text = text_of(node, path)
     if text not in known:
-        raise mistake(node, f"{path} is one of {', '.join(known)}", why=f"this is {describe(node)}")
+        raise mistake(node, f"{path} must be one of {', '.join(known)}", why=f"got {describe(node)}")
     return text
 
 
 def items_of(node: Node, path: str, count_max: int) -> tuple[Node, ...]:
     if not isinstance(node, Sequence):
-        raise mistake(node, f"{path} is a list", why=f"this is {describe(node)}", hint="such as [ONE, TWO]")
+        raise mistake(node, f"{path} must be a list", why=f"got {describe(node)}", hint="for example, [ONE, TWO]")
     if len(node.items) > count_max:
         raise mistake(node.items[count_max], f"{path} has more than {count_max} items")
     return node.items
@@ -146,7 +150,7 @@ def items_of(node: Node, path: str, count_max: int) -> tuple[Node, ...]:
 
 def pairs_of(node: Node, path: str, count_max: int) -> tuple[tuple[Scalar, Node], ...]:
     if not isinstance(node, Mapping):
-        raise mistake(node, f"{path} is a mapping", why=f"this is {describe(node)}", hint="such as {key: value}")
+        raise mistake(node, f"{path} must be a mapping", why=f"got {describe(node)}", hint="for example, {key: value}")
     if len(node.entries) > count_max:
         raise mistake(node.entries[count_max][0], f"{path} has more than {count_max} keys")
     return node.entries
@@ -161,14 +165,14 @@ def show_duration(seconds: float) -> str:
 def _seconds(node: Node, path: str, text: str) -> float:
     found = _DURATION.fullmatch(text)
     if found is None:
-        hint = f"write {text}s" if text.isdecimal() else "such as 500ms, 2s or 1m"
-        raise mistake(node, f"{path} is a duration with its unit", why=f"this is {text!r}", hint=hint)
+        hint = f"write {text}s" if text.isdecimal() else "for example, 500ms, 2s or 1m"
+        raise mistake(node, f"{path} must be a duration with a unit", why=f"got {text!r}", hint=hint)
     return float(found[1]) * _SECONDS[found[2]]
 
 
 def _bounded(node: Node, path: str, value: float, low: float, high: float, show: Callable[[float], str]) -> float:
     if not low <= value <= high:
-        raise mistake(node, f"{path} is {show(value)}", why=f"it has to be {show(low)} to {show(high)}")
+        raise mistake(node, f"{path} must be between {show(low)} and {show(high)}", why=f"got {show(value)}")
     return value
 
 

@@ -54,7 +54,10 @@ def parse(text: str) -> Manifest:
     size = len(text.encode("utf-8", "surrogatepass"))
     if size > TEXT_BYTES_MAX:
         raise ManifestError(
-            f"the manifest has {size} bytes", line=1, column=1, why=f"the limit is {TEXT_BYTES_MAX >> 10} KiB"
+            f"the manifest is too large ({size} bytes)",
+            line=1,
+            column=1,
+            why=f"the limit is {TEXT_BYTES_MAX >> 10} KiB",
         )
     top = Section(read_tree(text), "", KEYS)
     exclusive = top.flag("exclusive", False)
@@ -80,29 +83,29 @@ def parse(text: str) -> Manifest:
     if manifest.untrusted and manifest.secrets:
         raise mistake(
             top.node_of("secrets" if top.has("secrets") else "database"),
-            "an app that may run on untrusted nodes has no secrets and no database",
-            hint="remove `untrusted: true`, or these",
+            "an app that can run on untrusted nodes cannot use secrets or a database",
+            hint="remove `untrusted: true`, or remove `secrets` and `database`",
         )
     return manifest
 
 
 def _name(top: Section) -> str:
     if not top.has("name"):
-        raise mistake(top.node, "name is missing", hint="such as name: web")
+        raise mistake(top.node, "name is missing", hint="add a line such as `name: web`")
     node = top.node_of("name")
     name = text_of(node, "name")
     if not _NAME.fullmatch(name):
         raise mistake(
             node,
-            f"{name!r} is no name for an app",
-            why="1 to 40 of a-z, 0-9 and -, beginning and ending with a letter or digit",
+            f"invalid app name {name!r}",
+            why="use 1 to 40 lowercase letters, digits and hyphens, starting and ending with a letter or digit",
         )
     return name
 
 
 def _command(top: Section) -> str:
     if not top.has("command"):
-        raise mistake(top.node, "command is missing", hint="such as command: python app.py")
+        raise mistake(top.node, "command is missing", hint="add a line such as `command: python app.py`")
     node = top.node_of("command")
     if isinstance(node, Sequence):
         words = [text_of(item, "command") for item in items_of(node, "command", 200)]
@@ -110,7 +113,7 @@ def _command(top: Section) -> str:
     else:
         command = text_of(node, "command", bytes_max=8192)
     if not command.strip():
-        raise mistake(node, "command is empty", hint="such as command: python app.py")
+        raise mistake(node, "command is empty", hint="for example, `command: python app.py`")
     return command
 
 
@@ -120,7 +123,7 @@ def _runtime(top: Section) -> str:
     node = top.node_of("runtime")
     runtime = text_of(node, "runtime")
     if runtime in RUNTIMES_LATER:
-        raise mistake(node, f"runtime {runtime} is not in this version", hint="use runtime: process")
+        raise mistake(node, f"runtime {runtime} is not supported in this version", hint="use `runtime: process`")
     return choice_of(node, "runtime", RUNTIMES)
 
 
@@ -131,7 +134,12 @@ def _install(top: Section) -> str:
     text = text_of(node, "install")
     path = PurePosixPath(text)
     if not text or path.is_absolute() or ".." in path.parts or "\\" in text:
-        raise mistake(node, "install is a file within the source", why=f"this is {text!r}", hint="requirements.txt")
+        raise mistake(
+            node,
+            "install must be a relative path inside the source folder",
+            why=f"got {text!r}",
+            hint="for example, requirements.txt",
+        )
     return path.as_posix()
 
 
@@ -154,9 +162,9 @@ def _secrets(top: Section, env: Pairs) -> tuple[str, ...]:
         assert isinstance(item, Scalar)
         _check_variable(item, "secrets")
         if name in names:
-            raise mistake(item, f"secret {name} is named twice")
+            raise mistake(item, f"secret {name} is listed twice")
         if name in dict(env):
-            raise mistake(item, f"{name} stands in both env and secrets", hint="keep one of them")
+            raise mistake(item, f"{name} appears in both env and secrets", hint="remove one of them")
         names.append(name)
     return tuple(names)
 
@@ -165,22 +173,33 @@ def _database(top: Section, name: str, env: Pairs) -> tuple[str, ...]:
     if not top.flag("database", False):
         return ()
     if _URL in dict(env) or _URL in _secrets(top, env):
-        raise mistake(top.node_of("database"), f"`database: true` sets {_URL}", hint=f"remove one of them, or {_URL}")
+        raise mistake(
+            top.node_of("database"),
+            f"`database: true` sets {_URL}",
+            hint=f"remove {_URL} from env and secrets, or remove `database: true`",
+        )
     return (DATABASE + name,)
 
 
 def _check_variable(key: Scalar, where: str) -> None:
     if not _VARIABLE.fullmatch(key.text):
-        raise mistake(key, f"{key.text!r} in {where} is no name of a variable", why="letters, digits and _")
+        raise mistake(
+            key,
+            f"invalid variable name {key.text!r} in {where}",
+            why="use up to 128 letters, digits and underscores, not starting with a digit",
+        )
     if key.text in _GIVEN or key.text.startswith("FREECLOUD_"):
-        raise mistake(key, f"{key.text} in {where} is set by freecloud itself", hint="choose another name")
+        raise mistake(key, f"{key.text} in {where} is reserved by freecloud", hint="choose another name")
 
 
 def _replicas(top: Section, exclusive: bool) -> int:
     replicas = top.integer("replicas", 1, 0, REPLICAS_MAX)
     if exclusive and replicas > 1:
         raise mistake(
-            top.node_of("replicas"), "an exclusive app has one replica", why="it never runs twice", hint="replicas: 1"
+            top.node_of("replicas"),
+            "an exclusive app cannot have more than one replica",
+            why="two copies must never run at once",
+            hint="set `replicas: 1`",
         )
     return replicas
 
@@ -205,7 +224,11 @@ def _health(top: Section) -> Health:
         return default
     path = section.text("path", default.path, bytes_max=1024)
     if path and not re.fullmatch(r"/[!-~]*", path):
-        raise mistake(section.node_of("path"), "health.path begins with / and has no spaces", hint="such as /health")
+        raise mistake(
+            section.node_of("path"),
+            "health.path must start with / and contain only ASCII characters other than spaces",
+            hint="for example, /health",
+        )
     return Health(
         path=path,
         interval_s=section.duration_s("interval", default.interval_s, 0.1, 3600),
@@ -221,7 +244,11 @@ def _constraints(top: Section) -> Pairs:
     found = []
     for key, value in pairs_of(top.node_of("constraints"), "constraints", 50):
         if not _LABEL.fullmatch(key.text):
-            raise mistake(key, f"{key.text!r} is no label", why="letters, digits and . _ / -, at most 63")
+            raise mistake(
+                key,
+                f"invalid label name {key.text!r}",
+                why="use up to 63 letters, digits and . _ / -, starting and ending with a letter or digit",
+            )
         found.append((key.text, text_of(value, f"constraints.{key.text}", bytes_max=255)))
     return tuple(sorted(found))
 
@@ -246,16 +273,16 @@ def _rollout(top: Section, exclusive: bool) -> Rollout:
     if exclusive and rollout.max_surge > 0:
         raise mistake(
             section.node_of("max_surge"),
-            "an exclusive app has no surge",
-            why="it never runs twice",
-            hint="max_surge: 0",
+            "rollout.max_surge must be 0 for an exclusive app",
+            why="two copies must never run at once",
+            hint="set `max_surge: 0`",
         )
     if rollout.max_surge == 0 and rollout.max_unavailable == 0:
         raise mistake(
             section.node,
-            "rollout lets nothing change",
+            "the rollout could never replace a replica",
             why="max_unavailable and max_surge are both 0",
-            hint="max_surge: 1 starts the new one first",
+            hint="set `max_surge: 1` to start each new replica before stopping an old one",
         )
     return rollout
 

@@ -98,7 +98,7 @@ def describe(node: Node) -> str:
         case Sequence():
             return "a list"
         case Scalar():
-            return "nothing" if node.kind is ScalarKind.NULL else repr(node.text)
+            return "an empty value" if node.kind is ScalarKind.NULL else repr(node.text)
 
 
 def read_tree(text: str) -> Node:
@@ -110,14 +110,14 @@ def read_tree(text: str) -> Node:
     text = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")  # so that positions match libyaml's
     if found := yaml.reader.Reader.NON_PRINTABLE.search(text):
         line, column = _position(text, found.start())
-        raise ManifestError("a control character stands here", line=line, column=column)
+        raise ManifestError("control characters are not allowed", line=line, column=column)
     try:
         _refuse_what_is_not_needed(text)
         composed = yaml.compose(text, Loader=yaml.CSafeLoader)
     except yaml.MarkedYAMLError as error:
         raise _translated(error, text) from error
     if composed is None:
-        raise ManifestError("the manifest is empty", line=1, column=1, hint="it needs at least name and command")
+        raise ManifestError("the manifest is empty", line=1, column=1, hint="`name` and `command` are required")
     return _converted(composed)
 
 
@@ -126,16 +126,16 @@ def _refuse_what_is_not_needed(text: str) -> None:
     depth = 0
     for count, token in enumerate(yaml.scan(text, Loader=yaml.CSafeLoader)):
         if count >= TOKENS_MAX:
-            raise _at(token.start_mark, "the manifest says too much", why=f"the limit is {TOKENS_MAX} words and signs")
+            raise _at(token.start_mark, "the manifest is too complex", why=f"the limit is {TOKENS_MAX} YAML tokens")
         what = _REFUSED.get(type(token))
         if what is not None:
-            raise _at(token.start_mark, what, hint="write the value out")
+            raise _at(token.start_mark, what, hint="write the plain value instead")
         if isinstance(token, _OPENING):
             depth += 1
         elif isinstance(token, _CLOSING):
             depth -= 1
         if depth > DEPTH_MAX:
-            raise _at(token.start_mark, f"nested deeper than {DEPTH_MAX} levels")
+            raise _at(token.start_mark, f"the manifest is nested deeper than {DEPTH_MAX} levels")
 
 
 def _converted(node: yaml.Node) -> Node:
@@ -155,9 +155,9 @@ def _entries(node: yaml.MappingNode) -> Iterator[tuple[Scalar, Node]]:
     for raw_key, raw_value in node.value:
         key = _converted(raw_key)
         if not isinstance(key, Scalar) or key.kind is ScalarKind.NULL:
-            raise mistake(key, "a key has to be a word")
+            raise mistake(key, "a key must be a string")
         if key.text in seen:
-            raise mistake(key, f"{key.text!r} is given twice", why=f"first on line {seen[key.text]}")
+            raise mistake(key, f"duplicate key {key.text!r}", why=f"first defined on line {seen[key.text]}")
         seen[key.text] = key.line
         yield key, _converted(raw_value)
 
@@ -165,17 +165,29 @@ def _entries(node: yaml.MappingNode) -> Iterator[tuple[Scalar, Node]]:
 def _translated(error: yaml.MarkedYAMLError, text: str) -> ManifestError:
     """PyYAML's words are for people who know its grammar; some mistakes deserve plainer ones."""
     mark = error.problem_mark or error.context_mark
-    problem = error.problem or "not YAML"
+    problem = error.problem or "syntax error"
     if mark is not None and "nesting depth" in problem:  # libyaml looks far ahead, and met its own limit first
         _refuse_what_is_not_needed(text[: mark.index])
     if "tab character" in problem or (mark is not None and text[mark.index : mark.index + 1] == "\t"):
-        return _at(mark, "a tab stands where YAML wants spaces", hint="indent with spaces")
+        return _at(mark, "YAML does not allow a tab here", hint="indent with spaces")
     if "but found another document" in problem:
-        return _at(mark, "a second document begins here", hint="one manifest a file")
+        return _at(mark, "the file contains a second YAML document", hint="put each manifest in its own file")
+    if mark is not None and (hint := _hint_for_pasted_text(text, mark.line)):
+        return _at(mark, "invalid YAML", why=problem, hint=hint)
     if mark is not None and mark.index >= len(text):  # libyaml would point at a line that is not there
         line, column = _position(text, len(text))
-        return ManifestError("this is not YAML", line=line, column=column, why=problem)
-    return _at(mark, "this is not YAML", why=problem)
+        return ManifestError("invalid YAML", line=line, column=column, why=problem)
+    return _at(mark, "invalid YAML", why=problem)
+
+
+def _hint_for_pasted_text(text: str, line: int) -> str:
+    """Name what a copy from a web page left on this line (counted from 0) or the one before it."""
+    nearby = text.split("\n")[max(line - 1, 0) : line + 1]
+    if any(each.startswith("```") for each in nearby):
+        return "remove the Markdown code fence"
+    if any("\N{NO-BREAK SPACE}" in each for each in nearby):
+        return "replace the non-breaking space on this line or the previous one with a normal space"
+    return ""
 
 
 def _at(mark: yaml.Mark | None, what: str, *, why: str = "", hint: str = "") -> ManifestError:

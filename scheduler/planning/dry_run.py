@@ -51,7 +51,7 @@ def forecast(view: ClusterView, app: str) -> Forecast:
             step = _step_of(entry, view)
             steps += [step] if step is not None else []
             view = _after(view, entry)
-    steps.append(Step("~", f"… and so on; {ROUNDS_MAX} steps are shown"))
+    steps.append(Step("~", f"… more steps follow; only the first {ROUNDS_MAX} rounds are shown"))
     return Forecast(tuple(steps), tuple(reasons))
 
 

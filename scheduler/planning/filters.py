@@ -63,7 +63,7 @@ def removed(room: NodeRoom, wish: Wish) -> str | None:
 
 
 def out(room: NodeRoom, wish: Wish) -> str | None:
-    return f"is out: {room.out.reason}" if room.out is not None else None
+    return f"is marked out ({room.out.reason})" if room.out is not None else None
 
 
 def draining(room: NodeRoom, wish: Wish) -> str | None:
@@ -73,35 +73,39 @@ def draining(room: NodeRoom, wish: Wish) -> str | None:
 _STATES = {
     MemberState.SUSPECT: "is suspected to be down",
     MemberState.DOWN: "is down",
-    MemberState.LEFT: "has left for now",
-    MemberState.AWAY: "is away as planned",
-    MemberState.UNKNOWN: "was not heard of since this node started",
+    MemberState.LEFT: "is shut down",
+    MemberState.AWAY: "is temporarily away",
+    MemberState.UNKNOWN: "has not been seen since this node started",
 }
 
 
 def heard(room: NodeRoom, wish: Wish) -> str | None:
     if room.facts.state is MemberState.UNKNOWN and not room.member.trusted:
-        return "is not trusted, and holds files alone"
+        return "is untrusted and only stores files"
     if room.facts.state is not MemberState.ALIVE:
         return _STATES[room.facts.state]
-    return "has not told its capacity yet" if room.facts.record is None else None
+    return "has not reported its capacity yet" if room.facts.record is None else None
 
 
 def takes_apps(room: NodeRoom, wish: Wish) -> str | None:
-    return None if room.record.takes_apps else "takes no apps"
+    return None if room.record.takes_apps else "does not run apps"
 
 
 def trusted(room: NodeRoom, wish: Wish) -> str | None:
     if room.member.trusted or wish.manifest.untrusted:
         return None
-    return "is not trusted, and the manifest does not allow that"
+    return "is untrusted, and the manifest does not set `untrusted: true`"
 
 
 def constraints(room: NodeRoom, wish: Wish) -> str | None:
     labels = dict(room.member.labels)
     for key, wanted in wish.manifest.constraints:
         if labels.get(key) != wanted:
-            return f"has {key}={labels[key]}, not {wanted}" if key in labels else f"has no label {key}={wanted}"
+            return (
+                f"has label {key}={labels[key]}, but the app requires {key}={wanted}"
+                if key in labels
+                else f"lacks the required label {key}={wanted}"
+            )
     return None
 
 
@@ -109,7 +113,9 @@ def cpu(room: NodeRoom, wish: Wish) -> str | None:
     has, wanted = room.record.cpus, wish.manifest.resources.cpu
     left = has - room.cpu_used
     # Sums of fractions carry an error in the last digits; a thousandth of a core is nobody's app.
-    return None if wanted <= left + 0.001 else f"has {max(left, 0):.3g} of {has:g} cpus left, {wanted:g} wanted"
+    return (
+        None if wanted <= left + 0.001 else f"has {max(left, 0):.3g} of {has:g} CPUs free, but the app needs {wanted:g}"
+    )
 
 
 def memory(room: NodeRoom, wish: Wish) -> str | None:
@@ -123,13 +129,13 @@ def disk(room: NodeRoom, wish: Wish) -> str | None:
 
 
 def troubled(room: NodeRoom, wish: Wish) -> str | None:
-    return f"release {wish.release} failed there lately" if room.member.node_id in wish.troubled else None
+    return f"recently failed to run release {wish.release}" if room.member.node_id in wish.troubled else None
 
 
 def _lack(what: str, left_bytes: int, wanted_bytes: int) -> str | None:
     if wanted_bytes <= left_bytes:
         return None
-    return f"has {show_size(max(left_bytes, 0))} of {what} left, {show_size(wanted_bytes)} wanted"
+    return f"has {show_size(max(left_bytes, 0))} of {what} free, but the app needs {show_size(wanted_bytes)}"
 
 
 FILTERS: tuple[Filter, ...] = (

@@ -118,7 +118,7 @@ class ClusterView:
     def said_of(self, assignment: Assignment) -> str:
         """Of a replica that is not healthy: which, where, and what its node says."""
         report = self.report(assignment)
-        said = report.detail or report.health.value if report is not None else "nothing heard of it yet"
+        said = report.detail or report.health.value if report is not None else "no status reported yet"
         return f"{assignment.replica_id} on {self.name_of(assignment.node)}: {said}"
 
     def name_of(self, node_id: NodeId) -> str:

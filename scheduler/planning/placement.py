@@ -31,11 +31,13 @@ class Unplaced:
 
     def __str__(self) -> str:
         if not self.refusals:
-            return "the mesh has no members"
+            return "the mesh has no nodes"
         counted = Counter(reason for _, reason in self.refusals)
         first = {reason: name for name, reason in reversed(self.refusals)}
-        parts = [f"{first[reason]} {reason}" if n == 1 else f"{n} nodes: {reason}" for reason, n in counted.items()]
-        return "; ".join(parts[:6]) + (f"; {len(parts) - 6} more reasons" if len(parts) > 6 else "")
+        parts = [
+            f"{first[reason]} {reason}" if n == 1 else f"each of {n} nodes {reason}" for reason, n in counted.items()
+        ]
+        return "; ".join(parts[:6]) + (f"; and {len(parts) - 6} more" if len(parts) > 6 else "")
 
 
 class Landscape:
@@ -128,9 +130,13 @@ def _spread_rank(room: NodeRoom, wish: Wish, zones: Counter[str]) -> tuple[int, 
 
 
 def _why(room: NodeRoom, wish: Wish, zones: Counter[str], able: int) -> str:
-    text = f"best of {able} that may" if able > 1 else "the only node that may"
+    text = f"best of {able} eligible nodes" if able > 1 else "the only eligible node"
     if wish.manifest.spread is Spread.ZONE and room.member.zone:
-        text += f"; zone {room.member.zone} has {zones[zone_of(room)]} of {wish.app}"
+        text += f"; zone {room.member.zone} had {_replicas(zones[zone_of(room)])} of {wish.app}"
     elif wish.manifest.spread is not Spread.NONE:
-        text += f"; it has {room.of_app.get(wish.app, 0)} of {wish.app}"
+        text += f"; it had {_replicas(room.of_app.get(wish.app, 0))} of {wish.app}"
     return text
+
+
+def _replicas(count: int) -> str:
+    return "1 replica" if count == 1 else f"{count} replicas"

@@ -89,7 +89,7 @@ def _manifests(view: ClusterView, draft: _Draft) -> Mapping[tuple[str, int], Man
         try:
             found[key] = decode_manifest(release.manifest)
         except FreecloudError as error:  # a release of a newer program: left alone, and said
-            draft.note(key[0], f"release {key[1]} is not understood by this node: {error.what}")
+            draft.note(key[0], f"this node cannot read release {key[1]}: {error.what}")
     return found
 
 
@@ -133,7 +133,7 @@ class _AppPlan:
         if room is None or condition is Condition.GONE:
             return ""
         if self._manifest.exclusive and is_of_another_memory(assignment, self._view.memories):
-            return f"{room.member.name} lost its memory, and a copy of it may still run this"
+            return f"{room.member.name} lost its Raft state, so a clone of it may still be running this replica"
         reason = refusal(room, self._wish, STAYING)
         if reason is not None:
             return f"{room.member.name} {reason}"
@@ -177,7 +177,7 @@ class _AppPlan:
             return answer.node
         self._why_not = str(answer)
         name = removal.replica.assignment.replica_id
-        self._draft.note(self._app.name, f"{name} stays for now, nothing could take its place: {answer}")
+        self._draft.note(self._app.name, f"keeping {name} because no node can run its replacement: {answer}")
         return None
 
     def _exclusive_waits(self) -> bool:
@@ -195,7 +195,10 @@ class _AppPlan:
         if left_s <= 0:
             return False
         if wanted(self._app, self._manifest):
-            self._draft.note(self._app.name, f"waits {left_s:.0f} s more: an earlier replica may still run (exclusive)")
+            self._draft.note(
+                self._app.name,
+                f"waiting {left_s:.0f} s: the app is exclusive and an earlier replica may still be running",
+            )
         self._draft.look_again_in(left_s)
         return True
 
@@ -207,7 +210,9 @@ class _AppPlan:
             answer = place(self._landscape, self._wish)
             if not isinstance(answer, Placed):
                 self._why_not = str(answer)
-                self._draft.note(self._app.name, f"{step.missing - self._placed} not placed: {answer}")
+                self._draft.note(
+                    self._app.name, f"cannot place {step.missing - self._placed} of the replicas: {answer}"
+                )
                 return
             entry = Assign(self._app.name, self._app.current, answer.node, answer.why, number + self._placed)
             self._draft.entries.append(entry)
@@ -233,7 +238,9 @@ class _AppPlan:
             unassigned.append(replica)
         for replica in unassigned:
             out = self._view.outs.get(replica.assignment.node)
-            reason = f"its node is out: {out.reason}" if out is not None else "its node is no member any more"
+            reason = (
+                f"its node is marked out ({out.reason})" if out is not None else "its node was removed from the mesh"
+            )
             self._draft.unassign(replica.assignment, reason)
         self._unassign_first(len(unassigned))
 
@@ -278,7 +285,7 @@ class _AppPlan:
 
 def _verdict_text(before: App, after: App) -> str:
     if after.current != before.current:
-        return f"return to release {after.current}: {after.reason}"
+        return f"roll back to release {after.current}: {after.reason}"
     if after.state is ReleaseState.STABLE:
         return f"release {after.current} is stable"
     return after.reason

@@ -81,7 +81,7 @@ def next_step(app: App, manifest: Manifest, replicas: Sequence[Replica], zones: 
     others = [replica for replica in live if not is_good(replica)]
     rollout = limits(manifest, others)
     if want == 0:
-        return Step(tuple(Removal(replica, "scaled to none", makes_room=False) for replica in live), 0, 0)
+        return Step(tuple(Removal(replica, "scaled to zero", makes_room=False) for replica in live), 0, 0)
     count = _Count(live, floor=max(want - rollout.max_unavailable, 0))
     remove = _surplus(good, want, zones, count)
     staying = [replica for replica in good if replica not in {removal.replica for removal in remove}]
@@ -131,7 +131,7 @@ def _surplus(good: Sequence[Replica], want: int, zones: Mapping[NodeId, str], co
             break
         count.lose(worst)
         left.remove(worst)
-        remove.append(Removal(worst, f"{want} wanted", makes_room=False))
+        remove.append(Removal(worst, f"scaled down to {want}", makes_room=False))
     return remove
 
 
@@ -144,7 +144,7 @@ def _outgoing(
         if count.live - 1 < count.floor + unready or not count.may_lose(replica):
             continue
         count.lose(replica)
-        reason = replica.leaving if replica.current else f"release {app.current} takes its place"
+        reason = replica.leaving if replica.current else f"replaced by release {app.current}"
         remove.append(Removal(replica, reason, makes_room=len(staying) < want and count.live < want))
     return remove
 

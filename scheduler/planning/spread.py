@@ -30,4 +30,4 @@ def crowded(view: ClusterView, app: App) -> str:
     if not isinstance(best, Placed) or best.node in nodes:
         return ""
     name = view.members[placed[0].node].name
-    return f"all {len(placed)} replicas run on {name}, and would end with it; deploy again to spread them"
+    return f"all {len(placed)} replicas run on {name}, a single point of failure; deploy again to spread them"

@@ -129,10 +129,10 @@ def _delegate(group: Path) -> None:
     """Version 2: hand the controllers on to the groups below, after this daemon has become a leaf."""
     available = (group / "cgroup.controllers").read_text().split()
     if not set(CONTROLLERS) <= set(available):
-        raise OSError("not all controllers are delegated")
+        raise OSError("not all cgroup controllers are delegated")
     members = numbers_in(str(group / "cgroup.procs"))
     if set(members) - {os.getpid()} and group.parent != Path("/sys/fs"):
-        raise OSError("others share this daemon's control group")
+        raise OSError("other processes share this daemon's cgroup")
     if os.getpid() in members:
         leaf = group / "freecloud-daemon"
         leaf.mkdir(exist_ok=True)

@@ -151,7 +151,7 @@ def exec_command(command: list[str], environment: dict[str, str]) -> None:
                 os.execve(path, command, environment)
     except OSError as error:
         fail(f"cannot start {command[0]}: {error.strerror}")
-    fail(f"cannot start {command[0]}: there is no such program here")
+    fail(f"cannot start {command[0]}: command not found")
 
 
 def daemonise() -> None:
@@ -203,12 +203,12 @@ def go_to(folder: str) -> None:
     try:
         os.chdir(folder)
     except OSError as error:
-        fail(f"the app's user cannot reach {folder}: {error.strerror}")
+        fail(f"the app's user cannot access {folder}: {error.strerror}")
 
 
 def die_with_parent(number: int) -> None:
     parent = int(os.environ.get("SHIM_PID", "0"))
-    check(_libc.prctl(PR_SET_PDEATHSIG, number, 0, 0, 0), "death signal")
+    check(_libc.prctl(PR_SET_PDEATHSIG, number, 0, 0, 0), "cannot set the parent-death signal")
     if parent and os.getppid() not in (parent, 0):
         os._exit(137)  # it died before we asked to be told
 
@@ -228,10 +228,12 @@ def restrict_files(readable: list[str], writable: list[str]) -> None:
     """Landlock: these paths and what is below them, and nothing else."""
     abi = landlock_abi()
     if abi < LANDLOCK_ABI_MIN:
-        fail(f"Landlock ABI {abi}: {LANDLOCK_ABI_MIN} is needed")
+        fail(f"the kernel has Landlock ABI {abi}, but {LANDLOCK_ABI_MIN} or later is required")
     everything = (1 << LANDLOCK_FS_BITS.get(abi, 16)) - 1
     attributes = struct.pack("QQQ", everything, 0, LANDLOCK_SCOPES)
-    ruleset = check(_libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "landlock ruleset")
+    ruleset = check(
+        _libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "cannot create a Landlock ruleset"
+    )
     for paths, rights in ((readable, LANDLOCK_READ), (writable, everything)):
         for path in paths:
             allow_path(ruleset, path, rights)
@@ -242,17 +244,21 @@ def restrict_files(readable: list[str], writable: list[str]) -> None:
 def restrict_listening(port: int) -> None:
     """By Landlock: TCP ports to bind to. 0 stands for any that the kernel chooses: none of them is a neighbour's."""
     attributes = struct.pack("QQ", 0, LANDLOCK_BIND_TCP)
-    ruleset = check(_libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "landlock ports")
+    ruleset = check(
+        _libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "cannot create a Landlock port ruleset"
+    )
     for allowed in (0, port):
         rule = struct.pack("QQ", LANDLOCK_BIND_TCP, allowed)
-        check(_libc.syscall(LANDLOCK_ADD_RULE, ruleset, LANDLOCK_RULE_PORT, rule, 0), "landlock port")
+        check(_libc.syscall(LANDLOCK_ADD_RULE, ruleset, LANDLOCK_RULE_PORT, rule, 0), "cannot add a Landlock port rule")
     check(_libc.syscall(LANDLOCK_RESTRICT_SELF, ruleset, 0), "landlock")
     os.close(ruleset)
 
 
 def restrict_scope() -> None:
     attributes = struct.pack("QQQ", 0, 0, LANDLOCK_SCOPES)
-    ruleset = check(_libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "landlock ruleset")
+    ruleset = check(
+        _libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "cannot create a Landlock ruleset"
+    )
     check(_libc.syscall(LANDLOCK_RESTRICT_SELF, ruleset, 0), "landlock")
     os.close(ruleset)
 
@@ -265,7 +271,7 @@ def allow_path(ruleset: int, path: str, rights: int) -> None:
     if not os.path.isdir(path):  # noqa: PTH112 - as small as can be
         rights &= LANDLOCK_FILE_BITS
     rule = struct.pack("=Qi", rights, fd)
-    check(_libc.syscall(LANDLOCK_ADD_RULE, ruleset, 1, rule, 0), f"landlock rule for {path}")
+    check(_libc.syscall(LANDLOCK_ADD_RULE, ruleset, 1, rule, 0), f"cannot add a Landlock rule for {path}")
     os.close(fd)
 
 
@@ -279,7 +285,7 @@ def restrict_calls(*, no_unix: bool, sockets_fd: int | None, no_fastopen: bool =
     machine = os.uname().machine
     if machine not in MACHINES:
         if no_unix or sockets_fd is not None:
-            fail(f"no system call filter for {machine}")
+            fail(f"seccomp filtering is not supported on {machine}")
         return
     program = filter_program(machine, no_unix=no_unix, brokered=sockets_fd is not None, no_fastopen=no_fastopen)
     buffer = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in program))
@@ -292,7 +298,7 @@ def restrict_calls(*, no_unix: bool, sockets_fd: int | None, no_fastopen: bool =
     listener = _libc.syscall(seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_NEW_LISTENER | SECCOMP_KILLABLE_WAIT, pointer)
     if listener < 0:
         listener = _libc.syscall(seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_NEW_LISTENER, pointer)
-    check(listener, "seccomp's notifications")
+    check(listener, "cannot enable seccomp notifications")
     with_it = [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, struct.pack("i", listener))]
     _socket.socket(fileno=sockets_fd).sendmsg([b"l"], with_it)
     os.close(listener)  # who has it could answer for the shim

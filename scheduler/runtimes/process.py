@@ -88,7 +88,7 @@ class ProcessRuntime:
                     cwd="/",
                 )
         except (OSError, trio.TooSlowError) as error:
-            raise FailedError(f"the shim of {launch.replica_id} did not start", why=str(error)) from error
+            raise FailedError(f"the supervisor process of {launch.replica_id} did not start", why=str(error)) from error
         words = done.stdout.decode(errors="replace").split(maxsplit=1)
         if not words or words[0] != "ready":
             why = (done.stdout + done.stderr)[-400:].decode(errors="replace").strip()
@@ -98,7 +98,9 @@ class ProcessRuntime:
         except (OSError, FailedError) as error:
             ended = await trio.to_thread.run_sync(read_record, launch.run_folder)
             if ended is None or ended.run_id != launch.run_id or ended.exit is None:
-                raise FailedError(f"the shim of {launch.replica_id} was lost at once", why=str(error)) from error
+                raise FailedError(
+                    f"the supervisor process of {launch.replica_id} exited right after starting", why=str(error)
+                ) from error
             facts = ended  # the app was quicker than we, and its shim hung up behind it
         return ProcessRun(launch.run_folder, facts)
 
@@ -203,7 +205,7 @@ async def sweep(folder: Path, run_id: str) -> RunExit:
         return facts.exit
     await trio.to_thread.run_sync(_kill_run, folder, facts, run_id)
     await trio.to_thread.run_sync(_remove_secrets, facts.secrets_folder if facts is not None else "")
-    return RunExit(code=None, signal=None, at_ms=0, reason="its shim was lost")
+    return RunExit(code=None, signal=None, at_ms=0, reason="its supervisor process exited unexpectedly")
 
 
 def read_record(folder: Path) -> RunFacts | None:
@@ -257,7 +259,7 @@ def _facts(answer: dict[str, Any]) -> RunFacts:
             else RunExit(ended["code"], ended["signal"], int(ended["at_ms"]), str(ended["reason"])),
         )
     except (KeyError, TypeError, ValueError) as error:
-        raise ProtocolError("a shim's answer cannot be read", why=repr(error)) from error
+        raise ProtocolError("invalid response from the replica's supervisor process", why=repr(error)) from error
 
 
 async def _ask(folder: Path, run_id: str, request: dict[str, Any]) -> dict[str, Any]:
@@ -274,10 +276,12 @@ async def _ask(folder: Path, run_id: str, request: dict[str, Any]) -> dict[str, 
             answer = await lines.receive()
             if answer.get("ok") is not True:
                 raise UnavailableError(
-                    "the shim refused", why=str(answer.get("why")), code=f"shim.{answer.get('code')}"
+                    "the replica's supervisor process rejected the request",
+                    why=str(answer.get("why")),
+                    code=f"shim.{answer.get('code')}",
                 )
             return answer
-    raise FailedError("the shim does not answer", why=f"waited {ASK_S_MAX:g} s")
+    raise FailedError("the replica's supervisor process is not responding", why=f"timed out after {ASK_S_MAX:g} s")
 
 
 class _Lines:
@@ -295,14 +299,14 @@ class _Lines:
             chunk = await self._stream.receive_some(ANSWER_BYTES_MAX)
             self._received += chunk
             if not chunk or len(self._received) > ANSWER_BYTES_MAX:
-                raise FailedError("the shim hung up")
+                raise FailedError("the replica's supervisor process closed the connection")
         line, _, self._received = self._received.partition(b"\n")
         try:
             answer = json.loads(line)
         except ValueError as error:
-            raise ProtocolError("a shim's answer cannot be read", why=str(error)) from error
+            raise ProtocolError("invalid response from the replica's supervisor process", why=str(error)) from error
         if not isinstance(answer, dict):
-            raise ProtocolError("a shim's answer cannot be read", why="not an object")
+            raise ProtocolError("invalid response from the replica's supervisor process", why="expected a JSON object")
         return answer
 
 
@@ -321,6 +325,6 @@ async def _connected(folder: Path) -> AsyncIterator[_Lines]:
                 os.close(folder_fd)
         yield _Lines(trio.SocketStream(sock))
     except trio.BrokenResourceError as error:
-        raise FailedError("the shim hung up", why=str(error)) from error
+        raise FailedError("the replica's supervisor process closed the connection", why=str(error)) from error
     finally:
         sock.close()

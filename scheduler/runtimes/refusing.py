@@ -16,9 +16,9 @@ class RefusingRuntime:
 
     async def start(self, launch: Launch, *, deadline: float) -> Run:
         raise RefusedError(
-            "this node takes no apps",
-            why="no sandbox works here",
-            hint="install bubblewrap, or start it with --unsandboxed",
+            "this node cannot run apps",
+            why="no sandbox is available",
+            hint="install bubblewrap, or start the node with --unsandboxed",
             code="sandbox.none",
         )
 

@@ -43,13 +43,13 @@ import os, socket, sys
 open("written", "w").write("by the app")
 try:
     open(sys.argv[1] + "/key").read()
-    sys.exit("the daemon's files can be read")
+    sys.exit("the sandbox lets apps read the daemon's files")
 except OSError:
     pass
 try:
     os.chdir(sys.argv[1])
     socket.socket(socket.AF_UNIX).connect("socket")
-    sys.exit("the daemon's socket can be reached")
+    sys.exit("the sandbox lets apps connect to the daemon's socket")
 except OSError:
     pass
 port, closed = int(sys.argv[2]), sys.argv[3] == "closed"
@@ -63,7 +63,7 @@ for address in ("127.0.0.1", "::ffff:127.0.0.1") if closed else ():
         with socket.socket(family, socket.SOCK_STREAM) as sock:
             sock.settimeout(1)
             sock.connect((address, port))
-        sys.exit("the daemon's port can be reached")
+        sys.exit("the sandbox lets apps connect to the daemon's port")
     except OSError:
         pass
 """
@@ -119,7 +119,7 @@ async def probe_rung(rung: Rung, folder: Path, *, seed: str, groups: ControlGrou
     missing = _missing(rung, groups)
     if missing is not None:
         return None, missing
-    why = "no Python for apps was found"
+    why = "no Python interpreter for apps was found"
     scoped = confine.landlock_abi() >= confine.LANDLOCK_ABI_MIN
     for network, interpreter in itertools.product(_networks(rung, scoped), interpreters()):
         sandbox = await trio.to_thread.run_sync(_sandbox, rung, seed, interpreter)
@@ -160,11 +160,11 @@ def _missing(rung: Rung, groups: ControlGroups) -> str | None:
     if rung is Rung.BUBBLEWRAP and shutil.which("bwrap") is None:
         return "bubblewrap is not installed"
     if rung is Rung.UID and os.getuid() != 0:
-        return "only root can give each app a uid of its own"
+        return "running each app as its own user requires root"
     if rung is Rung.LANDLOCK and os.getuid() == 0 and not groups.controls("pids"):
-        return "root's processes can only be counted by control groups, and this daemon may not make any"
+        return "limiting the processes of an app that runs as root requires cgroups, which this daemon cannot create"
     if rung is Rung.LANDLOCK and os.uname().machine not in confine.MACHINES:
-        return f"no system call filter for {os.uname().machine}"
+        return f"seccomp filtering is not supported on {os.uname().machine}"
     return None
 
 
@@ -213,7 +213,7 @@ async def _try(sandbox: Sandbox, folder: Path, groups: ControlGroups) -> str | N
             said = [line.text for line in lines if line.stream == "stderr"]
             return said[-1] if said else str(ended)
         await run.stop(0.0)
-    return f"no answer within {PROBE_S_MAX:g} s"
+    return f"the sandbox check timed out after {PROBE_S_MAX:g} s"
 
 
 @contextmanager

@@ -64,7 +64,7 @@ class LimitWatch:
         if times <= 0:
             return
         if not self._found[name]:
-            self._log.note(f"it has reached a limit of this node: limits.{name} is {self._allowed[name]}")
+            self._log.note(f"the app reached a node limit: limits.{name} is {self._allowed[name]}")
         self._found[name] += times
 
 

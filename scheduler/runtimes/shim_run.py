@@ -95,7 +95,7 @@ class Shim:
         reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         _signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
         _signal.signal(_signal.SIGCHLD, lambda number, frame: None)
-        _signal.signal(_signal.SIGTERM, lambda number, frame: self.end("shim was told to end", 10.0))
+        _signal.signal(_signal.SIGTERM, lambda number, frame: self.end("its supervisor process received SIGTERM", 10.0))
         _signal.signal(_signal.SIGHUP, _signal.SIG_IGN)
         self.signals = reader
         self._watch(reader, lambda: _drain(reader))
@@ -198,7 +198,7 @@ class Shim:
         if not self.kill_at and boottime() >= self.entitled + self.limit_s:
             self.forsaken = True
             # An exclusive app may run elsewhere soon: no grace for it.
-            self.end(f"no daemon for {self.limit_s:g} s", 0.0 if self.exclusive else 10.0)
+            self.end(f"no contact with the daemon for {self.limit_s:g} s", 0.0 if self.exclusive else 10.0)
 
     def check_time(self) -> None:
         now = time.monotonic()
@@ -222,7 +222,7 @@ class Shim:
         kill_at = time.monotonic() + grace_s
         if not self.kill_at:
             self.end_reason = reason
-            self.log.note(f"ending: {reason}")
+            self.log.note(f"stopping: {reason}")
             if grace_s > 0:
                 kill_group(self.group, SIGTERM)
         self.kill_at = min(self.kill_at or kill_at, kill_at)
@@ -288,7 +288,7 @@ class Shim:
             self.kill_all()
             _drain(self.signals)
             select.select([self.signals], [], [], 0.01)
-        self.log.note("some of its processes could not be killed")
+        self.log.note("some of the app's processes could not be killed")
 
     def finish(self) -> None:
         """The last acts, in the order that a daemon may rely on: log, record, secrets, socket, watchers."""
@@ -341,7 +341,7 @@ class Shim:
             try:
                 self.group = int(decode(self.info.decode())["child-pid"])
             except (ValueError, KeyError) as error:
-                self.log.note(f"the sandbox gave no process id: {error}")
+                self.log.note(f"the sandbox did not report a process id: {error}")
             self.write_status()
 
     # --- control -------------------------------------------------------------------------------------------------
@@ -349,9 +349,9 @@ class Shim:
     def serve(self, client: Client, request: dict[str, Any]) -> dict[str, Any]:
         """Do one request; the answer holds the run's status, or says why not."""
         if request.get("v") != PROTOCOL_VERSION:
-            return refusal("version", f"this shim speaks version {PROTOCOL_VERSION}")
+            return refusal("version", f"the supervisor process uses protocol version {PROTOCOL_VERSION}")
         if request.get("run") != self.run_id:
-            return refusal("run", f"this is run {self.run_id}")
+            return refusal("run", f"the supervisor process belongs to run {self.run_id}")
         match request:
             case {"op": "status"}:
                 pass
@@ -363,7 +363,7 @@ class Shim:
                 self.entitled = max(self.entitled, min(float(entitled), boottime()))
                 self.limits.look()
                 if op == "adopt":
-                    self.log.note("adopted by a new daemon")
+                    self.log.note("reattached to the restarted daemon")
             case {"op": "stop", "grace": float() | int() as grace}:
                 self.end("stopped", max(0.0, float(grace)))
             case _:
@@ -397,7 +397,7 @@ class Shim:
                 file.write(encode(self.status()))
             os.replace("status.new", "status.json")
         except OSError as error:
-            self.log.note(f"the record of this run could not be written: {error}")
+            self.log.note(f"cannot write the status file: {error}")
 
     def _watch(self, fd: int, handler: Callable[[], object], events: int = select.POLLIN) -> None:
         self.handlers[fd] = handler
@@ -438,5 +438,5 @@ def _remove_folder(path: str) -> None:
 
 def _describe(facts: dict[str, Any]) -> str:
     how = f"signal {facts['signal']}" if facts.get("signal") is not None else f"exit status {facts.get('code')}"
-    left = f", {facts['leftovers']} left-over processes killed" if facts.get("leftovers") else ""
+    left = f", killed {facts['leftovers']} leftover processes" if facts.get("leftovers") else ""
     return f"{how} ({facts.get('reason')}){left}"

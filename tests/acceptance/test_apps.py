@@ -234,7 +234,7 @@ def failures(mesh: Cluster, tmp_path_factory: pytest.TempPathFactory) -> dict[st
 
 @pytest.mark.parametrize(
     ("name", "why", "last"),
-    [("crash", "exit status 1", "boom: no database"), ("sick", "GET / answered 500", "starts as sick")],
+    [("crash", "exit status 1", "boom: no database"), ("sick", "GET / returned 500", "starts as sick")],
 )
 def test_a_release_that_never_gets_healthy_takes_nothing_away_and_says_why(
     failures: dict[str, Failure], name: str, why: str, last: str
@@ -261,7 +261,7 @@ def test_a_first_release_that_fails_stays_and_is_explained_by_its_last_words(fai
         told = worked(app.apps("why"))
         return (
             "backing-off, restarted" in told
-            and "starts again in" in told
+            and "restarting in" in told
             and ": boom" in told.partition("last log line of")[2]
         )
 
@@ -290,11 +290,11 @@ def test_a_plan_shows_the_whole_rollout_and_changes_nothing(app: App) -> None:
 def test_a_constraint_that_nobody_meets_is_told_by_plan_deploy_and_why(failures: dict[str, Failure]) -> None:
     app, done = failures["nowhere"].app, failures["nowhere"].done
     assert done.status == 1
-    assert "no label gpu=yes" in done.err
-    assert "no label gpu=yes" in worked(app.apps("why"))
+    assert "lacks the required label gpu=yes" in done.err
+    assert "lacks the required label gpu=yes" in worked(app.apps("why"))
     told = app.deploy("good", "--plan", constraints={"gpu": "yes"})
     assert told.status == 0
-    assert "no label gpu=yes" in told.err
+    assert "lacks the required label gpu=yes" in told.err
     worked(app.one.run("nodes", "label", "n3", "gpu=yes"))
     assert {each["node"] for each in app.until_settled(2, release=1)} == {"n3"}
 
@@ -371,7 +371,7 @@ def test_a_command_runs_beside_a_replica_wherever_it_is(app: App) -> None:
         assert "aside" in done.err
     failed = app.apps("exec", "--", "sh", "-c", "exit 7")
     assert (failed.status, failed.err) == (1, "freecloud: the command ended with exit status 7\n")
-    assert "no such program" in app.apps("exec", "--", "nope").err
+    assert "command not found" in app.apps("exec", "--", "nope").err
 
 
 def test_a_secret_is_in_the_environment_and_an_unset_one_stops_the_deploy(app: App) -> None:
@@ -396,7 +396,7 @@ def test_a_replica_that_ends_is_started_again_and_counted(app: App) -> None:
 def test_one_that_keeps_ending_is_given_up_when_the_manifest_says_so(app: App) -> None:
     restart = {"backoff": "100ms..200ms", "give_up_after": 2}
     assert app.deploy("crash", restart=restart, rollout={"deadline": "1s"}).status == 1
-    wait_until("it is given up", lambda: "given up: exit status 1" in worked(app.apps("why")))
+    wait_until("it is given up", lambda: "gave up restarting: exit status 1" in worked(app.apps("why")))
 
 
 def test_an_exclusive_app_has_one_replica_and_two_releases_of_it_never_overlap(app: App) -> None:

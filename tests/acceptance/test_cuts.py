@@ -81,7 +81,7 @@ def test_of_three_against_two_the_three_go_on_and_the_two_say_so(mesh: NetworkCl
     wait_until("the three see the two down", lambda: {state(majority[0], node) for node in minority} == {"down"})
     accusation = next(line for line in reversed(story(majority[0], other)) if line["kind"] == "suspected")
     assert accusation["by"] in {node.name for node in majority}
-    assert "no ack" in accusation["text"]
+    assert "no reply to a ping" in accusation["text"]
     assert kinds(majority[0], other)[-1] == "down"
     wait_until("one of the three runs what is exclusive", lambda: is_healthy(mesh, majority), limit_s=MOVES_S)
     wait_until("the two see the three down", lambda: {state(leader, node) for node in majority} == {"down"})
@@ -223,7 +223,7 @@ def test_a_daemon_that_stood_still_finds_back_and_says_what_it_was(mesh: Network
         wait_until("it is worth telling", lambda: time.monotonic() > long_enough)
         assert leader.get("whereami", "/where")[0] == 200
         accusation = next(line for line in reversed(story(leader, still)) if line["kind"] == "suspected")
-        assert "link silent too" in accusation["text"]
+        assert "no reply over TCP either" in accusation["text"]
     finally:
         os.kill(pid, signal.SIGCONT)
     wait_until("all agree", lambda: agree(mesh.nodes))

@@ -127,7 +127,7 @@ def objection(node: Daemon, other: Daemon) -> str:
     if row_of(node, other)["state"] != "alive":
         return ""
     story = node.client.get(f"/v1/nodes/{other.name}/why")["story"]
-    return str(story) if any("objected" in str(line) for line in story) else ""
+    return str(story) if any("reported itself alive" in str(line) for line in story) else ""
 
 
 async def test_a_tunnel_leads_to_a_replica_or_nowhere(mesh: Cluster, tmp_path: Path) -> None:

@@ -107,7 +107,7 @@ def test_a_daemon_that_stays_away_leaves_no_orphan(folder: Path, rung: str) -> N
         wait_until("its shim is gone", lambda: not leftovers.processes_of(node.home / "apps"))
         wait_until("its control groups are gone", lambda: not leftovers.groups_of(node_id))
         told = json.loads(next(node.home.glob("apps/*/run/status.json")).read_text())
-        assert told["exit"]["reason"] == f"no daemon for {LIMIT_S:g} s"
+        assert told["exit"]["reason"] == f"no contact with the daemon for {LIMIT_S:g} s"
     finally:
         node.destroy()
         running.process.kill()

@@ -88,7 +88,7 @@ async def test_a_daemon_answers_each_method_in_each_way_to_its_role_alone(
                     assert code == "protocol", (method.name, way)
         for kind in (*tunnels(), "not.declared"):
             if tunnels().get(kind) not in roles:
-                with pytest.raises(RefusedError, match="opens no tunnel"):
+                with pytest.raises(RefusedError, match="unknown or not allowed for this caller"):
                     await member.node.peers.open_tunnel(asked, kind, b"", deadline=soon())
     assert refused(node, "method") > count
 

@@ -165,7 +165,7 @@ def test_no_message_of_the_program_goes_deeper_than_allowed() -> None:
 
 
 def test_a_message_that_may_not_stand_there_is_not_even_made() -> None:
-    with pytest.raises(ProtocolError, match="Load may not stand here"):
+    with pytest.raises(ProtocolError, match="unexpected Load message"):
         CODEC.decode(msgpack.packb(["test.stem", 2, [[], ["a", b"b"], [], ["test.load", 1, "no fields"], None]]))
 
 
@@ -186,7 +186,7 @@ def test_messages_within_messages_are_refused_not_overflowed() -> None:
 def test_fields_that_an_upgrade_cannot_use_are_the_senders_fault(fields: list[Any]) -> None:
     codec = Codec()
     codec.message("test.leaf", version=2, upgrades={1: lambda old: [str(int(old[0]))]})(Leaf)
-    with pytest.raises(ProtocolError, match="of version 1"):
+    with pytest.raises(ProtocolError, match=r"\(version 1\)"):
         codec.decode(msgpack.packb(["test.leaf", 1, fields]))
 
 

@@ -56,8 +56,8 @@ def test_a_link_that_did_not_answer_by_the_end_counts_as_silent() -> None:
 def test_evidence_reads_as_a_sentence() -> None:
     probe = asked_probe()
     probe.nack(id_of("b"))
-    told = "3 helpers asked: 1 heard nothing either and 2 did not answer us"
-    assert str(probe.evidence(11.0)) == f"no ack in 1000 ms, {told}, link silent too"
+    told = "indirect probes through 3 nodes: 1 also got no reply and 2 did not respond"
+    assert str(probe.evidence(11.0)) == f"no reply to a ping in 1000 ms, {told}, no reply over TCP either"
 
 
 def test_standing_still_gives_the_round_its_time_back() -> None:

@@ -129,7 +129,7 @@ async def test_a_killed_node_is_seen_down_and_the_story_names_accuser_and_probes
         assert kinds[-2:] == ["suspected", "down"]
         suspected = next(line for line in reversed(story) if line.kind == "suspected")
         assert suspected.accuser in {gossiper.node.id for gossiper in gossipers[:2]}
-        assert "no ack in" in suspected.probes
+        assert "no reply to a ping in" in suspected.probes
 
 
 async def test_only_so_many_exchanges_are_under_way(tmp_path: Path) -> None:

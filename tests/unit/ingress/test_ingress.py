@@ -191,7 +191,7 @@ async def test_a_request_that_may_have_been_done_is_not_sent_twice() -> None:
         async with field.ask(method="POST", body=b"x") as response:
             problem = json.loads(await response.read(10_000))
         assert response.status == 502 and problem["code"] == "ingress.no-answer"
-        assert "may have been done" in problem["hint"]
+        assert "may have been processed" in problem["hint"]
         assert field.upstreams.opened == [ONE]
         (record,) = field.ingress.requests()
         assert (record.end, record.retries) == (End.NO_ANSWER, 0)

@@ -177,7 +177,7 @@ async def test_no_member_reached_is_unreachable(tmp_path: Path) -> None:
     (member,) = with_desks(tmp_path)
     joiner = create_identity(tmp_path / "joiner")
     token = token_for(member, addresses=("127.0.0.1:1", "127.0.0.1:2"))
-    with pytest.raises(UnreachableError, match="none of the members"):
+    with pytest.raises(UnreachableError, match="cannot reach any node"):
         await join(token, joiner, profile_of(joiner), deadline=soon())
 
 

@@ -187,11 +187,11 @@ async def test_over_who_is_not_trusted_nobody_is_reached_and_it_is_asked_for_not
         cuts.cut(one, other)
         with pytest.raises(UnreachableError):
             await one.peers.call(other.id, ECHO, Text("x"), deadline=soon())
-        with pytest.raises(RefusedError, match="is not trusted"):
+        with pytest.raises(RefusedError, match="cannot be sent to untrusted node"):
             await one.peers.call(guest.id, ECHO, Text("x"), deadline=soon())
-        with pytest.raises(RefusedError, match="is not trusted"):
+        with pytest.raises(RefusedError, match="cannot be sent to untrusted node"):
             await one.peers.open_tunnel(guest.id, relay.BRIDGE, other.id.encode(), deadline=soon())
-        with pytest.raises(RefusedError, match="is not trusted"):
+        with pytest.raises(RefusedError, match="cannot be sent to untrusted node"):
             async with one.peers.stream(guest.id, COUNT, Text("x"), deadline=soon()):
                 pass
         assert guest.id in one.peers.linked() and one.peers.link_to(guest.id) is None

@@ -155,7 +155,7 @@ async def test_a_silent_peer_is_not_told_as_closed_by_its_kernel() -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(here.run)
         over = await ended(here)
-    assert not over.by_kernel and "silent" in over.why
+    assert not over.by_kernel and "stopped responding" in over.why
     assert 6.0 <= trio.current_time() - start < 8.1
 
 
@@ -245,7 +245,7 @@ async def test_nonsense_ends_the_link_and_not_the_node() -> None:
         nursery.start_soon(here.run)
         await there.stream.send_all(encode_frame(FrameKind.PING, b"12345678") + b"\xff" * 8)
         over = await ended(here)
-    assert not over.by_kernel and "not a frame" in over.why
+    assert not over.by_kernel and "invalid frame" in over.why
 
 
 @pytest.mark.autojump

@@ -222,7 +222,7 @@ def test_credit_beyond_the_largest_window_is_refused() -> None:
     for stream in (0, 1):
         mux = Mux(FULL_WINDOWS, dialled=True, now=0.0)
         mux.open_stream(Lane.BULK, b"")
-        with pytest.raises(ProtocolError, match="gave back more"):
+        with pytest.raises(ProtocolError, match="acknowledged more than was sent"):
             mux.receive(0.0, Frame(FrameKind.WINDOW, Lane.BULK, stream, (1).to_bytes(4, "big")))
 
 
@@ -339,7 +339,7 @@ def test_a_large_notice_is_put_together_and_yields_to_a_more_urgent_lane() -> No
 
 def test_a_notice_without_end_is_refused() -> None:
     mux = Mux(MuxConfig(), dialled=True, now=0.0)
-    with pytest.raises(ProtocolError, match="without end"):
+    with pytest.raises(ProtocolError, match="incoming message too large"):
         for _ in range(100):
             mux.receive(0.0, Frame(FrameKind.NOTICE, Lane.BULK | 0x10, 0, bytes(PAYLOAD_BYTES_MAX)))
 

@@ -130,7 +130,7 @@ async def test_a_stranger_that_dials_is_refused_and_told_so(tmp_path: Path) -> N
         await stranger.start(nursery)
         stranger.knows(stranger.member(), member.member())
         stranger.peers.set_addresses(member.id, (member.address,))
-        with pytest.raises(UnreachableError, match="does not know this node"):
+        with pytest.raises(UnreachableError, match="does not recognize this node"):
             await stranger.peers.call(member.id, ECHO, Text("x"), deadline=soon())
         assert stranger.strangers == 1
         assert member.peers.linked() == frozenset()
@@ -148,7 +148,7 @@ async def test_another_certificate_under_a_members_name_is_refused_by_both_sides
             await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
         # … and the ledger may even say its name belongs to second: the bytes of the certificate decide.
         first.knows(first.member(), replace(second.member(), certificate=imposter.identity.certificate, name="second"))
-        with pytest.raises(UnreachableError, match="hello names another node"):
+        with pytest.raises(UnreachableError, match="node id does not match its certificate"):
             first.peers.peer_seen(second.id)
             await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
 
@@ -238,7 +238,7 @@ async def test_an_unreachable_peer_is_told_at_once_while_its_backoff_runs(tmp_pa
     first, second = make_nodes(tmp_path, 2)
     async with running([first]):
         first.knows(first.member(), second.member())
-        with pytest.raises(UnreachableError, match="no address"):
+        with pytest.raises(UnreachableError, match="no known address"):
             await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
         first.peers.set_addresses(second.id, ("127.0.0.1:1",))
         for _ in range(5):
@@ -281,6 +281,6 @@ async def test_an_address_that_is_told_during_a_dial_is_tried_at_once_when_that_
 async def test_an_unknown_method_is_refused(tmp_path: Path) -> None:
     first, second = make_nodes(tmp_path, 2)
     async with running([first, second]):
-        with pytest.raises(RefusedError, match="does not answer"):
+        with pytest.raises(RefusedError, match="does not support"):
             await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
         assert second.server.statistics().refused == 1

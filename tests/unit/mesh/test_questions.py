@@ -144,7 +144,7 @@ async def test_nonsense_ends_the_link(notice: bytes) -> None:
         start(nursery, here)
         await there.stream.send_all(frames)
         over = await ended(here)
-    assert not over.by_kernel and "question" in over.why
+    assert not over.by_kernel and "request" in over.why
 
 
 @pytest.mark.autojump

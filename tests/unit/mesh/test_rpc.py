@@ -225,14 +225,14 @@ async def test_what_a_machine_refuses_is_told_to_the_caller_and_ends_no_node(tmp
         node.server.register_tunnel("door", Role.TRUSTED, connect)
     callee = first if local else second
     async with running([first, second]):
-        with pytest.raises(FailedError, match="refused") as full:
+        with pytest.raises(FailedError, match="operating system error") as full:
             await first.peers.call(callee.id, ECHO, Text("x"), deadline=soon())
         assert full.value.why == "No space left on device"
         async with first.peers.stream(callee.id, COUNT, Text("x"), deadline=soon()) as answers:
             assert await anext(answers) == Text("one")
-            with pytest.raises(FailedError, match="refused"):
+            with pytest.raises(FailedError, match="operating system error"):
                 await anext(answers)
-        with pytest.raises(FailedError, match="refused"):
+        with pytest.raises(FailedError, match="operating system error"):
             await first.peers.open_tunnel(callee.id, "door", b"", deadline=soon())
 
 

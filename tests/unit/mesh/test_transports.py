@@ -128,7 +128,7 @@ def test_a_node_without_a_descriptor_to_spare_loses_a_link_and_not_its_life(tmp_
     resource.setrlimit(resource.RLIMIT_NOFILE, (next_free, limits[1]))
     try:
         for ask in (contexts.server, lambda: contexts.dial(one.identity.certificate)):
-            with pytest.raises(UnreachableError, match="no descriptor"):
+            with pytest.raises(UnreachableError, match="no file descriptor"):
                 ask()
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)

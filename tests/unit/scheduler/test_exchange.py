@@ -51,7 +51,7 @@ async def test_a_source_is_fetched_from_the_first_holder_that_has_it(tmp_path: P
         assert b"".join([piece async for piece in first.store.read(bundle)]) == CONTENT
         with pytest.raises(UnavailableError):
             await first.exchange.ensure("0" * 64, [second.node.id], deadline=soon())
-        with pytest.raises(UnavailableError, match="no node says that it has it"):
+        with pytest.raises(UnavailableError, match="no node reports having it"):
             await first.exchange.ensure("0" * 64, [], deadline=soon())
 
 

@@ -58,7 +58,7 @@ def test_what_no_node_may_take_is_told_and_nothing_else_happens() -> None:
     cluster.deploy(replace(WEB, constraints=(("gpu", "yes"),)))
     told = forecast(cluster.view(), "web")
     assert told.steps == ()
-    assert "has no label gpu=yes" in "\n".join(told.reasons)
+    assert "lacks the required label gpu=yes" in "\n".join(told.reasons)
 
 
 def test_other_apps_are_left_out_of_it() -> None:

@@ -91,18 +91,18 @@ def test_a_replica_that_fits_nowhere_is_explained_node_by_node() -> None:
     plan = cluster.plan()
     assert not plan.entries
     said = plan.reasons[-1].text
-    assert said.startswith("3 not placed:")
-    assert "n1 takes no apps" in said
-    assert "n3 has disk=hdd, not ssd" in said
+    assert said.startswith("cannot place 3 of the replicas:")
+    assert "n1 does not run apps" in said
+    assert "n3 has label disk=hdd, but the app requires disk=ssd" in said
     assert "n5 is down" in said
-    assert "n6 is not trusted" in said
-    assert "n7 has not told its capacity yet" in said
-    assert "2 nodes: has no label disk=ssd" in said
+    assert "n6 is untrusted" in said
+    assert "n7 has not reported its capacity yet" in said
+    assert "each of 2 nodes lacks the required label disk=ssd" in said
     cluster.label(list(cluster.machines)[1], {"disk": "ssd"})
     cluster.label(list(cluster.machines)[3], {"disk": "ssd"})
     said = cluster.plan().reasons[-1].text
-    assert "n2 has 1Gi of memory left, 2Gi wanted" in said
-    assert "n4 has 0.1 of 0.1 cpus left, 1 wanted" in said
+    assert "n2 has 1Gi of memory free, but the app needs 2Gi" in said
+    assert "n4 has 0.1 of 0.1 CPUs free, but the app needs 1" in said
 
 
 def test_what_is_assigned_counts_against_capacity_before_it_runs() -> None:
@@ -181,7 +181,7 @@ def test_a_rollout_without_surge_stops_one_first_but_only_if_it_can_be_replaced(
     cluster.deploy(replace(manifest, resources=Resources(0.1, 2 * GIB)))
     plan = cluster.plan()
     assert not plan.entries
-    assert "stays for now, nothing could take its place" in plan.reasons[0].text
+    assert "because no node can run its replacement" in plan.reasons[0].text
 
 
 def test_a_release_that_never_becomes_healthy_is_rolled_back_and_took_nothing_away() -> None:
@@ -448,7 +448,7 @@ def test_an_exclusive_replica_starts_anew_later_where_its_node_lost_its_memory()
     node = cluster.of("one")[0].node
     cluster.facts.memories[node] = Memory(node, cluster.index + 1)
     plan = cluster.act()
-    assert "a copy of it may still run this" in unassigns(plan)[0].reason
+    assert "a clone of it may still be running this replica" in unassigns(plan)[0].reason
     assert not cluster.act().entries
     cluster.now += 15
     assert [entry.node for entry in assigns(cluster.act())] == [node]

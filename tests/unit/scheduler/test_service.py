@@ -235,12 +235,12 @@ async def test_wrong_wishes_are_refused_before_anything_is_proposed(tmp_path: Pa
     soon = trio.current_time() + 10
     with pytest.raises(ManifestError):
         await setting.scheduler.deploy("name: Web", source(), deadline=soon)
-    with pytest.raises(MissingError, match="not on this node"):
+    with pytest.raises(MissingError, match="not stored on this node"):
         await setting.scheduler.deploy(TEXT, "0" * 64, deadline=soon)
-    with pytest.raises(MissingError, match="the secret KEY is not set"):
+    with pytest.raises(MissingError, match="secret KEY is not set"):
         await setting.scheduler.deploy(TEXT + "secrets: [KEY]\n", source(), deadline=soon)
     for call in (setting.scheduler.why, setting.scheduler.debts):
-        with pytest.raises(MissingError, match="no app 'web'"):
+        with pytest.raises(MissingError, match="app 'web' not found"):
             call("web")
     assert not setting.ledger.state.apps
 
@@ -249,8 +249,8 @@ async def test_wrong_wishes_are_refused_before_anything_is_proposed(tmp_path: Pa
     ("text", "packed", "why"),
     [
         (TEXT, b"no archive", "neither a .tar.gz nor a .zip"),
-        (TEXT, archive("..\\app.py"), "has the path"),
-        (TEXT + "install: requirements.txt\n", archive("app.py"), "no file requirements.txt"),
+        (TEXT, archive("..\\app.py"), "invalid path"),
+        (TEXT + "install: requirements.txt\n", archive("app.py"), "requirements.txt not found"),
     ],
     ids=("no archive", "a path outside", "no requirements"),  # an archive holds the time at which it was made
 )
@@ -279,7 +279,7 @@ async def test_rollback_returns_to_the_last_stable_release_and_never_to_itself(t
     assert setting.ledger.state.apps["web"].current == 1
     with pytest.raises(RefusedError):
         await setting.scheduler.rollback("web", 1, deadline=soon)
-    with pytest.raises(MissingError, match="no release 9"):
+    with pytest.raises(MissingError, match="release 9 of app web not found"):
         await setting.scheduler.rollback("web", 9, deadline=soon)
 
 
@@ -294,5 +294,5 @@ async def test_a_plan_tells_its_steps_and_proposes_nothing(tmp_path: Path) -> No
     setting = await setting_in(tmp_path)
     report = await setting.scheduler.plan(TEXT, deadline=trio.current_time() + 10)
     assert [step.sign for step in report.steps] == ["~"]
-    assert "has not told its capacity yet" in report.reasons[0]
+    assert "has not reported its capacity yet" in report.reasons[0]
     assert not setting.ledger.state.apps

@@ -133,7 +133,7 @@ async def test_a_requirements_file_outside_the_source_is_refused(tmp_path: Path)
         ledger.deploy(MANIFEST + "install: requirements.txt\n", "source")
         ledger.assign("web", 1)
         reports = await node.until(lambda reports: bool(reports) and reports[0].health is ReplicaHealth.BACKING_OFF)
-        assert reports[0].detail.startswith("the source of web has no file requirements.txt")
+        assert reports[0].detail.startswith("install file requirements.txt not found in the source of web")
         await node.runner.stop_all(deadline=trio.current_time() + 30)
 
 

@@ -29,7 +29,9 @@ def test_folders_are_walked_only_when_something_may_have_been_written(
 
 def test_too_much_is_told_in_figures(tmp_path: Path) -> None:
     (tmp_path / "flood").write_bytes(bytes(4 << 20))
-    assert DiskWatch((tmp_path,), limit_bytes=1 << 20).look() == "4 MiB of disk used, 1 MiB allowed"
+    assert (
+        DiskWatch((tmp_path,), limit_bytes=1 << 20).look() == "disk limit exceeded: 4 MiB of disk used, 1 MiB allowed"
+    )
 
 
 def test_what_an_app_has_closed_counts_as_well(open_home: Path) -> None:
@@ -37,7 +39,10 @@ def test_what_an_app_has_closed_counts_as_well(open_home: Path) -> None:
     hidden.mkdir(parents=True)
     (hidden / "flood").write_bytes(bytes(4 << 20))
     with closed_to_its_user(open_home / "work", hidden):
-        assert DiskWatch((open_home / "work",), limit_bytes=1 << 20).look() == "4 MiB of disk used, 1 MiB allowed"
+        assert (
+            DiskWatch((open_home / "work",), limit_bytes=1 << 20).look()
+            == "disk limit exceeded: 4 MiB of disk used, 1 MiB allowed"
+        )
 
 
 def test_a_file_that_goes_while_it_is_counted_hides_no_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -52,7 +57,9 @@ def test_a_file_that_goes_while_it_is_counted_hides_no_other(tmp_path: Path, mon
         return contextlib.nullcontext(found)
 
     monkeypatch.setattr("scheduler.agent.disk_watch.os.scandir", brief_first)
-    assert DiskWatch((tmp_path,), limit_bytes=1 << 20).look() == "4 MiB of disk used, 1 MiB allowed"
+    assert (
+        DiskWatch((tmp_path,), limit_bytes=1 << 20).look() == "disk limit exceeded: 4 MiB of disk used, 1 MiB allowed"
+    )
 
 
 def test_what_was_removed_and_is_still_open_counts_as_well(tmp_path: Path) -> None:
@@ -63,5 +70,5 @@ def test_what_was_removed_and_is_still_open_counts_as_well(tmp_path: Path) -> No
         # Not this process: it has such files of other tests.
         with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=flood, stderr=again) as app:
             watch = DiskWatch((tmp_path,), limit_bytes=1 << 20, processes=lambda: [app.pid])
-            assert watch.look() == "4 MiB of disk used, 1 MiB allowed"
+            assert watch.look() == "disk limit exceeded: 4 MiB of disk used, 1 MiB allowed"
     assert watch.look() is None

@@ -33,12 +33,12 @@ async def answering(answer: bytes | None) -> AsyncIterator[int]:
     [
         (b"HTTP/1.1 200 OK\r\n\r\n", None),
         (b"HTTP/1.0 302 Found\r\nLocation: /elsewhere\r\n\r\n", None),
-        (b"HTTP/1.1 503 Busy\r\n\r\n", "GET /health answered 503"),
-        (b"HTTP/1.1 404 No\r\n\r\n", "GET /health answered 404"),
-        (b"SSH-2.0-OpenSSH\r\n", "the answer is not HTTP"),
-        (b"HTTP/1.1 abc\r\n", "the answer is not HTTP"),
-        (b"x" * 20_000, "the answer is not HTTP"),
-        (b"", "the answer is not HTTP"),
+        (b"HTTP/1.1 503 Busy\r\n\r\n", "GET /health returned 503"),
+        (b"HTTP/1.1 404 No\r\n\r\n", "GET /health returned 404"),
+        (b"SSH-2.0-OpenSSH\r\n", "the response is not valid HTTP"),
+        (b"HTTP/1.1 abc\r\n", "the response is not valid HTTP"),
+        (b"x" * 20_000, "the response is not valid HTTP"),
+        (b"", "the response is not valid HTTP"),
     ],
 )
 async def test_an_answer_is_judged_by_its_status_alone(answer: bytes, wrong: str | None) -> None:
@@ -53,10 +53,10 @@ async def test_without_a_path_a_connection_is_enough() -> None:
 
 async def test_a_silent_app_is_unhealthy_at_the_timeout() -> None:
     async with answering(None) as port:
-        assert await probe(port, "/health", 0.05) == "no answer within 0.05 s"
+        assert await probe(port, "/health", 0.05) == "no response within 0.05 s"
 
 
 async def test_a_closed_port_says_so() -> None:
     async with answering(None) as port:
         pass
-    assert await probe(port, "/health", 5.0) == f"no connection to port {port}: Connection refused"
+    assert await probe(port, "/health", 5.0) == f"cannot connect to port {port}: Connection refused"

@@ -156,7 +156,7 @@ time.sleep(600)
         assert hidden
         handles = [os.pidfd_open(pid) for pid in hidden]
         os.kill(run.facts.shim_pid, signal.SIGKILL)
-        assert (await run.wait_exit()).reason == "its shim was lost"
+        assert (await run.wait_exit()).reason == "its supervisor process exited unexpectedly"
         for handle in handles:
             await trio.lowlevel.wait_readable(handle)
             os.close(handle)

@@ -156,7 +156,7 @@ async def test_an_app_that_crashes_is_started_again(tmp_path: Path, ledger: Loca
         report = await node.until_healthy("web-1")
         await get(report.port, "/crash")
         reports = await node.until(lambda reports: reports[0].health is ReplicaHealth.BACKING_OFF)
-        assert re.fullmatch(r"exit status 9; starts again in \d+ s", reports[0].detail)
+        assert re.fullmatch(r"exit status 9; restarting in \d+ s", reports[0].detail)
         assert reports[0].port == 0
         await node.until_healthy("web-1", restarts=1)
         await end(node)
@@ -184,7 +184,7 @@ async def test_an_app_gives_up_when_its_manifest_says_so(tmp_path: Path, ledger:
         ledger.deploy(manifest, "source")
         ledger.assign("web", 1)
         reports = await node.until(lambda reports: bool(reports) and reports[0].health is ReplicaHealth.FAILED)
-        assert reports[0].detail == "given up: exit status 3"
+        assert reports[0].detail == "gave up restarting: exit status 3"
         await end(node)
 
 

@@ -86,7 +86,7 @@ async def test_an_app_ends_when_no_daemon_renews_it(tmp_path: Path, runtime: Pro
     launch = launch_python(tmp_path, "import time; time.sleep(600)", renewal_limit_s=0.4)
     run = await runtime.start(launch, deadline=soon())
     ended = await run.wait_exit()
-    assert (ended.signal, ended.reason) == (signal.SIGTERM, "no daemon for 0.4 s")
+    assert (ended.signal, ended.reason) == (signal.SIGTERM, "no contact with the daemon for 0.4 s")
 
 
 async def test_renewals_keep_an_app_alive_and_a_late_one_revives_nothing(
@@ -105,7 +105,7 @@ async def test_renewals_keep_an_app_alive_and_a_late_one_revives_nothing(
         await trio.testing.wait_all_tasks_blocked(0.05)
         os.kill(run.facts.shim_pid, signal.SIGCONT)
     ended = await run.wait_exit()
-    assert (ended.signal, ended.reason) == (signal.SIGKILL, "no daemon for 0.5 s")
+    assert (ended.signal, ended.reason) == (signal.SIGKILL, "no contact with the daemon for 0.5 s")
 
 
 async def test_an_exclusive_lease_counts_from_when_the_leader_was_heard(
@@ -202,7 +202,7 @@ time.sleep(600)
         await caller.hear()
         os.kill(run.facts.shim_pid, signal.SIGKILL)
         ended = await run.wait_exit()
-        assert (ended.code, ended.signal, ended.reason) == (None, None, "its shim was lost")
+        assert (ended.code, ended.signal, ended.reason) == (None, None, "its supervisor process exited unexpectedly")
         await caller.wait_dead()
 
 
@@ -238,7 +238,7 @@ async def test_a_run_of_an_earlier_boot_is_not_mistaken_for_a_process_of_this_on
         "start_time": procfs.start_time_of(me), "group": me, "started_ms": 0, "boot_id": "another", "exit": None,
     }  # fmt: skip
     (folder / "status.json").write_text(json.dumps(facts))
-    assert (await sweep(folder, "abcd")).reason == "its shim was lost"
+    assert (await sweep(folder, "abcd")).reason == "its supervisor process exited unexpectedly"
 
 
 async def test_adopting_nothing_gives_nothing(tmp_path: Path, runtime: ProcessRuntime) -> None:
@@ -250,9 +250,7 @@ async def test_a_command_that_does_not_exist_ends_with_126_and_says_so(tmp_path:
     launch = launch_python(tmp_path, "", command=("no-such-program",))
     run = await runtime.start(launch, deadline=soon())
     assert (await run.wait_exit()).code == 126
-    assert texts(tmp_path / "app.log", "stderr") == [
-        "freecloud: cannot start no-such-program: there is no such program here"
-    ]
+    assert texts(tmp_path / "app.log", "stderr") == ["freecloud: cannot start no-such-program: command not found"]
 
 
 async def test_an_app_that_ended_before_its_shim_was_asked_has_run(

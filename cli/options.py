@@ -80,10 +80,12 @@ def home_of(options: argparse.Namespace) -> Path:
     if options.home == "":
         raise UsageError("--home is empty", hint="give the daemon's state directory, or omit the flag")
     named = options.home or os.environ.get("FREECLOUD_HOME")
-    if named:
-        return Path(os.path.abspath(Path(named).expanduser()))  # noqa: PTH100 (links in the owner's path stay)
-    data = os.environ.get("XDG_DATA_HOME") or "~/.local/share"
-    return Path(data).expanduser() / "freecloud"
+    path = Path(named or Path(os.environ.get("XDG_DATA_HOME") or "~/.local/share", "freecloud"))
+    try:
+        return Path(os.path.abspath(path.expanduser()))  # noqa: PTH100 (links in the owner's path stay)
+    except RuntimeError as error:
+        why = "the user's home directory is unknown"
+        raise UsageError(f"cannot expand {path}", why=why, hint="give a full path with --home") from error
 
 
 def client_of(options: argparse.Namespace, *, tell_age: bool = True, unlock_s: float = 60.0) -> Client:
@@ -97,7 +99,7 @@ def client_of(options: argparse.Namespace, *, tell_age: bool = True, unlock_s: f
     from daemon.client import Client
 
     node, token = node_of(options), None
-    socket_path = home_of(options) / "run" / "daemon.sock"
+    socket_path = Path() if node else home_of(options) / "run" / "daemon.sock"  # a remote client needs no home
     if node:
         from cli.credentials import token_for
 

@@ -33,6 +33,7 @@ from mesh.errors import EXIT_STATUS, Kind, UsageError, error_classes
         (["deploy", "--manifest", "/nowhere.yaml"], 2, "cannot read"),
         (["nodes", "lst"], 2, "did you mean `freecloud nodes list`"),
         (["status", "--frob"], 2, "--frob"),
+        (["status", "--home", "~no-such-user/x"], 2, "cannot expand"),
         (["status"], 5, "freecloud up"),
         (["invite", "--uses", "two"], 2, "invalid value 'two' for --uses: expected a whole number"),
         (["invite", "--expires", "soon"], 2, "invalid duration"),

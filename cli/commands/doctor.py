@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 import shlex
 import shutil
 import socket
@@ -36,6 +37,9 @@ CONNECT_S = 2.0
 LOOPBACK = ("127.", "localhost", "[::1]")
 PASSABLE = ("apps", "venvs")
 """Folders of the state directory that apps' users pass through without listing them."""
+
+SMALL_MESH = re.compile(r"(only )?(one node|two nodes)\b")
+"""Matches the daemon's warning about a mesh of one or two nodes. That size is a choice, not a fault."""
 
 KEEP_STATE = "but delete nothing inside the state directory"
 
@@ -204,7 +208,11 @@ def _daemon(client: Client, *, here: bool) -> Iterator[Finding]:
         if other["state"] == "down":
             yield _finding(False, f"{other['name']} is down", f"see `freecloud nodes why {other['name']}`")
     told = tuple(f"{other['name']} is down" for other in nodes if other["state"] == "down")
-    yield from (_finding(False, warning) for warning in status["warnings"] if not warning.startswith(told))
+    for warning in status["warnings"]:
+        if SMALL_MESH.match(warning):
+            yield _finding(True, f"note: {warning}")
+        elif not warning.startswith(told):
+            yield _finding(False, warning)
 
 
 def _port(name: str, address: str) -> Finding:

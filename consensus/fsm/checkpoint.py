@@ -117,7 +117,7 @@ def settle(disk: Disk, path: Path, key: bytes) -> Settled | None:
         try:
             _write_mark(disk, path, Mark(True, mark.number + 1, head.changes))
         except NoSpace as error:  # a slot has its space; without the mark the log must not be begun anew
-            raise DiskError(f"cannot mark {path}", why=str(error), hint=AFTER_A_FAILURE) from error
+            raise DiskError(f"cannot record the checkpoint of {path}", why=str(error), hint=AFTER_A_FAILURE) from error
         _forget_log(path)
         return Settled(head, is_copied=True)
 
@@ -171,11 +171,11 @@ def open_checked(disk: Disk, path: Path, key: bytes) -> apsw.Connection:
 def _check(disk: Disk, path: Path, connection: apsw.Connection, mark: Mark) -> None:
     changes = read_head(connection).changes
     if changes < mark.changes:
-        raise damaged(str(path), f"it ends at change {changes} and had {mark.changes}")
+        raise damaged(str(path), f"it ends at change {changes}, but was checkpointed at {mark.changes}")
     if not mark.is_finished:
         frames, _ = connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
         if frames < mark.frames or _salt(disk, path) != mark.salt:
-            raise damaged(str(path), "its write-ahead log is cut short, and was partly copied")
+            raise damaged(str(path), "its write-ahead log is truncated and was only partly checkpointed")
 
 
 def _begin_reading(reader: apsw.Connection, worker: apsw.Connection) -> tuple[Head, int, int] | None:

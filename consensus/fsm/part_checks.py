@@ -168,7 +168,7 @@ class PartChecks:
                 nursery.start_soon(ask, node_id)
         digest, count = found.most_common(1)[0]
         if digest != looked.digest and 2 * count > found.total():
-            why = f"at entry {looked.index} it was the same on {count} of {found.total()} nodes, and another one here"
+            why = f"its checksum at entry {looked.index} differs from that on {count} of {found.total()} nodes"
             self._diverged(part, why)
 
     async def _serve(self, caller: Caller, ask: AskDigest) -> Digest:
@@ -177,6 +177,6 @@ class PartChecks:
             while (looked := self._looked.get(ask.part, _Looked())).index < ask.index and ask.part in self._parts():
                 await self._has_looked.wait()
         if looked.index != ask.index:
-            raise MissingError(f"this node has not looked at {ask.part!r} at entry {ask.index}")
+            raise MissingError(f"this node has no checksum of {ask.part!r} at entry {ask.index}")
         await looked.done.wait()
         return Digest(looked.digest)

@@ -213,7 +213,7 @@ class PartCopies:
                 take()
                 return True
         if foreign == len(sources) > 0:
-            raise fenced_error(Fenced(f"entry {index} of term {term} was given up"))
+            raise fenced_error(Fenced(f"log entry {index} was discarded when the mesh was recovered"))
         return False
 
     async def _fetch_from(self, source: NodeId, received: ReceivedPart, ask: AskCopy) -> None:
@@ -233,7 +233,7 @@ class PartCopies:
             if received.size_bytes >= piece.size_bytes:
                 return
             if not piece.payload:
-                raise _NotThere("it ended before its end")
+                raise _NotThere("the transfer was truncated")
             until = trio.current_time() + STALL_S
             ask = replace(ask, copy=piece.copy, offset=received.size_bytes)
 
@@ -243,7 +243,7 @@ class PartCopies:
         number = ask.copy or await self._begin(caller.node_id, ask)
         given = self._given.get(number)
         if given is None or given.part != ask.part:
-            raise MissingError("that copy was let go")
+            raise MissingError("the state transfer has expired")
         given.used.set()
         payload = await given.read(caller.node_id, ask.offset, self._threads)
         return CopyPiece(number, given.copy.size_bytes, payload)
@@ -252,7 +252,7 @@ class PartCopies:
         """A copy that goes far enough: one that somebody else fetches, or a new one."""
         part = self._parts.get(ask.part)
         if part is None or self._nursery is None:
-            raise MissingError(f"this node has no part {ask.part!r}")
+            raise MissingError(f"this node has no state named {ask.part!r}")
         async with self._making:
             if isinstance(part, GaplessPart) and ask.term < part.gap_term:
                 raise self._given_up(asker, part.gap_term)
@@ -266,7 +266,9 @@ class PartCopies:
                     return number
             self._make_room(asker, ask.part)
             if len(self._given) >= COPIES_MAX:
-                raise ExhaustedError("others are fetching copies", hint="ask another node, or later")
+                raise ExhaustedError(
+                    "too many state transfers are in progress", hint="try again later, or use another node"
+                )
             copy = await trio.to_thread.run_sync(part.give(), limiter=self._threads)
             number = next(self._numbers)
             self._given[number] = _Given(ask.part, ask.index, copy)
@@ -275,7 +277,7 @@ class PartCopies:
 
     def _given_up(self, asker: NodeId, gap_term: int) -> FreecloudError:
         """He has some time to come by a snapshot of the new epoch: a fence would cost all groups there."""
-        what, now = "the mesh has gone on without that file", trio.current_time()
+        what, now = "the mesh was recovered without that state file", trio.current_time()
         since = self._before_gap.setdefault((asker, gap_term), now)
         return MissingError(what) if now < since + STALL_S else RefusedError(what, code=FOREIGN)
 

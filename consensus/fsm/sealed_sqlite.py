@@ -135,7 +135,7 @@ def sync(path: str) -> None:
         finally:
             os.close(descriptor)
     except OSError as error:
-        raise DiskError(f"cannot make {path} durable", why=str(error), hint=AFTER_A_FAILURE) from error
+        raise DiskError(f"cannot sync {path} to disk", why=str(error), hint=AFTER_A_FAILURE) from error
 
 
 @contextmanager
@@ -159,7 +159,7 @@ def failure(error: apsw.Error, path: str) -> Exception:
     if isinstance(error, _DAMAGE):
         return damaged(path, str(error))
     if isinstance(error, apsw.FullError):
-        hint = "free some space; writes go on by themselves"
+        hint = "free some space; writes resume automatically"
         return NoSpace("the disk is full", why=f"cannot write {path}", hint=hint)
     if isinstance(error, _OF_THE_DISK):
         return DiskError(f"cannot use {path}", why=str(error), hint=AFTER_A_FAILURE)
@@ -168,5 +168,5 @@ def failure(error: apsw.Error, path: str) -> Exception:
 
 def damaged(path: str, why: str) -> DamagedError:
     """The error for a file that cannot be relied on."""
-    hint = "it is made anew from a snapshot and the log"
+    hint = "it will be rebuilt from a snapshot and the Raft log"
     return DamagedError(f"the state in {path} is damaged", why=why, hint=hint, code="damaged.state")

@@ -263,7 +263,7 @@ class SqlitePart(Generic[TablesT]):
 
     def check(self, payload: bytes) -> None:
         if len(payload) not in (0, _MARK.size):
-            raise DamagedError(f"not the mark of the part {self.name}", code="damaged.snapshot")
+            raise DamagedError(f"invalid snapshot marker for the {self.name} state", code="damaged.snapshot")
 
     def restore(self, payload: bytes) -> None:
         self.check(payload)
@@ -374,7 +374,7 @@ class SqlitePart(Generic[TablesT]):
             if self._state.durable >= applied:
                 return
             time.sleep(SETTLE_PAUSE_S)  # in a thread: whoever writes pauses soon
-        raise NoSpace(f"the part {self.name} could not be made durable", why="its file is written all the time")
+        raise NoSpace(f"cannot checkpoint the {self.name} state", why="the file is being written continuously")
 
     def give(self) -> Callable[[], StateCopy]:
         return self._state.view().copy
@@ -446,4 +446,4 @@ class _View:
 
 def _other_history(index: int) -> DamagedError:
     """Of an epoch that was given up, perhaps."""
-    return DamagedError(f"the file of a part has another history at entry {index}", code="damaged.state")
+    return DamagedError(f"a state file diverges from the Raft log at entry {index}", code="damaged.state")

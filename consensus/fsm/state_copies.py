@@ -192,7 +192,7 @@ class ReceivedCopy:
     def _read_start(self) -> None:
         magic, version, self.key = _STREAM_HEAD.unpack(self._start)
         if magic != _MAGIC:
-            raise damaged(self.path, "it begins with something else")
+            raise damaged(self.path, "its header is invalid")
         if version > _FORMAT:
             raise UpgradeNeeded("a newer node sent a copy of its state", hint="upgrade this node")
 

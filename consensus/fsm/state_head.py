@@ -81,7 +81,9 @@ def bring_up_to_date(connection: apsw.Connection, tables: Tables) -> Head:
     """
     version, found, changes, applied, term, note = _row(connection)
     if version > _FORMAT or found > tables.version:
-        raise UpgradeNeeded(f"{connection.filename} was written by a newer program", hint="upgrade this node")
+        raise UpgradeNeeded(
+            f"{connection.filename} was written by a newer version of freecloud", hint="upgrade this node"
+        )
     head = Head(changes, applied, term, note)
     if found < tables.version:
         with connection:
@@ -96,9 +98,9 @@ def bring_up_to_date(connection: apsw.Connection, tables: Tables) -> Head:
 def _row(connection: apsw.Connection) -> tuple[int, int, int, int, int, bytes]:
     # An emptied file is a database without tables: nothing in it is wrong, and nothing is there.
     if not connection.execute("SELECT 1 FROM sqlite_schema WHERE name = ?", (HEAD_TABLE,)).fetchone():
-        raise damaged(connection.filename, "it has no head")
+        raise damaged(connection.filename, "it has no header")
     row = connection.execute(_GET).fetchone()
     if row is None:
-        raise damaged(connection.filename, "its head is empty")
+        raise damaged(connection.filename, "its header is empty")
     version, tables, changes, applied, term, note = row
     return version, tables, changes, applied, term, note

@@ -111,9 +111,11 @@ class Switchboard:
     def _find(self, envelope: str, asked: GroupRequest) -> tuple[GroupCalls, Method[Any, Any], Callable[..., Any]]:
         calls = self._calls_of(asked.group)
         if calls is None:
-            raise MissingError(f"this node has no part in group {asked.group}")
+            raise MissingError(f"this node does not host Raft group {asked.group}")
         if (envelope, asked.method) not in calls.handlers:
-            raise MissingError(f"no group answers {asked.method[:100]!r}", why="it may be of an older version")
+            raise MissingError(
+                f"unknown Raft group method {asked.method[:100]!r}", why="this node may run an older version"
+            )
         return calls, *calls.handlers[envelope, asked.method]
 
     async def _serve(self, envelope: str, caller: Caller, asked: GroupRequest) -> GroupAnswer:

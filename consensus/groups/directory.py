@@ -118,4 +118,4 @@ def _read(payload: bytes) -> tuple[GroupRecord, ...]:
     try:
         return DIRECTORY.decode(payload, DirectorySnapshot).groups if payload else ()
     except ProtocolError as error:
-        raise DamagedError("not a snapshot of the groups", why=str(error)) from error
+        raise DamagedError("invalid snapshot of the Raft group directory", why=str(error)) from error

@@ -132,7 +132,7 @@ class HostedGroup:
                     await self._catch_up(index)
                     return self.state.applied
                 await self.wait_moved(RETRY_S)
-        raise no_quorum(self._quorum_text(), "no leader could prove in time that it leads")
+        raise no_quorum(self._quorum_text(), "no leader responded in time")
 
     async def propose(self, entry: Entry, *, deadline: float) -> Committed:
         """See `Ledger.propose`."""

@@ -197,10 +197,10 @@ class GroupRecovery:
     async def _serve_next_epoch(self, caller: Caller, asked: NextEpoch) -> InEpoch:
         hosted = next((each for each in self._groups.hosted.values() if each.number == asked.group), None)
         if hosted is None:
-            raise MissingError(f"this node has no part in group {asked.group}")
+            raise MissingError(f"this node does not host Raft group {asked.group}")
         group = hosted.group
         if group.announce(asked.number) >= asked.number:
-            raise ConflictError("somebody else is recovering", hint="look again")
+            raise ConflictError("another recovery is in progress", hint="check `freecloud status`, then try again")
         await self._written(hosted, caller.deadline)
         if asked.opens:
             while isinstance(taken := group.recover(trio.current_time(), epoch_number(group.epoch) + 1), Busy):
@@ -214,5 +214,5 @@ class GroupRecovery:
         await trio.lowlevel.checkpoint()
         while not hosted.group.is_quiet:
             if trio.current_time() >= deadline:
-                raise DeadlineError("the disk has not taken it in time")
+                raise DeadlineError("timed out writing the recovery to disk")
             await hosted.wait_moved(RETRY_S / 10)

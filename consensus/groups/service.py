@@ -117,7 +117,7 @@ class Groups:
             DeadlineError: Its files were not opened in time.
         """
         while slot not in self._hosted and slot in self._ledger.state.directory.groups:
-            await self.wait_news(deadline, f"group {slot} was not opened in time")
+            await self.wait_news(deadline, f"timed out opening index group {slot}")
         return self._hosted.get(slot)
 
     async def open_all(self, *, deadline: float) -> list[HostedGroup]:
@@ -213,7 +213,7 @@ class Groups:
             while any(each.is_leader and each.steward.again_at < ASLEEP for each in self._hosted.values()):
                 await self.wait_news(deadline)
 
-    async def wait_news(self, deadline: float, what: str = "nothing has changed") -> None:
+    async def wait_news(self, deadline: float, what: str = "timed out waiting for a change") -> None:
         """Until the ledger has changed, or what `HostedGroup` tells of. Raises DeadlineError, which says `what`."""
         with trio.move_on_at(deadline):
             return await self._news.wait()
@@ -240,7 +240,7 @@ class Groups:
         records = {record.number: record for record in self._ledger.state.directory.groups.values()}
         held = {*self._by_number, *(self._ledger.host.store.groups() if self._is_named else ())}
         if strange := held - records.keys() - {LEDGER_GROUP}:
-            raise fenced_error(Fenced(f"group {min(strange)} was founded in a history that was given up"))
+            raise fenced_error(Fenced(f"group {min(strange)} was created by changes that a recovery discarded"))
         self._liveness.set_neighbours(self._neighbours())
         for number, hosted in self._by_number.items():
             hosted.group.noted_epoch = records[number].epoch

@@ -246,7 +246,7 @@ class SleepingGroup(Group):
         if self._is_admitted:
             super().read(now, token)
         else:
-            self._core.reads.append(ReadRefused(token, "this node only copies for now"))
+            self._core.reads.append(ReadRefused(token, "this node is still catching up"))
 
     def change_membership(self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
         self.rouse(now)
@@ -286,10 +286,10 @@ class SleepingGroup(Group):
         """It sleeps on. Also raises UnavailableError, while it cannot tell another history from its own."""
         if self.epoch < self.noted_epoch:
             # Who took its entries would be fenced for them, begin anew, and take them again from whom it had told.
-            raise UnavailableError("this node's copy is of an epoch that was given up")
+            raise UnavailableError("this node's copy predates the last recovery")
         applied, term = self._core.position()
         if request.epoch < self.epoch and request.after_index > applied and epoch_of(term) < self.epoch:
-            raise UnavailableError("this node has applied nothing of its epoch yet")
+            raise UnavailableError("this node has not caught up since the last recovery")
         answer = super().serve_pull(now, request)
         is_out_of_touch = self.is_asleep and self._replica is None  # it would not hear of news: let others be asked
         return replace(answer, leader=None, heard_ms_ago=NEVER_MS) if is_out_of_touch else answer

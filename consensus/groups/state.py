@@ -153,7 +153,7 @@ class GroupState:
         if entry.part == OWN:
             return self._run_own(entry.payload, context)
         if entry.part != self.part.name:
-            raise UpgradeNeeded(f"a group has a part {entry.part!r}", hint="upgrade this node")
+            raise UpgradeNeeded(f"a Raft group contains unknown state {entry.part!r}", hint="upgrade this node")
         if 0 < entry.sealed_under < self.seals[1]:
             return OLD_SEAL
         if entry.payload == CHECK:
@@ -217,4 +217,4 @@ def _read(payload: bytes) -> GroupSnapshot:
     try:
         return GROUP.decode(payload, GroupSnapshot)
     except ProtocolError as error:
-        raise DamagedError("not a snapshot of a group", why=str(error)) from error
+        raise DamagedError("invalid snapshot of a Raft group", why=str(error)) from error

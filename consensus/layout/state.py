@@ -215,4 +215,4 @@ def _read(payload: bytes) -> LayoutSnapshot:
     try:
         return LAYOUT.decode(payload, LayoutSnapshot) if payload else LayoutSnapshot(None, (), ())
     except ProtocolError as error:
-        raise DamagedError("not a snapshot of the layout", why=str(error)) from error
+        raise DamagedError("invalid snapshot of the storage layout", why=str(error)) from error

@@ -85,7 +85,9 @@ def _load(disk: Disk) -> tuple[int, int, tuple[BootMark, ...]]:
     packed, crc = payload[: -_CRC.size], payload[-_CRC.size :]
     if crc == _CRC.pack(zlib.crc32(packed)):
         if packed.startswith(_MAGIC_STEM) and packed[:8] not in (_MAGIC_1, _MAGIC):
-            raise UpgradeNeeded("the counter of starts was written by a newer program", hint="upgrade this node")
+            raise UpgradeNeeded(
+                "the boot counter was written by a newer version of freecloud", hint="upgrade this node"
+            )
         if packed[:8] == _MAGIC_1 and len(packed) == _STORED_1.size:
             return _STORED_1.unpack(packed)[1], 0, ()
         if packed[:8] == _MAGIC and len(packed) >= _STORED.size:
@@ -94,9 +96,9 @@ def _load(disk: Disk) -> tuple[int, int, tuple[BootMark, ...]]:
                 marks = _MARK.iter_unpack(packed[_STORED.size :])
                 return counter, place, tuple(BootMark(*mark) for mark in marks)
     raise DamagedError(
-        "the counter of starts is damaged",
+        "the boot counter is damaged",
         why=f"file {BOOT_FILE}",
-        hint="move it and the log away: the node returns with an empty log and learns everything anew",
+        hint="move this file and the log directory away; the node will resync from the other nodes",
         code="damaged.boot",
     )
 
@@ -161,12 +163,12 @@ def fenced_error(event: Fenced) -> FencedError:
         return FencedError(
             "another copy of this node has taken its place",
             why=event.why,
-            hint="one home, one machine: remove the copy, or give it an identity of its own by joining anew",
+            hint="run each state directory on one machine only: delete the copy, or join with an empty directory",
             code="fenced.clone",
         )
     return FencedError(
-        "this node's memory is not the mesh's any more",
+        "this node's Raft state has diverged from the mesh",
         why=event.why,
-        hint="it is moved to lost+found, and the node learns everything anew",
+        hint="the state is moved to lost+found, and the node resyncs from the other nodes",
         code="fenced.diverged",
     )

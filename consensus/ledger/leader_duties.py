@@ -189,7 +189,7 @@ class Duties:
                     again.append(due)
             elif one.sight is Sight.LEFT:
                 # Away is not out: who announced it comes back, and gossip calls it down once it is overdue.
-                yield MarkOut(node, "it left")
+                yield MarkOut(node, "it left the mesh")
 
     def _reap(self, now: float, members: Mapping[NodeId, Member], seen: Mapping[NodeId, Seen]) -> Iterable[Entry]:
         """Ten minutes on this clock, in this leadership: a stepped wall clock must not remove a fresh joiner."""

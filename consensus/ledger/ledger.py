@@ -191,7 +191,7 @@ class Ledger:
         """The Raft replica's; raises MissingError on an observer, which has none."""
         raft = self._group.status().raft
         if raft is None:
-            raise MissingError("this node is an observer of the ledger")
+            raise MissingError("this node is not a Raft voter")
         return raft
 
     def statistics(self) -> HostStatistics:
@@ -213,10 +213,10 @@ class Ledger:
                 if index is not None:
                     await self.wait_index(index, deadline=deadline)
                     while not self.state.is_whole:
-                        await self._wait_moved(deadline, "this node has not caught up with its own files in time")
+                        await self._wait_moved(deadline, "timed out waiting for this node to replay its Raft log")
                     return self.state.applied
                 await self._pause(deadline)
-        raise no_quorum(self._quorum_text(), "no leader could prove in time that it leads")
+        raise no_quorum(self._quorum_text(), "no leader responded in time")
 
     async def wait_index(self, index: int, *, deadline: float) -> None:
         """Wait until this copy has applied the entry.
@@ -225,7 +225,7 @@ class Ledger:
             DeadlineError: Not in time.
         """
         while self.state.applied < index:
-            await self._wait_moved(deadline, f"this node has not heard of entry {index} in time")
+            await self._wait_moved(deadline, f"timed out waiting for log entry {index} to reach this node")
 
     @asynccontextmanager
     async def watch(self) -> AsyncIterator[trio.MemoryReceiveChannel[LedgerChanged]]:
@@ -268,14 +268,14 @@ class Ledger:
         taken = self._group.change_membership(trio.current_time(), voters, learners)
         self.host.wake()
         if isinstance(taken, NotLeader | Busy):
-            raise ConflictError("the voters cannot be changed now", why=taken.reason)
+            raise ConflictError("cannot change the voters now", why=taken.reason)
         if isinstance(taken, Refusal):
-            raise RefusedError("the voters stay as they are", why=taken.reason, code="ledger.voters")
+            raise RefusedError("the change of voters was rejected", why=taken.reason, code="ledger.voters")
         await self.wait_index(taken, deadline=deadline)
         while (raft := self._group.status().raft) is not None:
             if not raft.configuration.is_joint and raft.configuration_index <= raft.applied:
                 break
-            await self._wait_moved(deadline, "the change of voters was not finished in time")
+            await self._wait_moved(deadline, "timed out changing the voters")
         return self._group.configuration
 
     async def transfer_leadership(self, *, deadline: float) -> NodeId:
@@ -291,10 +291,10 @@ class Ledger:
         if isinstance(taken, NotAllowed):
             raise RefusedError(taken.reason, code="ledger.no-successor")
         if isinstance(taken, Refusal):
-            raise ConflictError("leadership cannot be handed over now", why=taken.reason)
+            raise ConflictError("cannot transfer leadership now", why=taken.reason)
         while self._group.leader in (None, self._me):
             if trio.current_time() >= deadline:
-                raise DeadlineError("nobody took over in time")
+                raise DeadlineError("timed out transferring leadership")
             raft = self._group.status().raft
             if raft is not None and raft.transferring_to is None:
                 self._group.transfer(trio.current_time())  # the word for it was lost, or the other one not elected
@@ -366,7 +366,7 @@ class Ledger:
 
     def lacking(self) -> str:
         """Why this copy stands still for want of a part's file; "" if it does not."""
-        return "" if self.state.is_complete else self._copies.why or "it is on its way"
+        return "" if self.state.is_complete else self._copies.why or "the download is in progress"
 
     def end_with(self, error: FreecloudError) -> None:
         """Something is wrong with what this node has of the ledger: `run` raises this."""
@@ -451,4 +451,4 @@ class Ledger:
     async def _pause(self, deadline: float) -> None:
         """Until something changes; a refusal without a change is asked again after a moment."""
         with suppress(DeadlineError):
-            await self._wait_moved(min(deadline, trio.current_time() + RETRY_S), "nothing has changed")
+            await self._wait_moved(min(deadline, trio.current_time() + RETRY_S), "timed out waiting for a change")

@@ -288,7 +288,7 @@ class LedgerState:
                 return refused("proposer", "only a trusted member proposes", context.proposer)
         if isinstance(entry, ForPart):
             if entry.part not in self._parts:
-                raise UpgradeNeeded(f"the ledger has a part {entry.part!r}", hint="upgrade this node")
+                raise UpgradeNeeded(f"the cluster state contains unknown data {entry.part!r}", hint="upgrade this node")
             if old := apply_credentials.old_seal(self._facts, entry.sealed_under):
                 return old
             if entry.payload == CHECK:
@@ -343,14 +343,14 @@ class LedgerState:
         try:
             told: object = SNAPSHOT.decode(payload)
         except ProtocolError as error:
-            raise DamagedError("not a snapshot of a ledger", why=str(error)) from error
+            raise DamagedError("invalid snapshot of the cluster state", why=str(error)) from error
         parts = told.parts if isinstance(told, SnapshotWithParts) else ()
         message = told.ledger if isinstance(told, SnapshotWithParts) else told
         if not isinstance(message, Snapshot):
-            raise DamagedError("not a snapshot of a ledger", why=f"it is a {type(message).__name__}")
+            raise DamagedError("invalid snapshot of the cluster state", why=f"it is a {type(message).__name__}")
         held = {part.name: part.payload for part in parts}
         if unknown := held.keys() - self._parts.keys():
-            raise UpgradeNeeded(f"the ledger has a part {min(unknown)!r}", hint="upgrade this node")
+            raise UpgradeNeeded(f"the cluster state contains unknown data {min(unknown)!r}", hint="upgrade this node")
         return message, held
 
     def digest(self) -> bytes:

@@ -156,9 +156,9 @@ class Recovery:
         hearing = next((survivor for survivor in survivors if survivor.leader is not None), None)
         if hearing is not None:
             raise RefusedError(
-                "there is a leader, so there is nothing to recover",
-                why=f"{hearing.node_id} hears {hearing.leader}",
-                hint="look at `freecloud status` there",
+                "the mesh has a leader, so there is nothing to recover",
+                why=f"node {hearing.node_id} follows leader {hearing.leader}",
+                hint="run `freecloud status` on that node",
                 code="recover.not-needed",
             )
         await self._announce(number, survivors, deadline)
@@ -189,7 +189,7 @@ class Recovery:
     def _open(self, number: int) -> int:
         taken = self._group.recover(trio.current_time(), number)
         if isinstance(taken, Refusal):
-            raise ConflictError("the mesh cannot be recovered here now", why=taken.reason)
+            raise ConflictError("cannot recover the mesh from this node now", why=taken.reason)
         self._doubt.doubted = False
         self._wake()
         return taken

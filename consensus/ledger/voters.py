@@ -59,7 +59,9 @@ def next_step(
     if missing and not ready:
         fresh = frozenset(missing) - learners
         if fresh:
-            return VoterStep(voters, (learners | fresh) - stale, _told(candidates, {"to vote once caught up": fresh}))
+            return VoterStep(
+                voters, (learners | fresh) - stale, _told(candidates, {"catching up to become a voter": fresh})
+            )
     new_voters = (wanted & voters) | frozenset(ready)
     if len(new_voters) < len(voters) and not gone and len(wanted) >= len(voters):
         return None  # the newcomers have not caught up yet; the old ones stay until then
@@ -69,7 +71,11 @@ def next_step(
         return None
     if not _lives(new_voters, candidates) or me not in new_voters:
         return None
-    changes = {"votes now": new_voters - voters, "votes no more": voters - new_voters, "not to vote after all": stale}
+    changes = {
+        "added as voter": new_voters - voters,
+        "removed as voter": voters - new_voters,
+        "promotion to voter cancelled": stale,
+    }
     return VoterStep(new_voters, (learners - new_voters) - stale, _told(candidates, changes))
 
 

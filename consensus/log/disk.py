@@ -21,7 +21,7 @@ from typing import NewType, Protocol
 from mesh.errors import DiskError, ExhaustedError, MissingError
 from mesh.loop.allocator import unfilled
 
-AFTER_A_FAILURE = "the node stopped and lost nothing that it promised: look after this disk, then start it again"
+AFTER_A_FAILURE = "the node stopped without losing acknowledged writes; check the disk, then start it again"
 """What is on the medium is unknown, and a start finds out: it reads everything anew."""
 
 File = NewType("File", int)
@@ -125,7 +125,7 @@ class RealDisk:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             _sync_directory(folder.parent)
         except OSError as error:
-            raise disk_failure(error, "make the folder", str(folder)) from error
+            raise disk_failure(error, "create directory", str(folder)) from error
 
     def create(self, name: str) -> File:
         try:
@@ -248,14 +248,14 @@ class RealDisk:
         try:
             _sync_directory(self._folder)
         except OSError as error:
-            what = f"cannot make names durable in {self._folder}"
+            what = f"cannot sync directory {self._folder}"
             raise DiskError(what, why=_reason(error), hint=AFTER_A_FAILURE) from error
 
     def free_bytes(self) -> int:
         try:
             found = os.statvfs(self._folder)
         except OSError as error:
-            raise disk_failure(error, "look at", str(self._folder)) from error
+            raise disk_failure(error, "check the free space of", str(self._folder)) from error
         return found.f_bavail * found.f_frsize
 
 
@@ -318,6 +318,6 @@ def is_unreadable(error: DiskError) -> bool:
 def disk_failure(error: OSError, doing: str, name: str) -> DiskError | NoSpace:
     """What a failed call of the file system means (see above), as an error that a person can read."""
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
-        hint = "free some space; writes go on by themselves"
+        hint = "free some space; writes resume automatically"
         return NoSpace("the disk is full", why=f"cannot {doing} {name}", hint=hint)
     return DiskError(f"cannot {doing} {name}", why=_reason(error), hint=AFTER_A_FAILURE)

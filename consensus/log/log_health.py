@@ -15,7 +15,9 @@ class Health:
 
     def __enter__(self) -> None:
         if self._failure is not None:
-            raise DiskError("the log failed before", why=self._failure, hint="restart the node")
+            raise DiskError(
+                "the Raft log is unavailable after a disk error", why=self._failure, hint="restart the node"
+            )
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None

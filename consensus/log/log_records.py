@@ -251,7 +251,7 @@ class GroupLog:
         return DamagedError(
             f"the log of group {self.group} has a gap",
             why=f"entry {found} follows {last}",
-            hint="nothing was cut; start with an empty log to fetch everything from the other nodes",
+            hint="the log was not modified; start with an empty log to resync from the other nodes",
             code="damaged.log",
         )
 
@@ -268,7 +268,7 @@ def _entries_in(record: Record) -> list[LogEntry]:
         return [LogEntry(index, record.term, EntryKind.NORMAL, payload) for index, payload in payloads]
     if kind is RecordKind.CARRIED:
         if not body or body[0] not in _ENTRY_KINDS:
-            raise DamagedError(f"entry {record.index} of group {record.group} is of no kind", code="damaged.log")
+            raise DamagedError(f"entry {record.index} of group {record.group} has an unknown type", code="damaged.log")
         kind, body = RecordKind(body[0]), body[1:]
     return [LogEntry(record.index, record.term, _ENTRY_KINDS[kind], body)] if kind in _ENTRY_KINDS else []
 

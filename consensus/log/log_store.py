@@ -385,7 +385,7 @@ class LogStore:
         while self._used:
             self._disk.remove(self._used.popleft())
         if self._low_space or BALLAST not in self._disk.list():
-            raise NoSpace("the disk is full, and the log's reserve is used up", hint="free some space")
+            raise NoSpace("the disk is full, and the Raft log has no reserve left", hint="free some space")
         self._low_space = True
         self._disk.remove(BALLAST)
         self._disk.sync_folder()

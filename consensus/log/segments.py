@@ -137,13 +137,17 @@ def decode_header(page: bytes, number: int) -> SegmentHeader:
         raise DamagedError(f"the header of log segment {number} is damaged", code="damaged.log")
     magic, version, _, written_number, store_id, salt, previous_crc = _SEGMENT.unpack(packed)
     if magic != _SEGMENT_MAGIC:  # under a crc that is right: it was written so
-        raise UpgradeNeeded("the log has a form that this program does not know", hint="upgrade this node")
+        raise UpgradeNeeded("the Raft log has a format that this version does not support", hint="upgrade this node")
     if written_number != number:
         raise DamagedError(
-            f"log segment {number} holds something else", why=f"it says {written_number}", code="damaged.log"
+            f"log segment {number} has the wrong contents",
+            why=f"its header names segment {written_number}",
+            code="damaged.log",
         )
     if version > _FORMAT:
-        raise UpgradeNeeded(f"the log has format {version} and this program knows {_FORMAT}", hint="upgrade this node")
+        raise UpgradeNeeded(
+            f"the log has format {version} and this version supports format {_FORMAT}", hint="upgrade this node"
+        )
     return SegmentHeader(number, store_id, salt, previous_crc)
 
 
@@ -265,7 +269,7 @@ class SegmentCipher:
         while found >= 0:
             frame = self._frame_at(raw, found) if found % _ALIGNMENT == 0 else None
             if frame is not None and frame.unit_start > hole:
-                raise self._damaged(hole, f"a record that was written later stands whole at {found}")
+                raise self._damaged(hole, f"a later record at byte {found} is intact")
             found = raw.find(_RECORD_MAGIC, found + 1)
 
     def _frame_at(self, raw: bytes | bytearray, offset: int) -> _Frame | None:
@@ -288,15 +292,17 @@ class SegmentCipher:
 
     def _open(self, raw: bytes, frame: _Frame) -> Record:
         if frame.version > _FORMAT or frame.kind not in _KINDS:
-            raise UpgradeNeeded("the log holds a record that this program does not know", hint="upgrade this node")
+            raise UpgradeNeeded(
+                "the Raft log contains a record that this version does not support", hint="upgrade this node"
+            )
         try:
             body = self._cipher.decrypt(frame.nonce, frame.body, self._bound(frame.packed, frame.offset))
         except InvalidTag as error:
             # Its crc is right, so no disk has done this: the log is whole, and must not be given up for damaged.
             raise DamagedError(
-                "the log does not open under this node's key",
-                why=f"the record in segment {self.header.number} at byte {frame.offset} is whole",
-                hint="nothing was cut; put back the key that belongs to this home",
+                "cannot decrypt the Raft log with this node's key",
+                why=f"the record in segment {self.header.number} at byte {frame.offset} is intact",
+                hint="the log was not modified; restore the key that belongs to this state directory",
                 code="damaged.key",
             ) from error
         return Record(RecordKind(frame.kind), frame.group, frame.index, frame.term, body)
@@ -311,7 +317,7 @@ class SegmentCipher:
         return DamagedError(
             f"the log is damaged in segment {self.header.number} at byte {offset}",
             why=why,
-            hint="nothing was cut; start with an empty log to fetch everything from the other nodes",
+            hint="the log was not modified; start with an empty log to resync from the other nodes",
             code="damaged.log",
         )
 

@@ -140,9 +140,9 @@ class SnapshotStore:
             raise damage
         if covering:
             raise DamagedError(
-                f"no snapshot of group {group} reaches the log",
-                why=f"the log begins behind entry {covering}",
-                hint="start with an empty log to fetch everything from the other nodes",
+                f"no snapshot of group {group} is recent enough for the Raft log",
+                why=f"the log starts after entry {covering}",
+                hint="start with an empty log to resync from the other nodes",
                 code="damaged.snapshot",
             )
         return None
@@ -167,12 +167,12 @@ class SnapshotStore:
         page = read(0, _HEADER.size + _CRC.size)
         header = page[: _HEADER.size]
         if len(page) != _HEADER.size + _CRC.size or page[_HEADER.size :] != _CRC.pack(zlib.crc32(header)):
-            raise _damaged(name, "its header is altered")
+            raise _damaged(name, "its header is corrupt")
         magic, version, _, group, index, term, length, configuration_bytes, salt = _HEADER.unpack(header)
         if version > _FORMAT:
-            raise UpgradeNeeded(f"{name.file()} was written by a newer program", hint="upgrade this node")
+            raise UpgradeNeeded(f"{name.file()} was written by a newer version of freecloud", hint="upgrade this node")
         if magic != _MAGIC or SnapshotName(group, index, term) != name or length > PAYLOAD_BYTES_MAX:
-            raise _damaged(name, "it holds something else")
+            raise _damaged(name, "its contents do not match its name")
         cipher = self._cipher(salt)
         offset = len(page)
         try:
@@ -185,7 +185,7 @@ class SnapshotStore:
                 pieces.append(cipher.decrypt(_nonce(number), sealed, _bound(header, number)))
                 offset += len(sealed)
         except (InvalidTag, ProtocolError, ValueError) as error:
-            raise _damaged(name, f"byte {offset} and on does not open") from error
+            raise _damaged(name, f"decryption failed at byte {offset}") from error
         return SnapshotMeta(index, term, configuration), b"".join(pieces)
 
     def _cipher(self, salt: bytes) -> AESGCM:

@@ -111,7 +111,9 @@ def proposal_of(proposer: NodeId, request: ProposeRequest, time_ms: int) -> tupl
     fields = msgpack.Packer(buf_size=SMALL_BYTES).pack((proposer, session_id, sequence, time_ms))
     payload = _PROPOSAL_HEAD + fields[1:] + request.entry
     if len(payload) > _PROPOSAL_BYTES_MAX:
-        raise ProtocolError(f"an entry of {len(request.entry)} bytes", why="that is more than a replica reads")
+        raise ProtocolError(
+            f"an entry of {len(request.entry)} bytes", why="it exceeds the size limit of a Raft log entry"
+        )
     return payload, Proposal(proposer, session_id, sequence, time_ms, entry)
 
 
@@ -127,7 +129,9 @@ def written(entry: Entry) -> bytes:
         payload = LEDGER.encode(entry)
         LEDGER.decode(payload)
     except (OverflowError, ValueError, ProtocolError) as error:
-        raise UsageError("this cannot be written into the ledger", why=str(error), code="entry.unwritable") from error
+        raise UsageError(
+            "cannot write this change to the cluster state", why=str(error), code="entry.unwritable"
+        ) from error
     return payload
 
 

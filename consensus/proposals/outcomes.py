@@ -7,8 +7,9 @@ from collections.abc import Callable, Iterable, Mapping
 from consensus.ledger.ledger_entries import Done, Refused
 from consensus.ledger.records import Member
 from consensus.proposals.proposer import Decided, Expired, Outcome, Rejected, Unknown
+from consensus.proposals.refusal_texts import error_of, plain
 from mesh.dataclass import dataclass
-from mesh.errors import ExhaustedError, Kind, NoQuorumError, OutcomeUnknown, UnavailableError, rebuild
+from mesh.errors import ExhaustedError, NoQuorumError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
 
 
@@ -40,10 +41,11 @@ class Quorum:
             return ", ".join(sorted(members[each].name if each in members else each for each in node_ids))
 
         silent = names(set(self.voters) - set(self.reached))
-        others = f"; nothing is heard of {silent}" if silent else ""
+        others = f"; no response from {silent}" if silent else ""
+        leaderless = ", but no leader is elected" if len(self.reached) >= self.needed and not self.has_leader else ""
         return (
             f"{len(self.reached)} of {len(self.voters)} voters reached ({names(self.reached)}{others}), "
-            f"{self.needed} needed"
+            f"{self.needed} needed{leaderless}"
         )
 
 
@@ -61,22 +63,22 @@ def committed(outcome: Outcome, quorum: Callable[[], str]) -> Committed:
         case Decided(index=index, result=Done(detail=detail)):
             return Committed(index, detail)
         case Decided(result=Refused() as refused):
-            raise rebuild(refused.code, Kind(refused.kind), refused.what, refused.why, refused.hint)
+            raise error_of(refused)
         case Expired(leader=None, reason=reason):
             raise no_quorum(quorum(), reason)
         case Expired(reason=reason):
-            raise UnavailableError("the leader takes no changes now", why=reason, hint="nothing was changed")
+            raise UnavailableError("the leader is not accepting changes", why=plain(reason), hint="nothing was changed")
         case Unknown(reason=reason):
             raise OutcomeUnknown(
                 "the change was sent and its answer was lost: it may or may not have happened",
                 why=f"{reason}; {quorum()}",
-                hint="look before trying again",
+                hint="check whether it was applied before you retry",
             )
         case Rejected(reason=reason):
-            raise ExhaustedError("the change is too large for the ledger", why=reason, code="limit.entry")
+            raise ExhaustedError("the change is too large for the Raft log", why=reason, code="limit.entry")
     raise AssertionError(f"no such outcome: {outcome}")
 
 
 def no_quorum(quorum: str, reason: str) -> NoQuorumError:
     """The error that names who is missing."""
-    return NoQuorumError(f"no quorum: {quorum}", why=reason, hint="nothing was changed; what runs goes on running")
+    return NoQuorumError(f"no quorum: {quorum}", why=reason, hint="nothing was changed; running apps are not affected")

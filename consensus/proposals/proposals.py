@@ -272,7 +272,7 @@ class Proposals:
         if not self._group.is_leader:
             leader = self._group.leader
             give(
-                [NotTaken(leader if leader != self._me else None, "this node does not lead", for_good=False)]
+                [NotTaken(leader if leader != self._me else None, "this node is not the leader", for_good=False)]
                 * len(requests)
             )
             return

@@ -134,8 +134,8 @@ class Proposer:
             UsageError: See `written`.
         """
         if len(self._waiting) + len(self._jobs) >= self._waiting_max:
-            why = f"{self._waiting_max} on this node"
-            raise ExhaustedError("too many changes are waiting for the ledger", why=why, code="limit.proposals")
+            why = f"the limit is {self._waiting_max} per node"
+            raise ExhaustedError("too many changes are waiting to be committed", why=why, code="limit.proposals")
         needs_session = not isinstance(entry, OpenSession | CreateMesh | Noop)
         job = Request(token, written(entry), needs_session, deadline, next_at=now)
         self.proposals += 1
@@ -176,7 +176,7 @@ class Proposer:
                 self._take_result(now, job, index, result)
             case Lost():
                 self._give_up_attempt(job, arrived=True)
-                job.reason = "the leader lost its office"
+                job.reason = "the leader stepped down"
                 self._retry_later(now, job)
             case NotTaken(for_good=True):
                 self._end(job, Rejected(answer.reason))
@@ -203,7 +203,7 @@ class Proposer:
                 self._expire(job)
             elif now >= job.attempt_until:
                 self._give_up_attempt(job, arrived=True)
-                job.reason = "the leader does not answer"
+                job.reason = "the leader is not responding"
                 self._retry_later(now, job)
         self._pump(now)
 
@@ -301,7 +301,7 @@ class Proposer:
         if isinstance(result, Refused) and result.code in (SESSION_UNKNOWN, SESSION_SEQUENCE):
             self._drop_session(job)
             if job.may_have_arrived:
-                self._end(job, Unknown("the ledger has forgotten the session of this request"))
+                self._end(job, Unknown("the request's session has expired"))
                 return
             self._jobs.remove(job)
             self._give_up_attempt(job, arrived=False)
@@ -325,7 +325,7 @@ class Proposer:
 
     def _expire(self, job: Request) -> None:
         if job.may_have_arrived or job.attempt is not None:
-            self._end(job, Unknown(job.reason if job.attempt is None else "the leader does not answer"))
+            self._end(job, Unknown(job.reason if job.attempt is None else "the leader is not responding"))
         else:
             self._end(job, Expired(self._leader, self._reason_of(job)))
 

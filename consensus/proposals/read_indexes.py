@@ -178,7 +178,7 @@ class ReadIndexes:
         with trio.move_on_at(caller.deadline):
             index = await self._ask_raft() if self._group.mode is Mode.REPLICA else None
         if index is None:
-            raise NoQuorumError("this node knows no leader that could prove to lead")
+            raise NoQuorumError("this node cannot reach a confirmed leader")
         self._group.tell_soon(None)
         self._wake()  # that may have brought its deadline forward
         return ReadIndexAnswer(index)

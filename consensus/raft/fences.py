@@ -49,7 +49,7 @@ class Fences:
         if is_reply and not self._core.members.current.includes(sender.node_id):
             return False  # of a replica that was removed, perhaps: it counts nowhere
         if is_reply and self.is_foreign(sender):
-            why: str | None = "its store is not the one that the ledger knows"
+            why: str | None = "its Raft log is not the registered one"
         else:
             why = self._refuse_start(sender)
         if why is not None and self._told.get(sender.node_id) != why:
@@ -79,18 +79,18 @@ class Fences:
             return None  # as nearly always
         if known is not None and known.store_id == mark.store_id and known.boot_counter >= mark.boot_counter:
             if known.boot_counter > mark.boot_counter:
-                return "the ledger knows a later start of the sender"
+                return "a later boot of the sender is registered"
             if known.boot_nonce != mark.boot_nonce:
-                return "another copy of the sender registered this start first"
+                return "another copy of the sender registered this boot first"
             if newest is None or newest.boot_counter <= known.boot_counter:
                 newest = self._newest[mark.node_id] = known  # whoever was heard first: this one is the registered one
         elif known is not None and known.store_id == mark.store_id and not mark.remembers(known):
-            return "it does not go on from the start that the ledger knows"
+            return "its state does not follow from its registered boot"
         if newest is None or newest.store_id != mark.store_id or newest.boot_counter < mark.boot_counter:
             self._newest[mark.node_id] = mark
             return None
         if newest.boot_counter > mark.boot_counter:
-            return "the sender was started again since"
+            return "the sender has restarted since"
         if newest.boot_nonce != mark.boot_nonce:
-            return "two live starts of this node have the same counter"
+            return "two running copies of this node have the same boot counter"
         return None

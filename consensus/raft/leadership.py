@@ -67,7 +67,7 @@ class Leadership:
             return
         self.heartbeat_at = core.now + core.heartbeat_s
         if not self.replication.has_live_quorum():
-            self.over = "no quorum was heard for an election timeout"
+            self.over = "a quorum did not respond within the election timeout"
         elif is_stalled:
             self.over = "the disk has not finished a write for two election timeouts"
         else:
@@ -103,7 +103,7 @@ class Leadership:
         """One change at a time, and none before this term has committed something."""
         core = self._core
         if not self.ready:
-            return Busy(core.me, "this leader's term has nothing committed yet")
+            return Busy(core.me, "the leader was only just elected")
         if core.members.is_pending or core.members.current.is_joint:
             return Busy(core.me, "a change of membership is under way")
         if self.transfer.target is not None:

@@ -181,7 +181,7 @@ class Raft:
             self._roles.end_leadership(why)
 
     def _not_leader(self) -> NotLeader:
-        return NotLeader(self._core.leader, "this replica does not lead")
+        return NotLeader(self._core.leader, "this node is not the leader")
 
     # --- what the driver tells --------------------------------------------------------------------------------
 

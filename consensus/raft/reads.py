@@ -108,7 +108,7 @@ class Reads:
             return
         token, _ = self._forwarded.pop(reply.number)
         if reply.index == REFUSED:
-            self._refuse(token, "the leader could not prove that it leads")
+            self._refuse(token, "the leader could not confirm its leadership")
         else:
             self._ready_at(token, reply.index)
 

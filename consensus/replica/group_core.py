@@ -211,7 +211,7 @@ class GroupCore:
         if mine.mark.boot_nonce == self.mark.boot_nonce:
             self._was_known = True
         elif mine.store_id != self.mark.store_id and self._was_known:
-            self.events.append(Fenced("it has registered a log of its own", is_replaced=True))
+            self.events.append(Fenced("the other copy has registered its own Raft log", is_replaced=True))
 
     def is_known(self) -> bool:
         """Whether the agreed state, as far as it is applied here, names this node's present memory."""

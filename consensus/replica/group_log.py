@@ -71,7 +71,7 @@ class GroupLog:
         meta = snapshot or NOTHING
         if recovered.base > meta.index:
             raise DamagedError(
-                f"the log of group {group} begins behind entry {recovered.base}",
+                f"the log of group {group} starts after entry {recovered.base}",
                 why=f"the newest snapshot ends at {meta.index}",
                 code="damaged.snapshot",
             )

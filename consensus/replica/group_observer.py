@@ -47,7 +47,7 @@ class Observer:
             self.puller.ask_for_all(core.now, number)  # it lacks the data, too; and a fence costs all groups here
             return
         if code in (GAP, "fenced.diverged"):
-            core.events.append(Fenced("it belongs to a history that was given up"))
+            core.events.append(Fenced("it contains changes that a recovery discarded"))
         self.puller.failed(core.now, number)
 
     def take(self, answer: PullAnswer) -> None:
@@ -130,7 +130,7 @@ class Observer:
         if newer_epoch and first <= log.last and not has_survived:
             # Its log is moved aside as a whole: nothing of what the old epoch said is thrown away.
             number = epoch_number(newer_epoch)
-            core.events.append(Fenced(f"entries from {first} on were never agreed on in epoch {number}"))
+            core.events.append(Fenced(f"log entries from {first} on were discarded by the recovery to epoch {number}"))
             return
         self._committed = min(answer.commit, answer.entries[-1].index)
         if not missing and not newer_epoch:

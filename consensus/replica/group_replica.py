@@ -123,7 +123,7 @@ class Replica:
         if why := core.no_room:
             taken = Busy(core.me, why)
         elif len(self._pending) >= core.config.pending_max:
-            taken = Busy(core.me, f"{core.config.pending_max} proposals are waiting here")
+            taken = Busy(core.me, f"{core.config.pending_max} changes are already waiting on the leader")
         else:
             taken = self.raft.propose(core.now, list(proposals.values()))
         if isinstance(taken, NotAllowed) and len(proposals) > 1:

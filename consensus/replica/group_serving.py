@@ -80,9 +80,9 @@ def check_asker(request: PullRequest | PieceRequest, mesh_id: MeshId, epoch: int
         RefusedError: `pull.foreign` or `pull.behind`.
     """
     if request.mesh_id != mesh_id:
-        raise RefusedError("this is another mesh", code="pull.foreign")
+        raise RefusedError("the request is for a different mesh", code="pull.foreign")
     if request.epoch > epoch:
-        raise RefusedError("this node has not heard of that epoch yet", code="pull.behind")
+        raise RefusedError("this node has not seen the latest recovery yet", code="pull.behind")
 
 
 def pull_answer(
@@ -106,10 +106,12 @@ def pull_answer(
     """
     after = request.after_index
     if after > applied and request.epoch < epoch:
-        raise _diverged(f"entry {after} was never agreed on in epoch {epoch_number(epoch)}")
+        raise _diverged(f"entry {after} was not committed in epoch {epoch_number(epoch)}")
     is_before_gap = request.after_term < gap_term and epoch_of(gap_term) <= epoch  # else that is not durable yet
     if is_before_gap and after and request.epoch < epoch_of(gap_term):
-        raise _diverged(f"epoch {epoch_number(epoch_of(gap_term))} was opened without data of the one before", GAP)
+        raise _diverged(
+            f"epoch {epoch_number(epoch_of(gap_term))} was recovered without some data of the previous epoch", GAP
+        )
     use_snapshot = is_before_gap or after < log.base or not log.reaches_snapshot
     entries: tuple[LogEntry, ...] = ()
     if not use_snapshot and after <= applied:
@@ -134,8 +136,8 @@ def pull_answer(
 
 def _diverged(why: str, code: str = "fenced.diverged") -> RefusedError:
     return RefusedError(
-        "the asker's history is not this mesh's",
+        "the requesting node's Raft log has diverged from the mesh",
         why=why,
-        hint="it has to begin with an empty log",
+        hint="it must resync from an empty log",
         code=code,
     )

@@ -248,7 +248,7 @@ class Host:
             self._stood_still += 1
             self._fed.update(self._timed)
             for seat in self._timed.values():
-                seat.group.step_down(now, "this node's loop stood still")
+                seat.group.step_down(now, "this node's event loop stalled")
             return
         self._slowness.note(now, lag_s, leads=bool(leading))
         if leading and lag_s > LATE_S and self._slowness.gives_up(now):
@@ -405,5 +405,5 @@ class Host:
 
     def _group(self, number: int) -> Group:
         if number not in self._seats:
-            raise MissingError(f"this node has no part in group {number}")
+            raise MissingError(f"this node does not host Raft group {number}")
         return self._seats[number].group

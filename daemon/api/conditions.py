@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
+from consensus.proposals.refusal_texts import error_of
 from mesh.errors import ConflictError, RefusedError, UsageError
 from storage.index.index_entries import StoredObject
 from storage.index.index_rules import unmet_condition
-from storage.objects.incoming import error_of
 
 _TAG = re.compile(r'\s*(W/)?"([\x21\x23-\x7e\x80-\U0010ffff]*)"\s*(?:,|$)')
 _RANGE = re.compile(r"bytes=([0-9]{0,19})-([0-9]{0,19})")

@@ -85,7 +85,7 @@ class RealFolders:
                 try:
                     (self._root / name).mkdir(mode=0o700)
                 except OSError as error:
-                    raise disk_failure(error, "make the folder", str(self._root / name)) from error
+                    raise disk_failure(error, "create directory", str(self._root / name)) from error
             self._disk.sync_folder()
             self._are_made = True
 

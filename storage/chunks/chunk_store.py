@@ -316,7 +316,9 @@ class ChunkStore:
             for first in sorted({name[0] for name in names}):  # in order, so that no two wait for each other
                 stack.enter_context(self._locks[first])
             if self._failure is not None:
-                raise DiskError("the chunk store failed before", why=self._failure, hint="restart the node")
+                raise DiskError(
+                    "the chunk store is unavailable after a disk error", why=self._failure, hint="restart the node"
+                )
             try:
                 yield
             except DiskError as error:
@@ -335,7 +337,7 @@ class ChunkStore:
         with self._changing((name,)):
             known = self._look(name)
             if known is None:
-                raise MissingError(f"chunk {name.hex()} is not here")
+                raise MissingError(f"chunk {name.hex()} is not stored on this node")
             try:
                 return self._part_with(known).get(name, known)
             except DamagedError:
@@ -387,8 +389,12 @@ class ChunkStore:
 
     def _refuse_below_reserve(self, size_bytes: int) -> None:
         if self.room_bytes() < size_bytes:
-            why = f"the last {self._reserve_bytes // 2**20} MiB of its disk stay free"
-            raise NoSpace("this node takes no more copies", why=why, hint="free some space; it goes on by itself")
+            why = f"the last {self._reserve_bytes // 2**20} MiB of its disk are reserved"
+            raise NoSpace(
+                "this node has no disk space for more chunks",
+                why=why,
+                hint="free some disk space; the node resumes automatically",
+            )
 
     def _now_s(self) -> int:
         return int(self._wall_clock())

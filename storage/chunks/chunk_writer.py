@@ -105,4 +105,4 @@ class ChunkWriter:
 
 
 def _ending() -> UnavailableError:
-    return UnavailableError("this node takes no more pieces", why="it is about to end")
+    return UnavailableError("this node is not accepting chunks", why="it is shutting down")

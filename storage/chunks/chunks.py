@@ -150,21 +150,23 @@ class ChunkCipher:
         try:
             self._cipher(ref.tag).decrypt_into(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None, room)
         except InvalidTag as error:
-            raise damaged(ref.name, "it does not open") from error
+            raise damaged(ref.name, "decryption failed") from error
         packed = memoryview(room).toreadonly()
         packing, length = _HEADER.unpack_from(packed)
         body = packed[_HEADER.size : _HEADER.size + length]
         if packing == Packing.PLAIN:
             if length != ref.size_bytes:
-                raise damaged(ref.name, "it holds something else")
+                raise damaged(ref.name, "its contents do not match its name")
             return body  # GCM has vouched for them, under a key that belongs to these bytes alone
         if packing == Packing.ZSTD:
             plaintext = _expanded(ref, body)
         else:
-            raise UpgradeNeeded(f"chunk {ref.name.hex()} was packed by a newer program", hint="upgrade this node")
+            raise UpgradeNeeded(
+                f"chunk {ref.name.hex()} was compressed by a newer version of freecloud", hint="upgrade this node"
+            )
         # What was altered between hashing and packing, in the memory of the node that took the file, ends here.
         if len(plaintext) != ref.size_bytes or self.tag_of(plaintext) != ref.tag:
-            raise damaged(ref.name, "it holds something else")
+            raise damaged(ref.name, "its contents do not match its name")
         return plaintext
 
     def _cipher(self, tag: bytes) -> AESGCM:
@@ -221,7 +223,7 @@ def damaged(name: bytes, why: str) -> DamagedError:
 
 def misnamed(name: bytes) -> DamagedError:
     """What to raise for bytes that are to be stored under this name, and have another one."""
-    return damaged(name, "it did not arrive as it was sealed")
+    return damaged(name, "its checksum does not match")
 
 
 def _derived(key: bytes, purpose: str) -> bytes:
@@ -257,7 +259,7 @@ def _expanded(ref: ChunkRef, frame: memoryview) -> bytes:
     # The decompressor takes as much memory as the frame says it needs, so what it says is looked at first (attack 13).
     try:
         if zstandard.frame_content_size(frame) != ref.size_bytes:
-            raise damaged(ref.name, "it would expand to another size")
+            raise damaged(ref.name, "its decompressed size is wrong")
         return zstandard.ZstdDecompressor().decompress(frame, max_output_size=ref.size_bytes)
     except zstandard.ZstdError as error:
-        raise damaged(ref.name, "it does not expand") from error
+        raise damaged(ref.name, "decompression failed") from error

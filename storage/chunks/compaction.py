@@ -43,7 +43,7 @@ class Compaction:
         """Empty all segments of which little is in use; returns how many."""
         segments = await trio.to_thread.run_sync(self._store.sparse_segments)
         if segments:
-            text = "giving back the room of small pieces that were removed"
+            text = "reclaiming disk space from deleted chunks"
             with self._jobs.running("files.compact", text, len(segments)) as job:
                 for segment in segments:
                     await self._empty(self._store.compact(segment))

@@ -59,7 +59,7 @@ class Shelf:
     def get(self, name: bytes) -> bytes:
         store = self._opened_if_used()
         if store is None:
-            raise MissingError(f"chunk {name.hex()} is not here")
+            raise MissingError(f"chunk {name.hex()} is not stored on this node")
         return store.get(name)
 
     def get_each_opened(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:

@@ -251,11 +251,11 @@ class LmdbIndex:
             try:
                 yield
             except lmdb.DiskError as error:
-                raise NoSpace("the disk is full", why="cannot note a chunk in the index") from error
+                raise NoSpace("the disk is full", why="cannot update the chunk index") from error
             except lmdb.Error as error:
                 self._is_sound = False
-                hint = "start the node again: it makes the index anew"
-                raise DiskError("the index of chunks failed", why=str(error), hint=hint) from error
+                hint = "restart the node to rebuild the index"
+                raise DiskError("the chunk index failed", why=str(error), hint=hint) from error
 
 
 def _packed(entry: ChunkEntry) -> bytes:

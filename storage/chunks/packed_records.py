@@ -78,7 +78,7 @@ def parse_header(header: bytes, segment: int, offset: int) -> Record | None:
         return None
     _, form, state, stored_bytes, unit_start, generation, name = _HEADER.unpack(packed)
     if form != _FORMAT or not 0 < state <= max(State):
-        raise UpgradeNeeded("a newer program packed the chunks of this node", hint="upgrade this node")
+        raise UpgradeNeeded("this node's chunks were written by a newer version of freecloud", hint="upgrade this node")
     if stored_bytes > SEALED_BYTES_MAX or unit_start > offset:
         return None
     return Record(offset, unit_start, name, stored_bytes, generation, State(state))

@@ -192,13 +192,13 @@ class PackedSegments:
             with self._opened(place.segment) as file:
                 found = self._disk.read(file, place.offset + HEADER_BYTES, stored_bytes)
         except MissingError as error:
-            raise damaged(name, "its segment is gone") from error
+            raise damaged(name, "its segment file is missing") from error
         except DiskError as error:
             if is_unreadable(error):
                 raise damaged(name, "the disk cannot read it") from error
             raise
         if name_of(found) != name:
-            raise damaged(name, "its bytes have changed")
+            raise damaged(name, "its checksum does not match")
         return found
 
     def read_at_once(self, name: bytes, place: Place, stored_bytes: int) -> bytes | None:

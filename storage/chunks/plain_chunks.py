@@ -99,7 +99,7 @@ class PlainChunks:
         finally:
             disk.close(file)
         if is_compared and name_of(ciphertext) != name:
-            raise damaged(name, "its bytes have changed")
+            raise damaged(name, "its checksum does not match")
         return ciphertext
 
     def get_at_once(self, name: bytes, known: ChunkEntry) -> bytes | bytearray | None:

@@ -42,7 +42,7 @@ def unpack_refs(packed: bytes) -> tuple[ChunkRef, ...]:
         DamagedError: It is cut short.
     """
     if len(packed) % _REF.size:
-        raise DamagedError("a list of chunks is cut short")
+        raise DamagedError("an object's chunk list is truncated")
     return tuple([ChunkRef(*fields) for fields in _REF.iter_unpack(packed)])
 
 
@@ -54,7 +54,7 @@ def pack_chunk(sealed: SealedChunk) -> bytes:
 def unpack_chunk(packed: bytes) -> SealedChunk:
     """What `pack_chunk` wrote. Raises DamagedError if it is cut short."""
     if len(packed) <= _REF.size:
-        raise DamagedError("a small object is cut short")
+        raise DamagedError("an inline object is truncated")
     (ref,) = unpack_refs(packed[: _REF.size])
     return SealedChunk(ref, packed[_REF.size :])
 

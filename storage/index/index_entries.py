@@ -280,6 +280,6 @@ def opened(record: object, expected: type[T]) -> T:
     try:
         found: object = INDEX.decode(record)
     except ProtocolError as error:  # the page did open: it is what was written
-        raise DamagedError("a record of the index cannot be read", why=str(error), code="damaged.state") from error
+        raise DamagedError("cannot read a record of the file index", why=str(error), code="damaged.state") from error
     assert isinstance(found, expected), "nothing else is written there"
     return found

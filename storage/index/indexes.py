@@ -25,13 +25,13 @@ from consensus.ledger.apply_credentials import OLD_SEAL
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ForPart
 from consensus.proposals.outcomes import Committed
+from consensus.proposals.refusal_texts import error_of
 from consensus.raft.quorum import is_quorum
 from mesh.errors import FreecloudError, UnavailableError
 from storage.index.index_buckets import FOUND_MAX, BucketFacts
 from storage.index.index_entries import FILES, Change, MakeBucket, PutObject
 from storage.index.index_rules import PART, no_bucket
 from storage.index.index_tables import IndexTables
-from storage.objects.incoming import error_of
 from storage.replication.redundancy import Log, Redundancy
 
 FRESH_S = 2.0
@@ -87,7 +87,7 @@ class Indexes:
         """
         log = self._log_of(bucket_name)
         if log is None and slot_of(bucket_name) in self._ledger.state.directory.groups:
-            raise UnavailableError("this node has not opened the index of this bucket yet", hint="ask another node")
+            raise UnavailableError("this node has not opened the index of this bucket yet", hint="try another node")
         if log is None:
             raise error_of(no_bucket(bucket_name))
         return self._opened(log)
@@ -136,8 +136,8 @@ class Indexes:
     def _opened(self, log: Log) -> AbstractContextManager[IndexTables]:
         part = self._part_of(log)
         if part.wanted is not None:
-            why = "it fetches the index of all files from another one"
-            raise UnavailableError("this node does not know which files there are", why=why, hint="ask another node")
+            why = "it is downloading the file index from another node"
+            raise UnavailableError("the file index is not available on this node yet", why=why, hint="try another node")
         if self._groups is not None and isinstance(log, HostedGroup):
             self._groups.note_used(log.slot)
         return part.reading()

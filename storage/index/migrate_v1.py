@@ -125,7 +125,7 @@ def read_snapshot(payload: bytes) -> tuple[_Bucket, ...]:
     try:
         return FIRST.decode(payload, _Index).buckets
     except ProtocolError as error:
-        raise DamagedError("not a snapshot of the index of files", why=str(error), code="damaged.snapshot") from error
+        raise DamagedError("invalid snapshot of the file index", why=str(error), code="damaged.snapshot") from error
 
 
 def fill(state: SqliteState, payload: bytes, at: int) -> None:

@@ -152,14 +152,14 @@ class Census:
         """
         stale = sorted(await self._files.indexes.refresh_all())
         if lacking := self._files.indexes.unavailable():
-            why = f"it has no copy of group {lacking[0]} yet"
-            raise UnavailableError("this node does not know all files", why=why, hint="ask another node")
+            why = f"it has not downloaded index group {lacking[0]} yet"
+            raise UnavailableError("the file index on this node is incomplete", why=why, hint="try another node")
         count, waiting = (
             Count(set(self._here()), stale, readers, set(self._guests())),
             list[tuple[Owner, bytes | None]](),
         )
         total = sum(bucket.objects + bucket.old_versions for bucket in self._files.buckets())
-        with self._jobs.running("files.census", "counting the copies of all files", total) as job:
+        with self._jobs.running("files.census", "checking the copies of all files", total) as job:
             for opened in self._files.indexes.each():
                 async for page in pages_of(opened):
                     for bucket, version in page:
@@ -167,13 +167,13 @@ class Census:
                     job.done += len(page)
             await self._count(count, waiting, counted)
         if count.rescued:
-            self._note("files.rescued", f"{count.rescued} pieces were brought back from nodes that are not trusted")
+            self._note("files.rescued", f"{count.rescued} chunks were restored from untrusted nodes")
             if count.unlisted:  # their lists may be among them
                 return await self.take(counted, readers)
         if count.short or count.lost:
             self._spared.clear()
         if count.lost > self.lost:
-            self._note("files.lost", f"{count.lost} objects cannot be read; `freecloud storage check` names them")
+            self._note("files.lost", f"{count.lost} objects cannot be read; run `freecloud storage check` to list them")
         self.lost = count.lost
         return count
 
@@ -192,7 +192,7 @@ class Census:
             spared = Spared(relies_on=set(self._members()) - {member})
             count = await self.take(partial(self._hand_over, member, spared), partial(_readers_for, member))
             if count.stale and member in count.answering:
-                raise UnavailableError("not all files are known", why=f"group {count.stale[0]} has no quorum")
+                raise UnavailableError("cannot list all files", why=f"index group {count.stale[0]} has no quorum")
             spared.left += count.unlisted
             if not (spared.left or count.stale):
                 self._spared[member] = spared, trio.current_time() + SPARED_S

@@ -118,7 +118,7 @@ class Expirer:
                 else:
                     await self._look()  # whoever comes to lead has to know which jump of the clocks is new
             except FreecloudError as error:
-                self._note("files.expiry", f"not all that has expired is removed yet: {without_names(error)}")
+                self._note("files.expiry", f"some expired objects could not be deleted yet: {without_names(error)}")
 
     async def round(self) -> int:
         """Remove all that is due; returns how many versions were.
@@ -130,10 +130,10 @@ class Expirer:
         failure: FreecloudError | None = None
         wanted, now_ms = await self._look()
         for bucket in wanted:
-            where = f"in the bucket {short_id(bucket.bucket_id)}"
+            where = f"in bucket {short_id(bucket.bucket_id)}"
             total = bucket.objects + bucket.old_versions
             try:
-                with self._jobs.running("files.expire", f"removing what has expired {where}", total) as job:
+                with self._jobs.running("files.expire", f"deleting expired objects {where}", total) as job:
                     expired = await self._expire(bucket, now_ms, job)
             except MissingError:
                 continue  # the bucket has gone

@@ -155,7 +155,7 @@ class GuestCopies:
         parts: dict[NodeId, _Part] = defaultdict(_Part)
         names = await trio.to_thread.run_sync(self._store.names)
         total = self._store.statistics().chunks
-        with self._jobs.running("files.guests", "looking after copies on nodes that are not trusted", total) as job:
+        with self._jobs.running("files.guests", "checking copies on untrusted nodes", total) as job:
             while batch := await trio.to_thread.run_sync(lambda: list(islice(names, BATCH))):
                 async with trio.open_nursery() as nursery:
                     for guest, wanted in self._shares(batch).items():
@@ -197,11 +197,11 @@ class GuestCopies:
         """
         believed = await self._audit(guest, part)
         if believed is None:
-            await self._call_liar(guest, "says that it has a piece of a file, and cannot prove it")
+            await self._call_liar(guest, "failed a storage proof for a chunk that it claims to have")
             return 0
         await self._count_lapse(guest, part)
         if self._lapses[guest] >= LIES_MAX:
-            await self._call_liar(guest, "takes pieces of files, and throws them away")
+            await self._call_liar(guest, "repeatedly discards the chunks that it accepts")
             return 0
         return len(part.given) + believed
 
@@ -210,7 +210,7 @@ class GuestCopies:
         try:
             await self._distrust(guest)
         except FreecloudError as error:
-            self._note("guest.failed", f"the mesh was not told that {guest} lies, and will be next time: {error}")
+            self._note("guest.failed", f"cannot drain {guest} after its failed check, will retry: {error}")
         else:  # whoever lets it in again gives it a new chance
             self._lapses.pop(guest, None)
             self._taken.pop(guest, None)
@@ -266,10 +266,10 @@ class GuestCopies:
                     await self._give(guest, name)
                     part.given.append(name)
         except FreecloudError as error:
-            self._note("guest.failed", f"{guest} was asked to prove that it keeps pieces of files: {error}")
+            self._note("guest.failed", f"cannot verify the chunks on {guest}: {error}")
             return 0
         if lost:
-            self._note("guest.failed", f"{guest} had lost {lost} pieces of files, and was given them anew")
+            self._note("guest.failed", f"{guest} had lost {lost} chunks, which were sent again")
         return len(held) * (len(asked) - lost) // max(1, len(asked))
 
     async def _is_proved(self, guest: NodeId, name: bytes) -> bool | None:

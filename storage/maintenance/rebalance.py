@@ -117,7 +117,7 @@ class Moves:
         order = iter(sorted(awaited, key=lambda partition: (self._living(table, partition), partition)))
         arrived: dict[int, int] = {}
         told_at, is_whole = trio.current_time(), True
-        with self._jobs.running("files.move", "taking over what others held", len(awaited)) as job:
+        with self._jobs.running("files.move", "rebalancing chunks to this node", len(awaited)) as job:
             self._going = job, told_at
             while batch := list(islice(order, TOGETHER)):
                 still = self._ledger.state.layout.awaited(self._me)
@@ -202,7 +202,7 @@ class Moves:
         except DiskError:
             raise
         except FreecloudError as error:
-            self._note("files.move", f"a piece of a file could not be taken over yet: {error}")
+            self._note("files.move", f"cannot move a chunk to this node yet: {error}")
             return False
         self._taken += 1
         await self._throttle.pay(len(sealed))
@@ -218,6 +218,6 @@ class Moves:
         except FreecloudError:
             return False  # it is looked at again, and costs next to nothing then
         if self._taken:
-            self._note("files.moved", f"{self._taken} pieces of files came here from their holders")
+            self._note("files.moved", f"{self._taken} chunks were moved to this node")
         self._taken = 0
         return True

@@ -142,16 +142,16 @@ class Rekey:
         done, which = 0, "a bucket"
         try:
             bucket = self._files.bucket(name)
-            total, which = self.old([bucket]), f"the bucket {short_id(bucket.bucket_id)}"
-            with self._jobs.running("files.rekey", f"sealing {which} under its newest key", total) as job:
+            total, which = self.old([bucket]), f"bucket {short_id(bucket.bucket_id)}"
+            with self._jobs.running("files.rekey", f"re-encrypting {which} with its newest key", total) as job:
                 try:
                     await self._reseal_all(name, job)
                 finally:
                     done = job.done
         except FreecloudError as error:
-            self._note("files.rekey", f"{which} is not sealed anew yet: {without_names(error)}")
+            self._note("files.rekey", f"cannot re-encrypt {which} yet: {without_names(error)}")
         if done:
-            self._note("files.rekeyed", f"{done} objects in {which} were sealed under its newest key")
+            self._note("files.rekeyed", f"{done} objects in {which} were re-encrypted with its newest key")
         return done
 
     async def _reseal_all(self, name: str, job: Job) -> None:

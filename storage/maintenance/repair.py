@@ -181,7 +181,7 @@ class Upkeep:
                     self._put_off.pop(name, None)
                 job.done += len(batch)
         if self._given:
-            self._note("files.repaired", f"{self._given} copies were made")
+            self._note("files.repaired", f"{self._given} missing copies were restored")
         self._stuck = self._not_taken
         return self._stuck.total()
 
@@ -288,7 +288,7 @@ class Upkeep:
         try:
             return await self._files.needed_chunks()
         except FreecloudError as error:
-            self._note("files.collect", f"nothing is thrown away while it is not known what all files need: {error}")
+            self._note("files.collect", f"garbage collection skipped: cannot list the chunks in use: {error}")
             raise
 
     def was_needless(self, name: bytes) -> bool:
@@ -317,7 +317,7 @@ class Upkeep:
         removed, self._swept_at, self._sure_until = 0, trio.current_time(), began
         self._again_at = self._swept_at + max(AGAIN_S, SWEEP_REST * (self._swept_at - asked_at))
         before, self._needless = self._needless, {}
-        text = "throwing away what no file needs"
+        text = "deleting unused chunks"
         with self._jobs.running("files.collect", text, self._store.statistics().chunks) as job:
             while batch:
                 needless = [name for name in batch if name not in needed]
@@ -326,7 +326,7 @@ class Upkeep:
                 job.done += len(batch)
                 batch = await _next(names)
         if removed:
-            self._note("files.collected", f"{removed} pieces that no file needs were removed")
+            self._note("files.collected", f"{removed} unused chunks were deleted")
         return removed
 
     def _drop(self, names: Sequence[bytes], before: dict[bytes, tuple[int, float]], until: float, now: float) -> int:

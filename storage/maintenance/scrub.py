@@ -64,7 +64,7 @@ class Scrub:
             due = await trio.to_thread.run_sync(self._store.unread_for, batch, EVERY_S)
             if not due:
                 continue
-            with self._jobs.running("files.scrub", "reading pieces of files for their own sake", len(due)) as job:
+            with self._jobs.running("files.scrub", "verifying chunk checksums", len(due)) as job:
                 for name in due:
                     began = trio.current_time()
                     damaged += not await self._is_whole(name)
@@ -83,8 +83,8 @@ class Scrub:
                 sealed = await self._copies.fetch(name, deadline=trio.current_time() + FETCH_S)
                 await trio.to_thread.run_sync(self._store.put, name, sealed)
             except (UnavailableError, NoSpace) as error:
-                self._note("files.damaged", f"a piece of a file was damaged here, and is not replaced yet: {error}")
+                self._note("files.damaged", f"found a damaged chunk and cannot repair it yet: {error}")
             else:
-                self._note("files.mended", "a piece of a file was damaged here, and is replaced by another copy")
+                self._note("files.mended", "repaired a damaged chunk from another copy")
             return False
         return True

@@ -119,10 +119,12 @@ _cipher_of = lru_cache(maxsize=64)(ChunkCipher)
 
 
 def _closed(bucket: BucketFacts) -> UnavailableError:
-    what = f"this node cannot open the bucket {short_id(bucket.bucket_id)} yet"
-    return UnavailableError(what, why="it has no key for it", hint="ask another node")
+    what = f"this node cannot decrypt bucket {short_id(bucket.bucket_id)} yet"
+    return UnavailableError(what, why="it has not received the bucket's key", hint="try another node")
 
 
 def _renewing(bucket: BucketFacts) -> UnavailableError:
-    what = f"the bucket {short_id(bucket.bucket_id)} takes nothing now"
-    return UnavailableError(what, why="a node was removed, and its key is being replaced", hint="try again in a moment")
+    what = f"bucket {short_id(bucket.bucket_id)} is temporarily read-only"
+    return UnavailableError(
+        what, why="its key is being rotated because a node was removed", hint="try again in a moment"
+    )

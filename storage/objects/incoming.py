@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator
 
-from consensus.ledger.ledger_entries import Refused
+from consensus.proposals.refusal_texts import error_of
 from mesh.dataclass import dataclass
-from mesh.errors import FreecloudError, Kind, rebuild
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import Fields, StoredObject
 from storage.index.index_rules import is_over_quota, over_quota
@@ -58,8 +57,3 @@ async def within_quota(
         if is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, size):
             raise error_of(over_quota(bucket.name, bucket.quota_bytes))
         yield piece
-
-
-def error_of(refusal: Refused) -> FreecloudError:
-    """What the index would say, told before it is asked."""
-    return rebuild(refusal.code, Kind(refusal.kind), refusal.what, refusal.why, refusal.hint)

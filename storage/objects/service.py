@@ -16,6 +16,7 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.proposals.outcomes import Committed
+from consensus.proposals.refusal_texts import error_of, plain
 from mesh.errors import (
     ConflictError,
     DeadlineError,
@@ -47,7 +48,7 @@ from storage.index.index_tables import KEYS_MAX, IndexTables
 from storage.index.indexes import FRESH_S, Indexes
 from storage.objects.bloom import NeededNames, needed_by
 from storage.objects.bucket_keys import BucketKey, BucketKeys, Keyring
-from storage.objects.incoming import Upload, beginning, error_of, streamed, within_quota
+from storage.objects.incoming import Upload, beginning, streamed, within_quota
 from storage.objects.objects import Emit, Objects, Written, written_within
 from storage.objects.shares import is_proof, proof_of
 from storage.objects.uploads import UPLOAD_S_MAX, Uploads
@@ -189,7 +190,7 @@ class Files:
             UnavailableError: Too few nodes keep files now; nothing changed.
         """
         if why := wrong_key(key):
-            raise UsageError("this cannot be an object's key", why=why)
+            raise UsageError("invalid object key", why=plain(why))
         if upload.size_bytes <= WITHIN_BYTES_MAX and await self._has_room_within(bucket_name):
             first, pieces = await beginning(pieces, WITHIN_BYTES_MAX + 1)
             if 0 < len(first) <= WITHIN_BYTES_MAX:
@@ -359,7 +360,7 @@ class Files:
             # A laptop may have slept over it, while the others threw away what nothing referred to.
             if self._boottime() - begun <= UPLOAD_S_MAX:
                 return written
-        raise DeadlineError("the object did not come in time", why=f"the limit is {UPLOAD_S_MAX / 3600:g} h")
+        raise DeadlineError("the upload timed out", why=f"the limit is {UPLOAD_S_MAX / 3600:g} h")
 
     def find(self, bucket_name: str, key: str) -> StoredObject:
         """The object as this node's copy has it; raises MissingError if there is none."""
@@ -402,8 +403,8 @@ class Files:
         with suppress(MissingError):
             bucket = self.bucket(bucket_name)
         if bucket is None or not is_proof(proof, self._keyring.for_links(bucket), key, until_ms):
-            why = "it was changed, what it led to is gone, or a node was removed since"
-            raise RefusedError("this link leads nowhere", why=why, hint="ask for another one", code="share.altered")
+            why = "the link was altered, its bucket was deleted, or a node removal revoked it"
+            raise RefusedError("invalid share link", why=why, hint="ask for a new link", code="share.altered")
 
     async def delete(self, bucket_name: str, key: str, if_match: tuple[str, ...] = (), *, deadline: float) -> None:
         """Raises MissingError if there is none, ConflictError if it is another one."""
@@ -412,7 +413,7 @@ class Files:
     def page(self, bucket_name: str, *, prefix: str, delimiter: str, after: str, limit: int) -> Page:
         """Some of a bucket's objects; see `IndexTables.list_page`."""
         if "\U0010ffff" in delimiter:
-            raise UsageError("this cannot be a delimiter", why="nothing sorts behind it")
+            raise UsageError("invalid delimiter", why="it cannot contain U+10FFFF")
         bucket, limit = self.bucket(bucket_name), min(limit, KEYS_MAX)
         with self.index(bucket_name) as index:
             return index.list_page(bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit)
@@ -442,6 +443,6 @@ class Files:
         """Raises RefusedError unless every node knows the entries of this feature level."""
         mesh = self._ledger.state.mesh
         if mesh is not None and mesh.feature_level < level:
-            what = "store files" if level == FEATURE_LEVEL else "do this"
+            what = "store files" if level == FEATURE_LEVEL else "use this feature"
             hint = "upgrade them; `freecloud nodes list` shows their versions"
             raise RefusedError(f"some nodes are too old to {what}", hint=hint, code="feature.behind")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from consensus.proposals.refusal_texts import error_of
 from mesh.errors import UsageError
 from storage.index.index_entries import (
     Change,
@@ -15,7 +16,6 @@ from storage.index.index_entries import (
 )
 from storage.index.index_rules import no_version, number_of, was_removed
 from storage.index.index_tables import KEYS_MAX
-from storage.objects.incoming import error_of
 from storage.objects.service import VERSIONS_LEVEL, Files
 
 NUMBER_DIGITS = 19
@@ -41,7 +41,7 @@ class Versions:
         """
         number, slash, key = after.partition("/")
         if after and not (slash and number.isascii() and number.isdigit() and len(number) < NUMBER_DIGITS):
-            raise UsageError("this is not what another page ended with", why=f"{after[:100]!r} was never told")
+            raise UsageError("invalid pagination cursor", why=f"{after[:100]!r} was not returned by a previous page")
         bucket, limit = self._files.bucket(bucket_name), min(limit, KEYS_MAX)
         with self._files.index(bucket_name) as index:
             found = index.versions(bucket, prefix=prefix, after=(key, int(number or 0)), limit=limit)
@@ -79,7 +79,7 @@ class Versions:
         try:
             number = number_of(name)
         except ValueError as error:
-            raise UsageError(f"{name[:100]!r} is the name of no version", hint=SEE) from error
+            raise UsageError(f"invalid version id {name[:100]!r}", hint=SEE) from error
         with self._files.index(bucket_name) as index:
             found = index.find_version(bucket, key, number)
         if found is None:

@@ -92,7 +92,7 @@ class GuestStore:
 
     async def _prove(self, caller: Caller, asked: ProveChunk) -> ChunkProof:
         if len(asked.nonce) != NONCE_BYTES:
-            raise UsageError(f"a nonce has {NONCE_BYTES} bytes")
+            raise UsageError(f"the nonce must be {NONCE_BYTES} bytes long")
         return ChunkProof(proof_of(await self._on_disk(lambda: self._store.get(asked.name)), asked))
 
     async def _on_disk(self, act: Callable[[], ResultT]) -> ResultT:

@@ -163,12 +163,12 @@ class Copies:
                 break
             await trio.sleep(4 * JOIN_POLL_S)  # each try sends the whole chunk
         if not tally.is_safe:
-            what = f"only {tally.kept} of {tally.enough} nodes took a copy"
+            what = f"only {tally.kept} of {tally.enough} nodes stored a copy"
             if tally.kept >= tally.enough:
-                what = "too few of the nodes that are to hold it took a copy"
-            why = "; ".join(dict.fromkeys(tally.reasons)) or "none answered in time"
+                what = "too few of the nodes responsible for a chunk stored a copy"
+            why = "; ".join(dict.fromkeys(tally.reasons)) or "no node responded in time"
             raise UnavailableError(
-                what, why=why, hint="bring nodes back or add one; remove those that are gone for good"
+                what, why=why, hint="start or add a node, or remove lost nodes with `freecloud nodes remove`"
             )
 
     async def _try_to_keep(self, name: bytes, sealed: bytes, deadline: float) -> Tally:
@@ -355,8 +355,8 @@ class Copies:
             if self._places().version != version:
                 found = await self._ask_all(name, deadline)
         if found is None:
-            why, hint = "all that could have it were asked", "see `freecloud storage check`"
-            raise UnavailableError("no node gave a piece of this file", why=why, hint=hint)
+            why, hint = "no reachable node has a copy", "see `freecloud storage check`"
+            raise UnavailableError("cannot read a chunk of this file", why=why, hint=hint)
         if self._nursery is not None and self._me in self._places().seats(name) and self.late_bytes < LATE_BYTES_MAX:
             self._nursery.start_soon(self._mend, name, found)
         return found
@@ -424,8 +424,8 @@ class Copies:
         """Raises ConflictError if the chunk's partition has moved on since the caller's layout."""
         places = self._places()
         if not places.accepts(chunk.name, chunk.version):
-            why = f"version {chunk.version} was asked by, and {places.version} says something else"
-            raise ConflictError("this piece belongs elsewhere by now", why=why, code=OUTDATED)
+            why = f"the request used layout version {chunk.version}, and the current version is {places.version}"
+            raise ConflictError("the chunk has been assigned to other nodes", why=why, code=OUTDATED)
 
     async def _put(self, name: bytes, sealed: bytes, *, is_compared: bool) -> None:
         """Keep it here. What this node gives itself it has just sealed, or compared with its name."""

@@ -222,7 +222,7 @@ def test_a_week_old_home_is_moved_aside_and_learns_what_was_acknowledged_since(t
     original.destroy()
     shutil.rmtree(original.home)
     backup.home.rename(original.home)
-    said = story(original, start(original), "comes back from a copy of its home")
+    said = story(original, start(original), "was started from a copy of its state directory")
     aside = moved_aside(original)[-1]
     assert str(aside) in said
     assert sorted(part.name for part in aside.iterdir()) == sorted(MEMORY)
@@ -269,7 +269,7 @@ def test_a_snapshot_of_the_disk_from_before_the_last_start_is_old_however_often_
     finally:
         for node in (first, second):
             node.signal_daemon(signal.SIGCONT)
-    story(original, start(original), "comes back with old state")
+    story(original, start(original), "was started with outdated state")
     votes_again(first, original)
     wait_until("it has learnt everything", lambda: kept.all_in(original))
     leaders.check(*three.nodes)
@@ -286,7 +286,7 @@ def test_an_original_that_was_paused_while_a_copy_took_its_place_ends_and_says_n
     three.nodes.append(copy)
     original.signal_daemon(signal.SIGSTOP)
     try:
-        story(copy, start(copy), "comes back from a copy of its home")
+        story(copy, start(copy), "was started from a copy of its state directory")
         votes_again(first, copy)
         kept.add(copy)
     finally:
@@ -313,7 +313,7 @@ def test_of_two_clones_started_at_once_one_takes_the_place_and_one_ends(three: C
     ends = at_once(clones)
     wait_until("one is left", lambda: sum(clone.pid is not None for clone in clones) == 1)
     ((stays, end),) = ((clone, end) for clone, end in zip(clones, ends, strict=True) if clone.pid is not None)
-    story(stays, end, "comes back from a copy of its home")
+    story(stays, end, "was started from a copy of its state directory")
     (gone,) = (clone for clone in clones if clone is not stays)
     assert "another copy of" in (ends[clones.index(gone)].err + Home(gone.home).daemon_log.read_text())
     votes_again(first, stays)
@@ -349,8 +349,8 @@ def test_two_survivors_of_five_recover_and_the_old_ones_are_fenced_when_they_ret
     kept.add(one)
     wait_until("the survivors have it", lambda: all(kept.all_in(node) for node in survivors))
     for node, done in zip(destroyed[:-1], at_once(destroyed[:-1]), strict=True):
-        said = story(node, done, "this node's memory is not the mesh's any more")
-        assert re.search(r"never agreed on in epoch 2|a history that was given up", said), said
+        said = story(node, done, "this node's Raft state has diverged from the mesh")
+        assert re.search(r"discarded by the recovery to epoch 2|changes that a recovery discarded", said), said
         aside, *_ = moved_aside(node)  # and once more, if it learnt from the other one that came back
         assert str(aside) in said and any((aside / "log").iterdir()), "what only it held is there"
         votes_again(one, node)

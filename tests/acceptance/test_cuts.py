@@ -98,7 +98,7 @@ def says_that_it_is_a_minority(node: Resident, minority: list[Resident], majorit
     assert done.status == 5, done
     reached = ", ".join(sorted(each.name for each in minority))
     silent = ", ".join(sorted(each.name for each in majority))
-    assert f"2 of 5 voters reached ({reached}; nothing is heard of {silent}), 3 needed" in done.err
+    assert f"2 of 5 voters reached ({reached}; no response from {silent}), 3 needed" in done.err
     told = quorum(node)
     assert not told["has_quorum"]
     assert told["age_s"] > 1.0

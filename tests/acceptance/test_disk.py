@@ -353,7 +353,7 @@ def rotten_snapshot(victim: Victim, home: Home) -> None:
 
 def rotten_boot(victim: Victim, home: Home) -> None:
     victim.altered(home.boot, 9)
-    assert "counter of starts is damaged" in victim.learns_anew()
+    assert "boot counter is damaged" in victim.learns_anew()
 
 
 def rotten_mesh(victim: Victim, home: Home) -> None:
@@ -390,7 +390,7 @@ def rotten_key(victim: Victim, home: Home) -> None:
     assert not pem.exists()
     aside = kept_damaged(home)
     shutil.copy(Home(victim.first.home).identity / "node.pem", pem)
-    assert "does not open under this node's key" in victim.refuses()
+    assert "cannot decrypt the Raft log with this node's key" in victim.refuses()
     assert kept_damaged(home) == aside, "another node's key is no damage"
     pem.write_bytes(whole)
     victim.starts()

@@ -141,7 +141,7 @@ def test_one_that_keeps_nothing_and_says_it_does_is_found_and_given_nothing_more
     assert "lied" in seen_by(first, "guest")["labels"]
     assert "failed a storage audit" in first.run("status").err
     told = first.run("events").out
-    assert "guest says that it has a piece of a file, and cannot prove it" in told
+    assert "guest failed a storage proof for a chunk that it claims to have" in told
     assert first.client.get("/v1/files")["on_guests"] == 0
 
 

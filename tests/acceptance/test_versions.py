@@ -62,7 +62,7 @@ def test_what_was_written_over_or_removed_can_be_had_again(mesh: Cluster, tmp_pa
     ]
     assert "has no contents" in storage(first, "cat", key, "--version", removed, status=2)
     assert "no such version" in storage(first, "cat", key, "--version", "0123456789ab", status=3)
-    assert "is the name of no version" in storage(first, "cat", key, "--version", "newest", status=2)
+    assert "invalid version id" in storage(first, "cat", key, "--version", "newest", status=2)
 
     # Whoever removes the removal has the object back; whoever restores an older one has that.
     storage(first, "rm", key, "--version", removed)

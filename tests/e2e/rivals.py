@@ -156,7 +156,7 @@ class Rival(AtWork):
 def collected(nodes: Sequence[Daemon]) -> int:
     """How many pieces these have thrown away, as their logs say."""
     logs = "".join(Home(node.home).daemon_log.read_text() for node in nodes)
-    return sum(map(int, re.findall(r"(\d+) pieces that no file needs were removed", logs)))
+    return sum(map(int, re.findall(r"(\d+) unused chunks were deleted", logs)))
 
 
 def _ask(node: Daemon, method: str, rest: str, body: bytes | None = None, told: dict[str, str] | None = None) -> Answer:

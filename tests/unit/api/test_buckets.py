@@ -116,7 +116,7 @@ async def test_a_version_without_a_name_is_not_the_object(tmp_path: Path) -> Non
     async with api(tmp_path) as client:
         for method in ("GET", "DELETE"):
             status, _, told = await client.ask(method, "/v1/buckets/photos/a?version=")
-            assert (status, b"is the name of no version" in told) == (400, True)
+            assert (status, b"invalid version id" in told) == (400, True)
         assert client.kept() == {"a": 10}
 
 

@@ -33,7 +33,7 @@ def test_a_damaged_counter_is_told_and_not_begun_anew() -> None:
     disk = MemoryDisk()
     next_boot(disk, STORE, random.Random(1).randbytes)
     disk.flip(BOOT_FILE, 9)
-    with pytest.raises(DamagedError, match="counter of starts"):
+    with pytest.raises(DamagedError, match="boot counter"):
         next_boot(disk, STORE, random.Random(1).randbytes)
 
 

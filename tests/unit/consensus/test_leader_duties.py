@@ -190,10 +190,10 @@ def test_a_person_is_told_who_votes_now_and_who_no_more() -> None:
     swap = next_step(ME, candidates(4, dead=(3,), caught_up=(4,)), ids(1, 2, 3), ids(4))
     removed = next_step(ME, candidates(1), ids(1, 2), frozenset())
     assert first and second and swap and removed
-    assert first.reason == f"to vote once caught up: {names[2]}"
-    assert second.reason == f"votes now: {names[2]}"
-    assert swap.reason == f"votes now: {names[4]}; votes no more: {names[3]}"
-    assert removed.reason == f"votes no more: {member(2).node_id}"
+    assert first.reason == f"catching up to become a voter: {names[2]}"
+    assert second.reason == f"added as voter: {names[2]}"
+    assert swap.reason == f"added as voter: {names[4]}; removed as voter: {names[3]}"
+    assert removed.reason == f"removed as voter: {member(2).node_id}"
 
 
 def test_a_dead_voter_stays_until_somebody_can_take_its_place() -> None:

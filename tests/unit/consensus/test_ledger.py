@@ -278,7 +278,7 @@ async def test_who_reads_while_a_question_is_under_way_shares_the_next_one(
 async def test_a_refusal_by_the_ledger_is_the_error_that_it_is(tmp_path: Path) -> None:
     async with mesh_of(tmp_path, 2, voters=1) as mesh:
         await mesh.members[1].ledger.propose(token("a"), deadline=soon())
-        with pytest.raises(ConflictError, match="exists already"):
+        with pytest.raises(ConflictError, match="already exists"):
             await mesh.members[1].ledger.propose(token("a"), deadline=soon())
 
 
@@ -382,7 +382,7 @@ async def test_another_mesh_gets_nothing(tmp_path: Path) -> None:
     async with mesh_of(tmp_path, 2, voters=1) as mesh:
         one, other = mesh.members
         request = PullRequest(MeshId("b" * 26), 0, 1, 0, 0, 0)
-        with pytest.raises(RefusedError, match="another mesh"):
+        with pytest.raises(RefusedError, match="different mesh"):
             await other.node.peers.call(one.node.id, PULL_LOG, request, deadline=soon())
 
 

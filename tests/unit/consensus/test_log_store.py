@@ -231,7 +231,7 @@ def test_a_failed_fsync_is_the_end_of_the_store() -> None:
     with pytest.raises(DiskError):
         store.write([GroupWrite(0, entries=entries(1, 1))])
     disk.fail_fsync = False
-    with pytest.raises(DiskError, match="failed before"):
+    with pytest.raises(DiskError, match="unavailable after a disk error"):
         store.write([GroupWrite(0, entries=entries(1, 1))])
 
 
@@ -313,7 +313,7 @@ def test_rot_in_the_very_last_unit_is_damage_once_its_mark_reached_the_disk() ->
     quiet = disk.crash(random.Random(1), keep_all=True)
     name = quiet.list()[0]
     quiet.flip(name, quiet.names[name].content.rindex(b"rec") - 20)  # in the note, before the mark
-    with pytest.raises(DamagedError, match="written later"):
+    with pytest.raises(DamagedError, match="a later record"):
         open_store(quiet, seed=2)
 
 

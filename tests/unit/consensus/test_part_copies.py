@@ -279,7 +279,7 @@ async def test_a_rotten_copy_is_not_taken_and_the_next_one_is(tmp_path: Path) ->
 
 async def test_who_wants_what_was_given_up_has_to_begin_anew(tmp_path: Path) -> None:
     other = Tin(9, PAYLOAD)
-    fenced = pytest.RaisesExc(FencedError, match="entry 9 of term 4 was given up")
+    fenced = pytest.RaisesExc(FencedError, match="log entry 9 was discarded")
     with pytest.RaisesGroup(fenced, flatten_subgroups=True), trio.fail_after(30):
         async with sides(tmp_path, Tin(0, wanted=(9, TERM + 1)), other):
             await trio.sleep_forever()

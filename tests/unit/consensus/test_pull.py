@@ -159,9 +159,9 @@ def test_what_is_compacted_is_given_as_a_snapshot() -> None:
 
 
 def test_another_history_is_refused() -> None:
-    with pytest.raises(RefusedError, match="history"):
+    with pytest.raises(RefusedError, match="has diverged"):
         serve(5, 1)
-    with pytest.raises(RefusedError, match="never agreed on"):
+    with pytest.raises(RefusedError, match="not committed in epoch"):
         serve(9, 2, epoch=2, theirs=1)
 
 
@@ -171,7 +171,7 @@ def test_another_history_that_ends_where_the_log_was_cut_is_not_continued() -> N
     log.note_snapshot(SnapshotMeta(9, 2, NOBODY))
     log.note_compacted(6)
     request = PullRequest(MESH, 0, 1, 6, 99, 0)
-    with pytest.raises(RefusedError, match="history"):
+    with pytest.raises(RefusedError, match="has diverged"):
         pull_answer(request, log, applied=10, epoch=2, leader=A, term=3, age_s=1.0)
     started_again = LogMirror(6, log.entries(7, 10), log.snapshot)  # the term of entry 6 is nowhere
     answer = pull_answer(request, started_again, applied=10, epoch=2, leader=A, term=3, age_s=1.0)
@@ -180,7 +180,7 @@ def test_another_history_that_ends_where_the_log_was_cut_is_not_continued() -> N
 
 
 def test_another_mesh_and_a_later_epoch_are_refused() -> None:
-    with pytest.raises(RefusedError, match="another mesh"):
+    with pytest.raises(RefusedError, match="different mesh"):
         check_asker(PullRequest(MeshId("x"), 0, 1, 0, 0, 0), MESH, 1)
-    with pytest.raises(RefusedError, match="not heard of that epoch"):
+    with pytest.raises(RefusedError, match="not seen the latest recovery"):
         check_asker(PullRequest(MESH, 0, 2, 0, 0, 0), MESH, 1)

@@ -142,7 +142,7 @@ def test_a_record_is_bound_to_its_place_its_segment_and_its_header() -> None:
 def test_another_key_opens_nothing_and_says_so() -> None:
     segment = Segment()
     segment.write(entry(1))
-    with pytest.raises(DamagedError, match="does not open"):
+    with pytest.raises(DamagedError, match="cannot decrypt"):
         SegmentCipher(b"x" * 32, HEADER, b"opening2").scan(bytes(segment.raw))
 
 

@@ -71,12 +71,12 @@ def test_a_file_under_another_name_is_refused() -> None:
     store = store_on(disk)
     store.save(0, meta(5), b"five")
     disk.rename(SnapshotName(0, 5, 1).file(), SnapshotName(0, 9, 1).file())
-    with pytest.raises(DamagedError, match="something else"):
+    with pytest.raises(DamagedError, match="do not match its name"):
         store.load(SnapshotName(0, 9, 1))
 
 
 def test_a_log_without_its_snapshot_is_damage_and_never_a_new_beginning() -> None:
-    with pytest.raises(DamagedError, match="begins behind entry 50"):
+    with pytest.raises(DamagedError, match="starts after entry 50"):
         store_on(MemoryDisk()).newest(0, covering=50)
 
 

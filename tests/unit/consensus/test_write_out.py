@@ -43,7 +43,7 @@ def test_a_slice_that_fails_is_told_though_the_sync_would_say_nothing(
     file: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answering(monkeypatch, errno.EIO)
-    with pytest.raises(DiskError, match="durable"):
+    with pytest.raises(DiskError, match="cannot sync"):
         sync(file)
 
 

@@ -270,7 +270,7 @@ def test_after_a_failed_sync_nothing_is_believed_any_more(is_packed: bool) -> No
     with pytest.raises(DiskError):
         store.put(NAME, CONTENT)
     folders.fail_fsync = False
-    with pytest.raises(DiskError, match="failed before"):
+    with pytest.raises(DiskError, match="unavailable after a disk error"):
         store.put(NAMES[1], CHUNKS[NAMES[1]])
     assert store.has(NAMES) == {}
 
@@ -312,7 +312,7 @@ def test_copies_are_refused_long_before_the_disk_is_full() -> None:
     store = store_on(folders, reserve_bytes=3000)
     store.put(NAME, CONTENT)
     assert store.room_bytes() == 500
-    with pytest.raises(NoSpace, match="takes no more copies"):
+    with pytest.raises(NoSpace, match="no disk space for more chunks"):
         store.put(NAMES[1], CHUNKS[NAMES[1]])
     assert folders.files() == [NAME.hex()]
     store.put(NAME, CONTENT)  # it is here already, and takes no room

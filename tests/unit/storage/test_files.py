@@ -161,7 +161,7 @@ async def test_without_a_leader_to_replace_the_key_nothing_is_taken(tmp_path: Pa
     files, _, keys = fake_files(tmp_path)
     await files.make_bucket("photos", deadline=1)
     keys.remove_a_node()
-    with pytest.raises(UnavailableError, match="its key is being replaced"):
+    with pytest.raises(UnavailableError, match="its key is being rotated"):
         await files.put("photos", "a", stream(b"one"), PLAIN, change_s=10)
 
 

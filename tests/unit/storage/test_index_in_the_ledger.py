@@ -177,4 +177,4 @@ async def test_a_row_that_was_changed_behind_one_replicas_back_is_found(tmp_path
         with trio.fail_after(60):
             await found.wait()
         assert list(told) == [1]
-        assert "it was the same on 2 of 3 nodes" in told[1]
+        assert "differs from that on 2 of 3 nodes" in told[1]

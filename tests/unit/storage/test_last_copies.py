@@ -78,11 +78,11 @@ def test_one_that_is_deleted_or_rots_before_that_is_not_waited_for() -> None:
 def test_bytes_of_another_name_leave_nothing(may_wait: bool) -> None:
     folders = MemoryFolders()
     store = store_on(folders)
-    with pytest.raises(DamagedError, match="did not arrive"):
+    with pytest.raises(DamagedError, match="checksum does not match"):
         store.put(NAME, CHUNKS[NAMES[1]], may_wait=may_wait)
     assert (folders.files(), store.unsynced(), store.has([NAME])) == ([], [], {})
     store.put(NAME, CONTENT)
-    with pytest.raises(DamagedError, match="did not arrive"):
+    with pytest.raises(DamagedError, match="checksum does not match"):
         store.put(NAME, CHUNKS[NAMES[1]], may_wait=may_wait)
 
 

@@ -22,7 +22,7 @@ async def test_a_mesh_with_an_older_node_keeps_none(tmp_path: Path) -> None:
     await files.put("photos", "a", stream(b"one"), PLAIN, change_s=1)
     ledger.state.mesh.feature_level = FEATURE_LEVEL
     applied = ledger.applied
-    with pytest.raises(RefusedError, match="too old to do this"):
+    with pytest.raises(RefusedError, match="too old to use this feature"):
         await versions.keep("photos", on=True, deadline=1)
     for change in (versions.restore, versions.remove):
         with pytest.raises(RefusedError):
@@ -81,5 +81,5 @@ async def test_what_is_not_there_is_missing_and_a_removal_has_no_contents(tmp_pa
         versions.find("photos", "a", version_name(marker.number))
     with pytest.raises(UsageError, match="no contents"):
         await versions.restore("photos", "a", version_name(marker.number), deadline=1)
-    with pytest.raises(UsageError, match="the name of no version"):
+    with pytest.raises(UsageError, match="invalid version id"):
         versions.find("photos", "a", "00000000002A")

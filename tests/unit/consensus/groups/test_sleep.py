@@ -107,7 +107,7 @@ def test_entries_of_an_epoch_that_was_given_up_are_not_passed_on() -> None:
     group, newcomer = mesh.group("b"), PullRequest(MESH, 1, 1, 0, 0, 0)
     assert group.serve_pull(mesh.now, newcomer).entries
     group.noted_epoch = 2
-    with pytest.raises(UnavailableError, match="given up"):
+    with pytest.raises(UnavailableError, match="predates the last recovery"):
         group.serve_pull(mesh.now, newcomer)
 
 

@@ -1,0 +1,33 @@
+"""Refusals keep their replicated text, and users see it in plain English."""
+
+from __future__ import annotations
+
+from consensus.ledger.ledger_entries import Refused
+from consensus.proposals.outcomes import Quorum
+from consensus.proposals.refusal_texts import WORDING, error_of, plain
+from mesh.errors import Kind, UsageError
+from mesh.names import NodeId
+from storage.index.index_rules import wrong_bucket_name
+
+
+def test_an_error_is_reworded_and_keeps_its_code_and_kind() -> None:
+    error = error_of(wrong_bucket_name("{Big}"))
+    assert isinstance(error, UsageError)
+    assert (error.stable_code, error.what) == ("usage", "invalid bucket name '{Big}'")
+    assert error.why.startswith("use 3 to 63 lowercase letters")
+
+
+def test_sql_errors_and_unknown_texts_stay_as_they_are() -> None:
+    assert error_of(Refused("sql.P0001", Kind.USAGE.value, "there is none", "", "")).what == "there is none"
+    assert plain("no object 'there is none' in files") == "no object 'there is none' in files"
+
+
+def test_no_wording_is_hidden_by_an_earlier_one() -> None:
+    for stored, shown in WORDING.items():
+        assert plain(stored.replace("{}", "7")) == shown.replace("{}", "7")
+
+
+def test_a_quorum_without_a_leader_does_not_contradict_itself() -> None:
+    one, two = NodeId("a"), NodeId("b")
+    assert Quorum((one,), (one,), False, False).text({}).endswith("1 needed, but no leader is elected")
+    assert Quorum((one, two), (one,), False, False).text({}).endswith("no response from b), 2 needed")

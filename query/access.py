@@ -97,4 +97,4 @@ def harmless(what: str) -> Iterator[None]:
     try:
         yield
     except OutcomeUnknown as error:
-        raise UnavailableError(what, why=error.what, hint="nothing has changed; try again") from error
+        raise UnavailableError(what, why=error.what, hint="the transaction was not committed; retry it") from error

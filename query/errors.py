@@ -64,7 +64,7 @@ OTHER_RESULT = "cached plan must not change result type"
 
 def other_types() -> SqlError:
     """A new statement was understood by definitions that have turned out to be old."""
-    detail = "A table was altered while this statement was parsed."
+    detail = "A table was altered while this statement was being parsed."
     return SqlError("40001", "could not serialize access due to concurrent update", detail=detail)
 
 
@@ -92,5 +92,5 @@ def told_of(error: Exception) -> FreecloudError:
     if isinstance(error, MemoryError):
         return SqlError("53200", "out of memory", hint=Limit.MEMORY.hint)
     # A mistake in this program costs one client a statement, and nobody else anything.
-    logger.error("a statement has failed in a way that it should not", exc_info=error)
-    return SqlError("XX000", "internal error", hint="The log of this node has more.")
+    logger.error("SQL statement failed with an internal error", exc_info=error)
+    return SqlError("XX000", "internal error", hint="See this node's log for details.")

@@ -12,32 +12,32 @@ from enum import Enum
 class Limit(Enum):
     """A code, and what to do about it."""
 
-    CONNECTIONS = "limit.sql-connections", "use a pool, or raise sql_connections"
-    CONNECTIONS_A_ROLE = "limit.sql-connections-a-role", "use a pool, or raise sql_connections_a_role"
-    LOGINS = "limit.sql-logins", "connect again"
-    LOGIN_TIME = "limit.sql-login-time", "raise sql_login_s"
-    MESSAGE = "limit.sql-message", "send less at a time; for statements and values raise sql_message_mib"
-    SEND_TIME = "limit.sql-send-time", "read on, or raise sql_send_s"
-    PREPARED = "limit.sql-prepared", "DEALLOCATE some, or raise sql_prepared"
-    PORTALS = "limit.sql-portals", "CLOSE some, or raise sql_portals"
+    CONNECTIONS = "limit.sql-connections", "Use a connection pool, or raise sql_connections"
+    CONNECTIONS_A_ROLE = "limit.sql-connections-a-role", "Use a connection pool, or raise sql_connections_per_role"
+    LOGINS = "limit.sql-logins", "Too many logins are in progress; connect again"
+    LOGIN_TIME = "limit.sql-login-time", "Log in faster, or raise sql_login_s"
+    MESSAGE = "limit.sql-message", "Send smaller messages; for large statements or values, raise sql_message_mib"
+    SEND_TIME = "limit.sql-send-time", "Read results faster, or raise sql_send_s"
+    PREPARED = "limit.sql-prepared", "DEALLOCATE unused statements, or raise sql_prepared"
+    PORTALS = "limit.sql-portals", "CLOSE unused cursors, or raise sql_portals"
     IDLE_TRANSACTION = (
         "limit.sql-idle-transaction",
         "SET idle_in_transaction_session_timeout, or raise sql_idle_transaction_s",
     )
-    IDLE_SNAPSHOT = "limit.sql-idle-snapshot", "use READ COMMITTED, or raise sql_idle_snapshot_s"
-    MEMORY = "limit.sql-memory", "do less at a time, or raise sql_memory_mib"
-    SPILL = "limit.sql-spill", "sort or keep fewer rows at a time, or raise sql_spill_mib"
-    DISK = "limit.sql-disk", "free some space; what is beyond disk_copies_percent is left to the ledger"
-    TEXT = "limit.sql-text", "give the values as arrays, or by COPY"
-    DEPTH = "limit.sql-depth", "nest less, and have fewer terms in one expression or UNION"
-    PARAMETERS = "limit.sql-parameters", "give the values as arrays, or by COPY"
-    ROW = "limit.sql-row", "keep large values as files (freecloud storage), or in several rows"
-    DEFINITIONS = "limit.sql-definitions", "write shorter definitions, and fewer in one transaction"
-    STAGED = "limit.sql-staged", "change fewer rows in one transaction"
+    IDLE_SNAPSHOT = "limit.sql-idle-snapshot", "Use READ COMMITTED, or raise sql_idle_snapshot_s"
+    MEMORY = "limit.sql-memory", "Process less data per statement, or raise sql_memory_mib"
+    SPILL = "limit.sql-spill", "Sort or hold fewer rows at a time, or raise sql_spill_mib"
+    DISK = "limit.sql-disk", "Free disk space; space above disk_copies_percent is reserved for the Raft log"
+    TEXT = "limit.sql-text", "Pass the values as arrays, or load them with COPY"
+    DEPTH = "limit.sql-depth", "Reduce nesting, or use fewer terms in one expression or UNION"
+    PARAMETERS = "limit.sql-parameters", "Pass the values as arrays, or load them with COPY"
+    ROW = "limit.sql-row", "Store large values as files with `freecloud storage`, or split them across rows"
+    DEFINITIONS = "limit.sql-definitions", "Use shorter DDL statements, and fewer per transaction"
+    STAGED = "limit.sql-staged", "Change fewer rows per transaction"
 
     def __init__(self, code: str, advice: str) -> None:
         self.code = code
-        self.hint = f"This is {code}: {advice}."
+        self.hint = f"{advice} ({code})."
 
 
 _BY_HINT = {limit.hint: limit for limit in Limit}

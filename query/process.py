@@ -89,7 +89,7 @@ async def _serve(
     async with aclosing(line.heard()) as heard:  # else the line has not done with this message for a moment
         begin = await anext(heard)
     if not isinstance(begin, Begin):
-        raise ProtocolError(f"the daemon began with {type(begin).__name__}")
+        raise ProtocolError(f"unexpected first message from the daemon: {type(begin).__name__}")
     resource.setrlimit(resource.RLIMIT_DATA, (begin.memory_bytes_max, begin.memory_bytes_max))
     access = access_by(line, begin, lease)
     worker = Worker(forks, replace(begin, password="", salt=b"", pem=""), access)
@@ -139,7 +139,7 @@ async def _hear(line: Line, access: NodeAccess, server: PgServer, ends: TunnelEn
             tidier.look(now - looked_at)  # what a large statement took is given back soon after it
             looked_at = now
         else:
-            raise ProtocolError(f"the daemon said {type(message).__name__}")
+            raise ProtocolError(f"unexpected message from the daemon: {type(message).__name__}")
 
     def take_all(messages: Iterable[Message]) -> None:
         with server.answering():

@@ -203,7 +203,7 @@ class Calls(Expressions):
             raise SqlError("0A000", what, position=at + 1)
         own = scope.rows.source
         if any(isinstance(part, ColumnOf) and part.source == own for each in arguments for part in all_parts(each)):
-            raise unsupported("a function of rows within another one", position=at + 1)
+            raise unsupported("nesting set-returning functions", position=at + 1)
         call = scope.rows.again if scope.rows.list_is_bound else scope.rows.add
         if len(function.columns) < 2:
             (column,) = call(function.function, arguments, (function.result,), at)
@@ -316,9 +316,9 @@ class Calls(Expressions):
             raise SqlError("42P20", what, position=at + 1)
         ordered = order[0].expression.type
         if ordered not in (*UNITS_US, FLOAT4, FLOAT8, *INTEGERS):
-            raise unsupported(f"RANGE with an offset for {format_type(ordered)}", position=at + 1)
+            raise unsupported(f"RANGE with an offset for column type {format_type(ordered)}", position=at + 1)
         if not find_cast(offset.type, INTERVAL if ordered in UNITS_US else INT8 if ordered in INTEGERS else FLOAT8):
-            what = f"RANGE with an offset of type {format_type(offset.type)} for {format_type(ordered)}"
+            what = f"RANGE with an offset of type {format_type(offset.type)} for column type {format_type(ordered)}"
             raise unsupported(what, position=at + 1)
         if ordered in UNITS_US:
             return FrameLimit(end.kind, self._distance(self.wanted(offset, INTERVAL, at), ordered, at))
@@ -339,7 +339,7 @@ class Calls(Expressions):
             if ordered == TIME:  # as when an interval is added to it
                 months = days = 0
         if months or (days and ordered == TIMESTAMPTZ and self.context.settings.time_zone not in WITHOUT_SUMMER_TIME):
-            raise unsupported("RANGE with an offset whose length depends on the day", position=at + 1)
+            raise unsupported("RANGE with an offset whose length varies with the date", position=at + 1)
         distance = days * DAY_US + microseconds
         if distance < 0:
             raise SqlError("22013", "invalid preceding or following size in window function", position=at + 1)

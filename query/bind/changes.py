@@ -77,7 +77,7 @@ class ChangeBinder(ThroughViews):
             if relation is None:
                 raise SqlError("42P01", f'relation "{".".join(name)}" does not exist')
             if not isinstance(relation, Table | View):
-                raise SqlError("42809", f'cannot change "{relation.name}"')
+                raise SqlError("42809", f'cannot change relation "{relation.name}"')
         return relation
 
     # --- INSERT -----------------------------------------------------------------------------------------------
@@ -107,7 +107,7 @@ class ChangeBinder(ThroughViews):
         new = {column.number: given.get(column.number) or self.default(table, column) for column in _live(table)}
         new = self._generated(table, source, new)
         if written.conflict is not None and isinstance(relation, View):
-            raise unsupported("ON CONFLICT with a view")
+            raise unsupported("ON CONFLICT on a view")
         conflict = (
             None if written.conflict is None else self._conflict(written.conflict, table, source, namespace, scope)
         )
@@ -330,7 +330,7 @@ class ChangeBinder(ThroughViews):
     def _each_column(self, query: BoundQuery) -> list[Bound]:
         """The columns of a query of one row, each as a value of its own."""
         if len(query.outputs) > 1 and draws_rows(query):
-            raise unsupported("SET of several columns from a query whose rows a volatile function decides")
+            raise unsupported("setting several columns from a subquery whose rows depend on a volatile function")
         found: list[Bound] = []
         for place, output in enumerate(query.outputs):
             source, columns = self.columns_of(query)

@@ -90,7 +90,7 @@ def check_collated(name: str, arguments: Sequence[Bound], written: tree.Expressi
     if "regex" in name or name == "substring(text,text,text)":
         flags = [each for each in arguments[3 if "replace" in name else 2 :] if each.type == TEXT]
         if "icregex" in name or _may_have(CLASSES, arguments[1]) or any(_may_have("i", each) for each in flags):
-            raise unsupported('a regular expression that may ignore case, or have classes, in the collation "C"')
+            raise unsupported('a case-insensitive regular expression or a character class in the collation "C"')
 
 
 def _may_have(what: str, text: Bound) -> bool:

@@ -161,7 +161,7 @@ class Expressions(Equalities):
             what = f"column notation .{found.name} applied to type {format_type(operand.type)}"
             raise SqlError("42809", f"{what}, which is not a composite type", position=found.operand.at + 1)
         if not known:
-            raise unsupported("a field of such a value", position=found.at + 1)
+            raise unsupported("selecting a field of a record whose columns are not known", position=found.at + 1)
         place = next((place for place, (name, *_) in enumerate(known) if name == found.name), None)
         if place is None:
             what = f'could not identify column "{found.name}" in record data type'
@@ -192,14 +192,14 @@ class Expressions(Equalities):
                 return Constant(INT4 if -INT4_MAX <= number < INT4_MAX else INT8, number)
             case "integer" | "decimal":
                 return Constant(NUMERIC, codec_of(NUMERIC).read_text(found.text, -1, self.context.settings))
-        raise unsupported("a bit string", position=found.at + 1)
+        raise unsupported("a bit string constant", position=found.at + 1)
 
     # --- operators --------------------------------------------------------------------------------------------
 
     def _operation(self, found: tree.Operation, scope: Scope) -> Bound:
         left = None if found.left is None else self.bind(found.left, scope)
         if isinstance(left, RowOf) and isinstance(found.right, tree.SubQuery) and not found.right.exists:
-            raise unsupported("a row compared with the only one of a query", position=found.right.at + 1)
+            raise unsupported("comparing a row with a single-row subquery", position=found.right.at + 1)
         right = self.bind(found.right, scope)
         if isinstance(left, RowOf) and isinstance(right, RowOf):
             if (left.source or right.source) and found.operator in ("=", "<>"):
@@ -378,7 +378,7 @@ class Expressions(Equalities):
             if len(query.outputs) != 1:
                 raise SqlError("42601", "subquery must return only one column", position=found.at + 1)
             if type_of(query.outputs[0].type).element:
-                raise unsupported("ARRAY of a query that gives arrays", position=found.at + 1)
+                raise unsupported("ARRAY() of a subquery that returns arrays", position=found.at + 1)
             (only,) = query.outputs
             return ArrayOfRows(array_of(only.type), query, only.typmod if only.type in PADDED else -1)
         if not found.items:

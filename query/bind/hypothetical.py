@@ -40,10 +40,10 @@ def _rank(places: Sequence[Place], among: Bound | None) -> Bound:
 
 def _dense_rank(places: Sequence[Place], among: Bound | None) -> Bound:
     if len(places) > 1:
-        raise unsupported("dense_rank of several values")
+        raise unsupported("dense_rank WITHIN GROUP with several arguments")
     key = places[0][1]
     if key.nulls_first:
-        raise unsupported("dense_rank where NULL comes first")
+        raise unsupported("dense_rank WITHIN GROUP with NULLS FIRST")
     counted = Aggregated(INT8, "count(any)", (key.expression,), distinct=True, filter=_both(_before(places), among))
     return _sum(counted, _one(places))
 

@@ -80,5 +80,5 @@ class ListedRows:
             return source, together
         columns = (range(self._first(place), self._first(place + 1)) for place in range(len(self._scans)))
         if any(used.isdisjoint(each) for each in columns):
-            raise unsupported("a function of rows in GROUP BY and another one beside it")
+            raise unsupported("combining a set-returning function in GROUP BY with one that is not grouped")
         return (together if source is None else Joined("cross", source, together, None)), None

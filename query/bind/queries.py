@@ -111,7 +111,7 @@ class Binder(Sources, Grouping):
             if each.name in scope.common:
                 raise SqlError("42712", f'WITH query name "{each.name}" specified more than once', position=each.at + 1)
             if not isinstance(each.statement, tree.Query):  # `bind.together` has all that can stand here
-                raise unsupported("a statement that changes rows within WITH", position=each.at + 1)
+                raise unsupported("a data-modifying statement in this WITH clause", position=each.at + 1)
             number = self.context.new_source()
             bound = self._recursive(each, each.statement, number, scope) if query.recursive else None
             with explained(query.common):
@@ -137,7 +137,7 @@ class Binder(Sources, Grouping):
             raise no_aggregates(query.body.right)
         is_distinct = isinstance(second.body, BoundSelect) and second.body.distinct
         if is_distinct and query.body.all and speaks_of(each.name, query.body.right):  # SQLite recurses row by row
-            raise unsupported("DISTINCT behind UNION ALL of a recursive query", position=each.at + 1)
+            raise unsupported("DISTINCT in the recursive term of UNION ALL", position=each.at + 1)
         body = self._set(BoundSet("union", query.body.all, first, second), query.body.at)
         for place, (before, behind) in enumerate(zip(first.outputs, body.outputs, strict=True), 1):
             if before.type not in (behind.type, UNKNOWN):
@@ -146,9 +146,11 @@ class Binder(Sources, Grouping):
                 raise SqlError("42804", what, hint="Cast the output of the non-recursive term to the correct type.")
             if before.type in PADDED and common_uses(second)[number]:
                 if before.typmod != behind.typmod:
-                    raise unsupported("a recursive query whose char(n) changes its length", position=each.at + 1)
+                    raise unsupported(
+                        "a recursive query that changes the length of a char(n) column", position=each.at + 1
+                    )
                 if behind.typmod < 0 and not query.body.all:
-                    raise unsupported("a recursive UNION of a bpchar without a length", position=each.at + 1)
+                    raise unsupported("a recursive UNION on a bpchar column without a length", position=each.at + 1)
         if query.order or query.limit or query.offset:
             raise SqlError("0A000", "ORDER BY in a recursive query is not implemented", position=each.at + 1)
         return BoundCommon(number, replace(body, common=common), recursive=True, materialized=each.materialized)
@@ -304,7 +306,7 @@ class Binder(Sources, Grouping):
             if isinstance(each.expression, tree.Field) and each.expression.name == "*":
                 row = self.bind(each.expression.operand, scope)
                 if not isinstance(row, RowOf):
-                    raise unsupported("the fields of such a value", position=each.at + 1)
+                    raise unsupported("expanding this expression with .*", position=each.at + 1)
                 targets += row.items
                 outputs += [Output(*field) for field in fields_of(row)]
                 continue

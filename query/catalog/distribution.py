@@ -25,6 +25,8 @@ def groups_of(catalog: Catalog, objects: Iterable[int]) -> frozenset[int]:
             lies = table.distribution
             if lies != AT_HOME:
                 where = ", ".join(map(str, lies.groups))
-                raise unsupported(f'table "{table.name}" with the strategy {lies.strategy} in the groups {where}')
+                raise unsupported(
+                    f'table "{table.name}" with distribution strategy {lies.strategy} in Raft groups {where}'
+                )
             groups.update(lies.groups)
     return frozenset(groups)

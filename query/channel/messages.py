@@ -182,7 +182,10 @@ class Decoder(Generic[Heard]):
             while len(pending) - position >= _LENGTH.size:
                 (size,) = _LENGTH.unpack_from(pending, position)
                 if size > self._codec.limits.total_bytes_max:
-                    raise ProtocolError(f"a message of {size} bytes", why="that is more than any has")
+                    raise ProtocolError(
+                        f"SQL process message of {size} bytes is too large",
+                        why=f"the limit is {self._codec.limits.total_bytes_max} bytes",
+                    )
                 end = position + _LENGTH.size + size
                 if end > len(pending):
                     break

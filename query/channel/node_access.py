@@ -189,7 +189,9 @@ class NodeAccess:
         """See `Access`. What is ready while others' entries are under way goes with the next ones, in one entry of the
         ledger: most of what a small one costs is the ledger's round."""
         if self._is_full():
-            raise ExhaustedError("too much waits for this node", why=f"the limit is {CALLS_MAX}", code="limit.calls")
+            raise ExhaustedError(
+                "too many SQL requests are waiting on this node", why=f"the limit is {CALLS_MAX}", code="limit.calls"
+            )
         waiting = _Waiting(trio.lowlevel.current_task(), deadline, entry=entry)
         if takes_long or len(entry) > TOGETHER_BYTES_MAX:
             self._propose(entry, [waiting], level_of(entry) if takes_long else FEATURE_LEVEL)
@@ -334,7 +336,7 @@ class NodeAccess:
 
 
 def _unknown() -> OutcomeUnknown:
-    return OutcomeUnknown("this node did not answer in time", why="it may or may not have happened")
+    return OutcomeUnknown("this node did not answer in time", why="the change may or may not have been committed")
 
 
 def _check(told: Answer | Failure) -> str:

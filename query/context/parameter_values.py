@@ -56,11 +56,11 @@ OTHERS = (
 OWN = (
     Parameter(
         "freecloud.read_level", "user", "enum", "", "strong", "", "", ("quorum", "strong", "bounded", "local"),
-        "Sets whether queries see all that was committed anywhere, or what this node knows.",
+        "Sets whether queries see every committed change or read this node's possibly stale copy.",
     ),
     Parameter(
         "freecloud.read_age_max", "user", "integer", "ms", "10000", "0", "2147483647", (),
-        "Sets how old the rows may be that queries see at the read level bounded.",
+        "Sets the maximum staleness of reads at the bounded read level.",
     ),
 )  # fmt: skip
 """Those that PostgreSQL doesn't have."""

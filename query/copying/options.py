@@ -65,7 +65,7 @@ def read_options(given: Sequence[tuple[str, Given]], *, is_from: bool, places: S
     )
     _check(options, found, is_from=is_from)
     if str(found.get("encoding", "utf8")).lower() not in UTF8:
-        raise SqlError("0A000", f"COPY in the encoding {found['encoding']} is not supported")
+        raise SqlError("0A000", f"COPY with encoding {found['encoding']} is not supported")
     return options
 
 

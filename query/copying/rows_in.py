@@ -85,7 +85,7 @@ class LineReader:
         try:
             del self._waiting[: self._take_lines(bytes(self._waiting), found, is_last=is_last)]
             if len(self._waiting) > LINE_BYTES_MAX:
-                raise SqlError("54000", f"a line is longer than {LINE_BYTES_MAX} bytes")
+                raise SqlError("54000", f"COPY input line is longer than {LINE_BYTES_MAX} bytes")
         except SqlError as error:
             error.fields.setdefault("W", f"COPY {self._table}, line {self._number}")
             self._error = error

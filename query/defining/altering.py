@@ -139,7 +139,7 @@ def _act(draft: Draft, found: Object, action: Action) -> None:
         case RenameColumn() if isinstance(found, Table | View):
             rename_column(draft, found, action.old, action.new)
         case SetDefault() if isinstance(found, View):
-            raise unsupported("a default of a view's column")
+            raise unsupported("setting a default on a view column")
         case Tune(what="set storage parameters") if isinstance(found, View):
             raise unsupported("a view with check_option, security_barrier or security_invoker")
         case Tune():

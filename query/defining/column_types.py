@@ -77,7 +77,7 @@ def _keeps_values(column: Column, action: SetType) -> bool:
 def _check_unused(draft: Draft, table: Table, column: Column) -> None:
     for other in table.columns:
         if other.hidden and uses(other.generated, column.name):
-            raise unsupported("another type for a column that a unique index computes with")
+            raise unsupported("changing the type of a column used in a unique index expression")
         if other.generated and uses(other.generated, column.name):
             what = "cannot alter type of a column used by a generated column"
             detail = f'Column "{column.name}" is used by generated column "{other.name}".'
@@ -150,7 +150,7 @@ def _refer_again(draft: Draft, table: Table, numbers: set[int], *, values_stay: 
 
     If no value changes, only a deferred reference can be wrong. PostgreSQL 15 then forgets it, and commits the row.
     """
-    forgotten = unsupported("ALTER COLUMN TYPE while a deferred reference of that column refers to nothing")
+    forgotten = unsupported("ALTER COLUMN TYPE while a deferred foreign key on that column is violated")
     for other in (each for each in draft.catalog.everything(draft.context.database) if isinstance(each, Table)):
         for key in other.foreign_keys:
             own = (key.columns if other.oid == table.oid else ()) + (key.target_columns * (key.target == table.oid))

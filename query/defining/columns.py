@@ -66,7 +66,7 @@ def check_storable(column: str, type_: int) -> None:
     try:
         codec_of(type_)
     except SqlError as error:
-        raise unsupported(f"a column of the type {format_type(type_)}") from error
+        raise unsupported(f"a column of type {format_type(type_)}") from error
 
 
 def serial_type(clause: ColumnClause) -> int | None:

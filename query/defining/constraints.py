@@ -180,7 +180,7 @@ def _require_key(draft: Draft, target: Table, wanted: tuple[int, ...]) -> None:
     if not all(key.deferrable for key in fitting):
         return
     if any(_is_key(index, wanted) for index in draft.catalog.indexes(target.oid)):
-        raise unsupported("a foreign key to columns with a unique index and no constraint")
+        raise unsupported("a foreign key that references a unique index instead of a unique constraint")
     if fitting:
         raise SqlError("55000", f'cannot use a deferrable unique constraint for referenced table "{target.name}"')
     raise SqlError("42830", f'there is no unique constraint matching given keys for referenced table "{target.name}"')
@@ -224,7 +224,7 @@ def _target(draft: Draft, table: Table, clause: ReferenceClause) -> Table:
 def check_comparable(name: str, column: Column, other: Column) -> None:
     """Raise unless equal values of a foreign key's column and of its target are stored alike."""
     if column.type == other.type == NUMERIC and scale_of(column.typmod) != scale_of(other.typmod):
-        raise unsupported("a foreign key between numerics of different scales")
+        raise unsupported("a foreign key between numeric columns of different scales")
     if column.type == other.type or any({column.type, other.type} <= alike for alike in STORED_ALIKE):
         return
     types = f"{format_type(column.type)} and {format_type(other.type)}"
@@ -233,7 +233,7 @@ def check_comparable(name: str, column: Column, other: Column) -> None:
     except SqlError as error:
         detail = f'Key columns "{column.name}" and "{other.name}" are of incompatible types: {types}.'
         raise SqlError("42804", f'foreign key constraint "{name}" cannot be implemented', detail=detail) from error
-    raise unsupported(f"a foreign key between columns of the types {types}")
+    raise unsupported(f"a foreign key between columns of types {types}")
 
 
 # --- whether rows obey ----------------------------------------------------------------------------------------

@@ -107,7 +107,7 @@ class Draft:
     def database(self) -> Database:
         found = self.catalog.find(self.context.database)
         if not isinstance(found, Database):
-            raise SqlError("3D000", "this session's database is gone")
+            raise SqlError("3D000", "the current database has been dropped")
         return found
 
     def schema(self, name: str) -> Schema:
@@ -161,7 +161,7 @@ class Draft:
             raise SqlError("42601", f"improper qualified name (too many dotted names): {'.'.join(name)}")
         database = self.catalog.find(self.context.database)
         if len(name) == 3 and (database is None or database.name != name[0]):
-            raise unsupported(f"a reference to another database: {'.'.join(name)}")
+            raise unsupported(f"the cross-database reference {'.'.join(name)}")
 
     def is_visible(self, found: Relation) -> bool:
         """Whether its name alone means it."""

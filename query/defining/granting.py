@@ -61,7 +61,7 @@ def _changed(draft: Draft, statement: Grant, found: Grantable, roles: list[int],
     """The grants behind the statement. Everybody takes back only what he has given."""
     owner = draft.catalog.find(found.owner)
     if statement.revoke and found.owner in roles and isinstance(owner, Role) and "s" not in owner.attributes:
-        raise unsupported("REVOKE from the owner", position=statement.at + 1)
+        raise unsupported("revoking privileges from an object's owner", position=statement.at + 1)
     grants, for_all, option = settled(found), FOR_ALL.get(type(found), ""), statement.grant_option
     if for_all and PUBLIC in roles and all(each.role != PUBLIC for each in grants):
         grants = granted(grants, PUBLIC, for_all, found.owner, grantable=False)
@@ -163,7 +163,7 @@ def _is_part(letter: str, of: str) -> bool:
 def _of_columns(draft: Draft, privilege: Privilege, found: Grantable) -> str:
     """Privileges on some columns alone."""
     if not isinstance(found, Table):
-        raise unsupported(f"a privilege on the columns of a {kind_of(found)}")
+        raise unsupported(f"a column privilege on a {kind_of(found)}")
     letters = OF_COLUMNS if privilege.name == "all" else PRIVILEGES.get(privilege.name, "")
     if not letters:
         raise SqlError("42601", f'unrecognized privilege type "{privilege.name}"')

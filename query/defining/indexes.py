@@ -42,7 +42,7 @@ def create_index(draft: Draft, statement: CreateIndex) -> str:
     parts = bounded(tuple(_part(draft, table, key) for key in statement.keys))
     where, stored = _where(draft, table, statement.where) if statement.where is not None else ("", "")
     if statement.unique and bool(where) != bool(stored):
-        raise unsupported("a unique index where SQLite can't tell the rows", position=statement.at + 1)
+        raise unsupported("this WHERE clause in a partial unique index", position=statement.at + 1)
     name = statement.name or _free_name(draft, table, parts)
     if is_relation(draft.catalog, table.schema, name):
         if not statement.if_not_exists:
@@ -93,7 +93,7 @@ def _write_again(draft: Draft, table: Table) -> Fill:
         (each for each in table.columns if each.is_visible and each.identity != "a" and not each.generated), None
     )
     if column is None:
-        raise unsupported("a unique index on expressions of a table without a plain column")
+        raise unsupported("a unique expression index on a table with only generated or identity columns")
     assignment = tree.Assignment((column.name,), tree.Name((column.name,), 0), 0)
     schema = draft.catalog.schema_of(table).name
     return Fill(table.oid, tree.Update((schema, table.name), "", (assignment,), (), None, (), 0))
@@ -122,7 +122,7 @@ def written_for(draft: Draft, table: Table, index: Index) -> Index:
     )
     where = _where(draft, table, parse_expression(index.where))[1] if index.where else ""
     if index.unique and index.where and not where:
-        raise unsupported("a unique index where SQLite can't tell the rows")
+        raise unsupported("this WHERE clause in a partial unique index")
     return replace(index, parts=bounded(parts), stored_where=where)
 
 

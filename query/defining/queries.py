@@ -97,7 +97,7 @@ class Keeper:
         try:
             outputs = describe(self._draft, query)
         except SqlError as error:  # it was understood as a whole: these relations speak of others around them
-            raise unsupported("* in a view's lateral query") from error
+            raise unsupported("SELECT * in a lateral or correlated subquery of a view") from error
         return [(relation[-1], output.name) for output in outputs]
 
     def _all_of(self, source: tree.Source, sources: tuple[tree.Source, ...], common: Common) -> list[tuple[str, ...]]:

@@ -141,7 +141,7 @@ def _check_free(draft: Draft, schema: Schema, name: str) -> None:
 def set_owner(draft: Draft, found: Object, name: RoleName) -> None:
     new = draft.role(name)
     if isinstance(found, Role | Index):
-        raise SqlError("42809", f"{kind_of(found)} {found.name} has no owner of its own")
+        raise SqlError("42809", f"cannot change owner of {kind_of(found)} {found.name}")
     if not is_member(draft.catalog, draft.context.role, new):
         raise SqlError("42501", f'must be member of role "{new.name}"')
     _require_to_create(draft, found)

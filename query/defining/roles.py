@@ -53,7 +53,7 @@ def alter_role(draft: Draft, statement: AlterRole) -> str:
     role = draft.role(statement.name)
     for option in statement.options:
         if isinstance(option.value, tuple):
-            raise unsupported("ALTER ROLE with members", position=option.at + 1)
+            raise unsupported("changing role membership with ALTER ROLE", position=option.at + 1)
     is_own_password = role.oid == draft.context.role.oid and all(each.name == "password" for each in statement.options)
     if not is_own_password:
         _require_createrole(draft, "permission denied")
@@ -61,7 +61,7 @@ def alter_role(draft: Draft, statement: AlterRole) -> str:
         raise SqlError("42501", "must be superuser to alter superuser roles or change superuser attribute")
     changed = _with_options(draft, role, statement.options)
     if {"s", "l"} & (set(role.attributes) - set(changed.attributes)):
-        _spare_owner(role, "taking LOGIN or SUPERUSER from")
+        _spare_owner(role, "removing LOGIN or SUPERUSER from")
     draft.put(changed)
     return "ALTER ROLE"
 
@@ -85,7 +85,7 @@ def alter_role_setting(draft: Draft, statement: AlterRoleSetting) -> str:
 def _setting(draft: Draft, name: str, values: tuple[str, ...]) -> str:
     """As a client would have it in its startup message. Raises as SET does."""
     if name.lower() == "session_authorization":
-        raise unsupported("session_authorization as a parameter of a role")
+        raise unsupported("setting session_authorization for a role")
     changed = NOTHING_SET.changed(name, values, superuser="s" in draft.context.role.attributes)
     return (changed.value(name) or "") if name.lower() == "search_path" else ", ".join(values)
 

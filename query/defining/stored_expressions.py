@@ -30,10 +30,10 @@ class IndexWriter(Expressions):
         return f"c{value.column}"
 
     def composed(self, value: Bound) -> str:
-        raise unsupported("a query in an index")
+        raise unsupported("a subquery in an index")
 
     def query(self, query: BoundQuery) -> str:
-        raise unsupported("a query in an index")
+        raise unsupported("a subquery in an index")
 
 
 def stored_key(catalog: Catalog, table: Table, value: Bound) -> str:

@@ -46,7 +46,7 @@ def create_view(draft: Draft, statement: CreateView) -> str:
         before = View(draft.context.new_number(), schema.oid, statement.name[-1], draft.context.role.oid, "", ())
     _check_columns(before.columns, columns)
     if before.oid in _below(draft, needs):
-        raise unsupported("a view that is made of itself", position=statement.at + 1)
+        raise unsupported("a view that depends on itself", position=statement.at + 1)
     columns = (*before.columns, *columns[len(before.columns) :])  # with their comments
     draft.put(replace(before, query=text, columns=columns, needs=needs, seen=seen))
     return "CREATE VIEW"

@@ -74,7 +74,7 @@ def _too_many() -> Value:
 
 
 def _late_ntile() -> Value:
-    raise unsupported("ntile of a number that is NULL for the first row, and not for all")
+    raise unsupported("ntile with an argument that is NULL in the first row but not in every row")
 
 
 def _packed(*values: Value) -> bytes:
@@ -119,7 +119,7 @@ class Aggregates(Expressions):
                 return self._compared(value)
             case ComparedWithItems():
                 return self._compared_with_items(value)
-        raise unsupported(f"an expression such as {type(value).__name__}")
+        raise unsupported(f"an expression of kind {type(value).__name__} in this position")
 
     # --- aggregates -------------------------------------------------------------------------------------------
 
@@ -205,7 +205,7 @@ class Aggregates(Expressions):
         if found.text and len(texts) == 1 and (keys == texts or value.function == "count(any)"):
             return _with(found.text, keys, "DISTINCT ", "")
         if any(map(is_volatile, value.arguments)):
-            raise unsupported("such an aggregate of DISTINCT values of a volatile function")
+            raise unsupported("this aggregate with DISTINCT over a volatile function")
         if found.make is None:
             found = Aggregate(_Joined)  # string_agg, the only one of several arguments that is SQLite's own
         key = keys[0] if len(keys) == 1 else self.named("packed", PACKED, *keys)
@@ -334,7 +334,7 @@ def _one_by_one(value: ComparedWithItems) -> Bound | None:
 def _refuse_volatile(value: Bound) -> None:
     """SQLite would call it for each item, or once for all rows. What a query of its own calls is that one's matter."""
     if any(isinstance(part, Apply) and part.function in VOLATILE for part in all_parts(value)):
-        raise unsupported("a volatile function in such a comparison with ANY or ALL")
+        raise unsupported("a volatile function in this ANY or ALL comparison")
 
 
 def _has_one_row(body: BoundSelect) -> bool:

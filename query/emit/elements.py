@@ -55,14 +55,14 @@ def _cast_of(value: Bound) -> Cast:
             return lambda moment, element: again(moment, inner(moment, element))
         case Apply():
             return _applied(value)
-    raise unsupported("this cast of an array's elements")
+    raise unsupported("this array cast")
 
 
 def _applied(value: Apply) -> Cast:
     found = find(value.function)
     scalar = found.in_python if isinstance(found, Inline) else found
     if not isinstance(scalar, Scalar):
-        raise unsupported(f"function {value.function} for the elements of an array")
+        raise unsupported(f"applying function {value.function} to array elements")
     arguments = [_cast_of(argument) for argument in value.arguments]
 
     def apply(moment: Moment, element: Value) -> Value:

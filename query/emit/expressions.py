@@ -305,7 +305,7 @@ class Expressions:
         if isinstance(found, Scalar):
             return self.call(value.function, found, value.arguments)
         if not isinstance(found, Inline):
-            raise unsupported(f"function {value.function} at this place")
+            raise unsupported(f"function {value.function} in this position")
         if found.otherwise is None:
             if found.text.count("{") <= len(value.arguments):
                 return found.text.format(*map(self.text, value.arguments))

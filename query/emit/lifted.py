@@ -257,7 +257,7 @@ def _sets(body: BoundSelect) -> BoundQuery:
     if body.groups is None:
         return _query(body)
     if len(body.groups) > 1 and any(call.function in VOLATILE for call in within(body, Apply)):
-        raise unsupported("a volatile function in the rows of several grouping sets")  # each would see other rows
+        raise unsupported("a volatile function in a query with several grouping sets")  # each would see other rows
     found = None
     for places in body.groups:
         kept = [body.group[place] for place in places]

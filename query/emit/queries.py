@@ -231,9 +231,9 @@ class Emitter(RowsBeside):
         """DISTINCT ON, and LIMIT … WITH TIES: rows get a number in their order, and some numbers are wanted."""
         body = query.body
         if not isinstance(body, BoundSelect):
-            raise unsupported("WITH TIES behind UNION")
+            raise unsupported("WITH TIES on a set operation or VALUES")
         if body.distinct_on and query.with_ties:
-            raise unsupported("WITH TIES behind DISTINCT ON")
+            raise unsupported("WITH TIES combined with DISTINCT ON")
         condition = "n = 1"
         if not body.distinct_on:
             assert query.limit is not None, "without a limit there are no ties"

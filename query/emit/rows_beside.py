@@ -68,7 +68,7 @@ class RowsBeside(Aggregates):
         if inner._named_outside and inner._passed:
             known = self._all_with().values()
             if not all(known) or MARK in "".join(known):
-                raise unsupported("LATERAL with a query of WITH that speaks of itself, or of rows around it")
+                raise unsupported("LATERAL that reads a recursive or correlated WITH query")
             self._refuse_anew(text, "LATERAL")
             text = f"WITH {', '.join(known)} SELECT * FROM ({text})"
             inner.inputs = max(inner.inputs, self.inputs)
@@ -88,7 +88,7 @@ class RowsBeside(Aggregates):
         for number, common in reversed(self._all_with().items()):
             if f"w{number} AS r" in text:
                 if calls_volatile(common):
-                    raise unsupported(f"{place} that reads a query of WITH which calls a volatile function")
+                    raise unsupported(f"{place} that reads a WITH query containing a volatile function")
                 text += common
 
     def _all_with(self) -> dict[int, str]:
@@ -137,4 +137,4 @@ def _one_row(found: Scalar) -> Rows:
 
 
 def _evaluated(found: Inline) -> Scalar:
-    raise unsupported(f"a function that is written as {found.text} in FROM")
+    raise unsupported(f"calling the inlined function {found.text} in FROM")

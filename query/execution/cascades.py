@@ -139,7 +139,7 @@ class Cascades:
         """The row keeps the stamp at which it was seen to refer: if somebody has changed it since, that is noticed."""
         key = left.referred.key
         if (move := (key.oid, number, left.was, left.now)) in self._moves:
-            raise unsupported("exchanging keys that cascade in a circle")
+            raise unsupported("swapping key values through a cycle of ON UPDATE CASCADE foreign keys")
         self._moves.add(move)
         new = map(_as_input, named(self._catalog.table(key.target), key.target_columns), left.now or ())
         found = self._changing.find(written, left.referred.table, (number, *new), lambda row: None)

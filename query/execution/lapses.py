@@ -38,8 +38,8 @@ def refuse_lapsed(transaction: Transaction, checked: Container[int]) -> None:
     for oid in lapsed | whole:
         table = transaction.stored.find(oid)
         if isinstance(table, Table) and not _keeps_to(transaction, table, is_whole=oid in whole and oid in checked):
-            detail = "Another node has come to lead, or the link to the leader was lost."
-            raise SqlError("40001", "could not serialize access: this transaction's locks have lapsed", detail=detail)
+            detail = "The leader changed, or the connection to the leader was lost."
+            raise SqlError("40001", "could not serialize access: this transaction's locks were lost", detail=detail)
 
 
 def reliance(transaction: Transaction, rows: Sequence[ChangedRows]) -> Reliance | None:

@@ -64,7 +64,7 @@ async def propose(
     steps = await in_steps(tools.short_reads, stored, rows)
     staged = _Staged(tools.access)
     if (entry.objects or entry.reads) and not _fits(_relying(entry, reliance, shared)):
-        await staged.add_whole(_readable(JOINED, entry, "the definitions of this transaction are too many"))
+        await staged.add_whole(_readable(JOINED, entry, "the schema changes in this transaction are too large"))
         entry = Commit((), ())
     pieces = in_pieces(steps)
     last = next(pieces)
@@ -124,7 +124,7 @@ class _Staged:
         return self.name
 
     async def _send(self, payload: bytes) -> None:
-        with harmless("a large transaction could not be handed over"):
+        with harmless("could not replicate part of a large transaction"):
             await self._access.propose(payload, deadline=trio.current_time() + COMMIT_S, takes_long=True)
         self._count += 1
 

@@ -81,7 +81,7 @@ class SequenceCalls:
 
     def set_value(self, wanted: SetSequence) -> int:
         if self._set is None:
-            raise unsupported("setval within a statement that changes rows")
+            raise unsupported("setval in a data-modifying statement")
         done = next(self._set, None)
         if done is None:
             raise NotSet(wanted)
@@ -135,4 +135,4 @@ class SequenceCalls:
 
 def _refuse_other_steps(stored: object, own: object) -> None:
     if isinstance(stored, Sequence) and isinstance(own, Sequence) and stored.increment != own.increment:
-        raise unsupported("nextval in the transaction that has changed the sequence's INCREMENT without RESTART")
+        raise unsupported("nextval in a transaction that changed the sequence's INCREMENT without RESTART")

@@ -192,7 +192,7 @@ class SequenceValues:
                 return
             count = max(self._wanted_at_once(sequence), min(2 * taken, AT_ONCE_MAX))
             entry = SQL.encode(Reserve(sequence, count))
-            with harmless("no more values of a sequence could be had"):
+            with harmless("could not reserve more sequence values"):
                 answer = await self._access.propose(entry, deadline=trio.current_time() + FETCH_S)
             if self._values.get(sequence) is values:  # else it was moved meanwhile
                 self._add_reserved(sequence, catalog, answer)

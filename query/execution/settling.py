@@ -205,7 +205,7 @@ def _refuse_twice(changes: Sequence[Changed]) -> None:
     """PostgreSQL carries out one of two changes of a row; which one depends on its plan."""
     rows = [row[:2] for each in changes if _changes_old(each.written) for row in each.rows] if changes[1:] else []
     if len(set(rows)) < len(rows):
-        raise unsupported("changing the same row in two parts of a statement with WITH")
+        raise unsupported("modifying the same row in two parts of a WITH statement")
 
 
 def _changes_old(written: WrittenChange) -> bool:

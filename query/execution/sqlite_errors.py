@@ -40,7 +40,7 @@ def translated(job: Callable[[], T]) -> T:
         if any(words in told for words in TOO_DEEP):
             raise too_deep() from error
         if any(words in told for words in TOO_MANY_PARAMETERS):
-            raise SqlError("0A000", "so many parameters are not supported", hint=Limit.PARAMETERS.hint) from error
+            raise SqlError("0A000", "statement has too many parameters", hint=Limit.PARAMETERS.hint) from error
         for begin, sqlstate, what in REFUSALS:
             if begin in told:
                 raise SqlError(sqlstate, what) from error

@@ -24,7 +24,7 @@ LIBRARY.inline("substr({0} || printf('%*s', {1}, ''), 1, {1})", "bpchar_padded",
 def storable(text: str) -> str:
     """Keys and references compare what is stored byte by byte."""
     if text.endswith(" "):
-        raise unsupported("storing blanks at the end of a bpchar without a length")
+        raise unsupported("storing trailing spaces in a bpchar column without a length")
     return text
 
 

@@ -210,7 +210,7 @@ def make_interval(years: int, months: int, weeks: int, days: int, hours: int, mi
     months, days, rest = years * 12 + months, weeks * 7 + days, in_microseconds(seconds)
     time = (hours * 60 + minutes) * MINUTE_US + (rest or 0)
     if rest is None or not has_room(months, days, time):  # PostgreSQL 15 does not look: its numbers wrap around
-        raise unsupported("make_interval of more than an interval holds")
+        raise unsupported("make_interval with a result outside the interval range")
     return pack(months, days, time)
 
 

@@ -199,7 +199,7 @@ class Search:
             if not isinstance(value, dict):
                 raise Missing("2203C", "jsonpath item method .keyvalue() can only be applied to an object")
             if value and value is not self.document:
-                raise unsupported("jsonpath item method .keyvalue() of an object within another")
+                raise unsupported("jsonpath item method .keyvalue() on a nested object")
             yield from (ordered({"id": 0, "key": key, "value": member}) for key, member in value.items())
         else:
             yield _numeric_method(name, value)

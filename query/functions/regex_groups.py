@@ -29,7 +29,7 @@ KEPT_PLACES_OF_A_STEP = 64
 
 STEPS_OF_RE2 = 10
 ASCII = "".join(map(chr, range(128)))
-TOO_MUCH = "so long a match of so intricate a regular expression"
+TOO_MUCH = "matching a regular expression this complex against text this long"
 
 EDGES = {
     r"\A": re.compile(r"\A"),
@@ -82,7 +82,7 @@ class Dissection:
             if groups:
                 self._share(whole, 0, end)
         except RecursionError:
-            raise unsupported("a regular expression that is nested so deeply") from None
+            raise unsupported("a regular expression nested this deeply") from None
         found = [(-1, -1)] * (groups + 1)
         for number, (begin, end) in self.groups.items():
             found[number] = (self._byte(begin), self._byte(end))

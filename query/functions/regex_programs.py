@@ -34,7 +34,7 @@ LARGE_BYTES_MAX = 16 * 1024 * 1024
 LARGE_PROGRAMS_MAX = 4
 """Those with more than `BRIEF_CLASSES` that are kept."""
 
-TOO_LARGE = "so large a regular expression"
+TOO_LARGE = "a regular expression this large"
 CATEGORY = re.compile(r"\\p\{\w+\}")
 CLASS = re.compile(r"\\p\{[^]]*\]")
 
@@ -80,7 +80,7 @@ class Program:
         elif self._classes <= CLASSES_MAX:
             compiled = _large(self._pattern, self._manner)
         else:
-            raise unsupported(f"{TOO_LARGE}, beside letters outside of ASCII,")
+            raise unsupported(f"{TOO_LARGE} on non-ASCII text")
         match = compiled.search(text, start)
         return None if match is None else [match.span(group) for group in self._spans]
 

@@ -95,13 +95,13 @@ def literal(character: str) -> str:
 
 def _check_word_edges(written: list[str], parts: list[Part]) -> None:
     """RE2 has one sign for both edges of a word: it is the one that was meant if the word is sure to be on its side."""
-    for edge, step, where in ((r"\m", -1, "before"), (r"\M", 1, "behind")):
+    for edge, step, where in ((r"\m", -1, "before"), (r"\M", 1, "after")):
         if edge not in written:
             continue
         is_word = False
         for text, part in zip(written[::step], parts[::step], strict=True):
             if text == edge and not is_word:
-                raise unsupported(f"{edge} in a regular expression, but {where} a letter or digit,")
+                raise unsupported(f"{edge} in a regular expression, except {where} a letter or digit,")
             is_word = regex_parts.ends_in_word(part, step, is_word)
 
 
@@ -197,7 +197,7 @@ class Reader:
         if self.peek() == "?":
             if self.peek(2) != "?:":
                 if self.peek(2) in ("?=", "?!", "?<"):
-                    raise unsupported("looking ahead or back in a regular expression")
+                    raise unsupported("lookahead or lookbehind in a regular expression")
                 raise invalid("quantifier operand invalid")
             self.take(2)
             opening = "(?:"

@@ -44,7 +44,7 @@ class Expression:
         if is_ascii is None:
             is_ascii = text.isascii()
         if self.has_word_edges and not is_ascii:
-            raise unsupported("the edge of a word in a regular expression, beside letters outside of ASCII,")
+            raise unsupported("a word boundary in a regular expression on non-ASCII text")
         spans = self.program.search(text, start, is_ascii=is_ascii)
         if spans is None or self.to_dissect is None:
             return spans

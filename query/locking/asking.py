@@ -78,7 +78,7 @@ class KeeperElsewhere:
             if granted is None:
                 holder.lapses += 1
                 if holder.lapses > LAPSES_MAX:
-                    raise SqlError("40001", "could not serialize access: the node that keeps the locks does not answer")
+                    raise SqlError("40001", "could not serialize access: the node that manages locks is not responding")
                 return Obtained(is_anew=True)
             for want in left[: granted.count]:
                 self._note(holder, want, is_last=is_last)

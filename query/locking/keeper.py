@@ -52,9 +52,9 @@ class Keeper:
         """
         layer = said.layer if isinstance(said, Ask) else said.kept or 0
         if not (0 <= said.merged <= LAYERS_MAX and 0 <= layer <= LAYERS_MAX) or len(self.holders) > HOLDERS_MAX:
-            raise ProtocolError("too many transactions or savepoints have locks")
+            raise ProtocolError("too many transactions or savepoints hold locks")
         if isinstance(said, Ask) and not all(map(_is_sound, said.wants)):
-            raise ProtocolError("there is no such lock")
+            raise ProtocolError("invalid lock request")
         if (before := self._requests.pop(said.holder, None)) is not None:
             before.end()
         holder = self.holders.setdefault(said.holder, Holder())
@@ -129,7 +129,7 @@ class _Request:
 
         def say(told: str | FreecloudError) -> None:
             if isinstance(told, FreecloudError):  # if one of them comes later, the holder's commit is refused
-                logger.info("a table is locked while commits may be on their way: %s", told)
+                logger.info("granted a table lock without waiting for pending commits: %s", told)
             self._say(granted)
 
         if any(each.mode in AGAINST_WRITING for each in wants[:count]):

@@ -66,7 +66,7 @@ class TunnelEnds:
                 try:
                     self._hear(tunnel, payload)
                 except (ProtocolError, UpgradeNeeded) as error:
-                    logger.warning("another node is not understood about locks: %s", error)
+                    logger.warning("invalid lock message from another node: %s", error)
                     self._say(Closed(tunnel))
         locks.are_handed_on = bool(self._keepers)
 
@@ -85,10 +85,10 @@ class TunnelEnds:
             elif isinstance(said, Tenure):
                 self._locks.keeper.tenure = said.number
             else:
-                raise ProtocolError("a question came from the keeper")
+                raise ProtocolError("unexpected request from the lock manager")
             return
         if not isinstance(said, ToKeeper):
-            raise ProtocolError("an answer came where nothing was asked")
+            raise ProtocolError("unexpected reply sent to the lock manager")
         if tunnel not in self._keepers:
             self._keepers[tunnel] = Keeper(self._locks, self._access, partial(self._pass, tunnel))
             if self._locks.tenure is not None:

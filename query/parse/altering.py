@@ -73,7 +73,7 @@ class Altering(Creating):
             kind = "role"
         name = (self.name(),)
         if kind == "database" and not (self.is_word("rename") or self.is_word("owner")):
-            raise unsupported("ALTER DATABASE but for its name and owner", position=at + 1)
+            raise unsupported("ALTER DATABASE other than RENAME TO and OWNER TO", position=at + 1)
         return Alter(kind, name, (self._of_any(),), at)
 
     def _relation(self, kind: str, at: int) -> Alter | AlterSequence:

@@ -60,7 +60,7 @@ class Changes(Queries):
     def _column(self) -> str:
         name = self.name()
         if self.is_mark("[") or self.is_mark("."):
-            raise unsupported("assignment to a part of a column's value", position=self.next.at + 1)
+            raise unsupported("assignment to an array element or a field of a column", position=self.next.at + 1)
         return name
 
     def _conflict(self) -> Conflict:
@@ -135,7 +135,7 @@ class Changes(Queries):
             return Assignment(columns, self.expression(), at)
         column, field = self.name(), ""
         if self.is_mark("["):
-            raise unsupported("assignment to a part of a column's value", position=self.next.at + 1)
+            raise unsupported("assignment to an array element or a field of a column", position=self.next.at + 1)
         while self.take_mark("."):
             field = self.name()
         self.expect_mark("=")

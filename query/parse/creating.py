@@ -89,7 +89,7 @@ class Creating(Roles):
         at = self.next.at
         name = self.names()
         if self.take("of"):
-            raise unsupported("a table OF a type", position=at + 1)
+            raise unsupported("CREATE TABLE OF type", position=at + 1)
         if self.is_word("partition", "of"):
             raise unsupported("a partitioned table", position=at + 1)
         if self._has_only_names():
@@ -119,11 +119,11 @@ class Creating(Roles):
         """The name of a table's access method; PostgreSQL comes with one."""
         at = self.next.at
         if (method := self.name()) != "heap":
-            raise unsupported(f"a table of the access method {method}", position=at + 1)
+            raise unsupported(f"the table access method {method}", position=at + 1)
 
     def _behind_table(self, at: int) -> tuple[Names, str]:
         if self.is_word("inherits"):
-            raise unsupported("inheritance of tables", position=at + 1)
+            raise unsupported("table inheritance", position=at + 1)
         if self.is_word("partition", "by"):
             raise unsupported("a partitioned table", position=at + 1)
         if self.take("using"):
@@ -158,7 +158,7 @@ class Creating(Roles):
         if self.take("using"):
             method = self.name()
             if method not in INDEX_METHODS:
-                raise unsupported(f"an index of the access method {method}", position=at + 1)
+                raise unsupported(f"the index access method {method}", position=at + 1)
         keys = self.in_brackets(lambda: self.listed(self._index_key))
         included = self.column_names() if self.take("include") else ()
         if self.take("nulls", "not", "distinct"):
@@ -212,7 +212,9 @@ class Creating(Roles):
                 raise SqlError("0A000", "CREATE SCHEMA IF NOT EXISTS cannot include schema elements", position=position)
             element = self.create() if self.is_word("create") else self.grant()
             if not isinstance(element, SchemaElement):
-                raise SqlError("42601", "syntax error: this cannot be a part of CREATE SCHEMA", position=position)
+                raise SqlError(
+                    "42601", "syntax error: this statement is not allowed in CREATE SCHEMA", position=position
+                )
             elements.append(element)
         return CreateSchema(name, owner, at, if_not_exists, tuple(elements))
 

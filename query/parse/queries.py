@@ -116,7 +116,7 @@ class Queries(Expressions):
         statement = self.deeper(self.query_or_change)
         self.expect_mark(")")
         if self.is_word("search") or self.is_word("cycle"):
-            raise unsupported(f"{self.next.text.upper()} of a recursive query", position=self.next.at + 1)
+            raise unsupported(f"{self.next.text.upper()} in a recursive query", position=self.next.at + 1)
         return CommonTable(name, columns, statement, materialized, at)
 
     # --- what is combined -------------------------------------------------------------------------------------

@@ -67,7 +67,7 @@ class Roles(Parameters):
         """From the role's name on; renaming is read by whoever reads that for all kinds."""
         name = RoleName("", True) if self.take("all") else self.role_name()
         if self.is_word("in", "database"):
-            raise unsupported("parameters of a role in one database", position=self.next.at + 1)
+            raise unsupported("ALTER ROLE IN DATABASE", position=self.next.at + 1)
         if self.take("reset"):
             return AlterRoleSetting(name, "" if self.take("all") else self.parameter_name(), None, at)
         if self.take("set"):
@@ -190,7 +190,7 @@ class Roles(Parameters):
         if any(self.is_word(*words) for words in double) or (
             self.next.kind is Kind.WORD and self.next.text in single and self.ahead().kind in (Kind.WORD, Kind.NAME)
         ):
-            raise unsupported(f"privileges on a {self.next.text}", position=at + 1)
+            raise unsupported(f"GRANT or REVOKE on a {self.next.text}", position=at + 1)
         kind = "table"
         if self.ahead().kind in (Kind.WORD, Kind.NAME) and self.ahead().text not in ("to", "from"):
             kind = self.one_of("table", "sequence", "schema", "database") or self.refuse()

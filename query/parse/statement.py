@@ -99,7 +99,7 @@ def _bounded_tokens(text: str) -> list[Token]:
         count_max = VALUES_TOKENS_MAX
         tokens += islice(coming, count_max - TOKENS_MAX)
     if tokens[-1].kind is not Kind.END:
-        raise SqlError("54001", f"the statement has more than {count_max} words and signs", hint=Limit.TEXT.hint)
+        raise SqlError("54001", f"statement has more than {count_max} tokens", hint=Limit.TEXT.hint)
     return tokens
 
 

@@ -195,7 +195,7 @@ class TableParts(Changes):
         if self.take("set"):
             word = self.one_of("null", "default") or self.refuse()
             if self.is_mark("("):
-                raise unsupported("ON DELETE SET … of some columns", position=self.next.at + 1)
+                raise unsupported("ON DELETE SET NULL or SET DEFAULT with a column list", position=self.next.at + 1)
             return "n" if word == "null" else "d"
         return ACTIONS[self.one_of(*ACTIONS) or self.refuse()]
 
@@ -221,7 +221,7 @@ class TableParts(Changes):
             self.expect("unique")
             self._nulls_distinct()
         if self.is_word("using"):
-            raise unsupported("a constraint that takes an index that is there", position=self.next.at + 1)
+            raise unsupported("adding a constraint with USING INDEX", position=self.next.at + 1)
         columns = self.column_names()
         self._index_parameters()
         deferrable, deferred, _ = self.timing()

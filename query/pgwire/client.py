@@ -118,9 +118,11 @@ class PgClient:
                 self._is_answering = False
             elif isinstance(event, CopyBegins):
                 if event.into:  # who waits for rows has passed over the Sync that came with the statement
-                    await self._send(requests.copy_fail("there is nothing to copy") + requests.SYNC * self._is_extended)
+                    await self._send(
+                        requests.copy_fail("this client cannot send COPY data") + requests.SYNC * self._is_extended
+                    )
                     await self._end_of_answer()
-                    hint = "rows are sent by PostgreSQL's protocol: psql has \\copy"
+                    hint = "connect with a PostgreSQL client, such as psql, and use \\copy"
                     raise SqlError("0A000", "COPY FROM STDIN is not supported here", hint=hint)
             else:
                 return event

@@ -132,7 +132,7 @@ class ClientProtocol:
                     continue
                 event = _READERS[kind](self, body)
             except (struct_error, ValueError, IndexError):
-                raise broken(f"the server has sent a message {chr(kind)} that makes no sense") from None
+                raise broken(f"unexpected message type {chr(kind)} from the server") from None
             if event is not None:
                 return event
 
@@ -141,7 +141,7 @@ class ClientProtocol:
         if code == 0:
             return
         if self._scram is None:
-            raise SqlError("28000", "the server asks for a password, and none was given")
+            raise SqlError("28000", "the server requires a password, but none was given")
         if code == 10 and PLAIN.encode() in body[4:].split(b"\0"):
             first = self._scram.first()
             self.ask(requests.password(PLAIN.encode() + b"\0" + INT32.pack(len(first)) + first))
@@ -150,7 +150,7 @@ class ClientProtocol:
         elif code == 12:
             self._scram.check(body[4:])
         else:
-            raise SqlError("28000", "the server asks for another way to log in than SCRAM-SHA-256")
+            raise SqlError("28000", "the server requires an authentication method other than SCRAM-SHA-256")
 
     def _set_parameter(self, body: bytes) -> None:
         name, value = _texts(body)[:2]

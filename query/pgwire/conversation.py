@@ -132,7 +132,7 @@ class Conversation:
         except (ClientGone, FatalError):
             raise
         except Exception as error:  # asked again, it would fail again: for ever, and before anybody else has a turn
-            logger.exception("a client's connection has failed")
+            logger.exception("SQL client connection failed with an internal error")
             raise ClientGone from error
         if is_over and (asked := self._shortcut.take(piece)) is not None:
             return asked
@@ -428,7 +428,7 @@ class Conversation:
         self._say(replies.CLOSE_COMPLETE)
 
     def _call_function(self, _: messages.FunctionCall) -> None:
-        raise unsupported("a function call by the protocol's FunctionCall message")
+        raise unsupported("the FunctionCall protocol message")
 
 
 _HANDLERS: dict[type, Callable[[Conversation, Any], Awaitable[None] | None]] = {

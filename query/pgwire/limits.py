@@ -36,12 +36,16 @@ class WireLimits:
     def check_statements(self, statements: Sized) -> None:
         """Raise 53400 unless there is room for another one with a name."""
         if len(statements) >= self.statements_max:
-            raise SqlError("53400", f"more than {self.statements_max} prepared statements", hint=Limit.PREPARED.hint)
+            raise SqlError(
+                "53400", f"too many prepared statements (limit {self.statements_max})", hint=Limit.PREPARED.hint
+            )
 
     def check_portals(self, portals: Sized) -> None:
         """Likewise; cursors are portals."""
         if len(portals) >= self.portals_max:
-            raise SqlError("53400", f"more than {self.portals_max} portals", hint=Limit.PORTALS.hint)
+            raise SqlError(
+                "53400", f"too many open portals and cursors (limit {self.portals_max})", hint=Limit.PORTALS.hint
+            )
 
 
 DEFAULT_LIMITS = WireLimits()

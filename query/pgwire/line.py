@@ -194,7 +194,7 @@ class _Answering:
         try:
             said = self._answer(piece, self.tell)
         except Exception:  # here it would end all connections; the task is told by the same mistake
-            logger.exception("a shortcut has failed")
+            logger.exception("SQL fast path failed with an internal error")
             said = None
         if said == b"":
             self.asked = piece

@@ -140,5 +140,5 @@ def _read_binary(type_: int, number: int, raw: bytes) -> Value:
 def read_parameters(raw: Sequence[bytes | None], readers: Sequence[CellReader]) -> list[Value]:
     """Parameters in their stored form."""
     if len(raw) != len(readers):
-        raise malformed("another number of parameters")
+        raise malformed("wrong number of parameters")
     return [None if each is None else read(each) for each, read in zip(raw, readers, strict=True)]

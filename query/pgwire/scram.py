@@ -175,7 +175,7 @@ class ScramClient:
         if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce) or not iterations.isdigit():
             raise _malformed("malformed SCRAM message")
         if not 0 < int(iterations[:10]) <= ITERATIONS_MAX:
-            raise _malformed("the server asks for too many iterations of SCRAM-SHA-256")
+            raise _malformed("the server requested too many SCRAM-SHA-256 iterations")
         salted = _salted(self._password, _decoded(attributes.get("s", "")), int(iterations))
         bare = f"c={_text(self._header.encode() + self._binding)},r={nonce}"
         signed = f"n=,r={self._nonce},{text},{bare}".encode()
@@ -188,7 +188,7 @@ class ScramClient:
         """Does the server know the password, too? Raises 28P01 if it has only listened."""
         proof = _attributes(_read(message)).get("v", "")
         if not self._expected or not hmac.compare_digest(_decoded(proof), self._expected):
-            raise FatalError("28P01", "the server has not proven that it knows the password")
+            raise FatalError("28P01", "the server's SCRAM signature is invalid")
 
 
 def prepared(password: str) -> str:

@@ -37,10 +37,14 @@ class NodeAccounts:
         """Whoever comes through the unix socket is the owner, or root, and may be any role."""
         if client.address:
             if not client.is_encrypted and not _is_here(client.address):
-                raise FatalError("28000", f'no entry for host "{client.address}", user "{user}", no encryption')
+                raise FatalError(
+                    "28000", f'connection from host "{client.address}" for user "{user}" rejected: no encryption'
+                )
             return False
         if client.uid not in (0, os.getuid()):
-            raise FatalError("28000", f'no entry for user "{user}": this socket belongs to another user')
+            raise FatalError(
+                "28000", f'connection for user "{user}" rejected: this socket belongs to another system user'
+            )
         return True
 
     async def password_of(self, user: str) -> str:

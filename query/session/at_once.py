@@ -155,7 +155,7 @@ def _when_free(
         except SqlError:
             tag = None
         except Exception:  # here it would end what others do; this client is told by the same mistake
-            logger.exception("a statement that had to wait has failed")
+            logger.exception("SQL statement failed with an internal error after waiting")
             tag = None
         if tag != "":
             tell(tag)
@@ -251,8 +251,8 @@ def _agreed(
     try:
         transaction.settle(is_committed=is_committed)
     except Exception:  # here it would end all sessions
-        logger.exception("a transaction has not come to its end")
-        is_committed, told = False, SqlError("XX000", "internal error", hint="The log of this node has more.")
+        logger.exception("could not finish a SQL transaction")
+        is_committed, told = False, SqlError("XX000", "internal error", hint="See this node's log for details.")
     if isinstance(told, FreecloudError) and not (is_alone and told.stable_code == "sql.40001"):
         state.untold = transaction.timing.as_race(told) if isinstance(told, SqlError) else told
     tell(tag if is_committed else None)

@@ -38,7 +38,7 @@ PARAMETERS_MAX = 1_000
 async def copy(session: SqlSession, statement: commands.Copy) -> Execution:
     """Have the client send rows, or give it some."""
     if statement.file or statement.is_program:
-        what = "COPY to or from a file of the server, or an external program,"
+        what = "COPY to or from a server file or an external program"
         raise unsupported(what, position=statement.at + 1)
     state = session.state
     options = read_options(statement.options, is_from=statement.is_from, places=statement.places)

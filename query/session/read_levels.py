@@ -35,5 +35,6 @@ async def see(access: Access, bearings: Bearings, *, only_reads: bool, deadline:
     if level in NEWEST or not only_reads or is_too_old:
         await access.read_barrier(deadline=deadline)
         return None
-    since = f"{age_s:.0f} seconds" if age_s < inf else "its start"
-    return Notice("NOTICE", "01000", f"this node has heard of no leader for {since}") if age_s > FRESH_S else None
+    since = f"for {age_s:.0f} seconds" if age_s < inf else "since it started"
+    text = f"results may be stale: this node has had no contact with a leader {since}"
+    return Notice("NOTICE", "01000", text) if age_s > FRESH_S else None

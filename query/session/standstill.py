@@ -93,7 +93,7 @@ async def stop_writers(
     with locks.closing(transaction.holder, table, writers(state.shared.known, table)):
         await take_table(transaction, table, mode, wait=wait)
     if any(each.state.is_active for each in state.shared.known.values() if each.state is not state):
-        with harmless("the table could not be locked"):  # an empty entry, behind commits that are on their way
+        with harmless("could not lock the table"):  # an empty entry, behind commits that are on their way
             await state.shared.access.propose(SQL.encode(Commit((), ())), deadline=trio.current_time() + COMMIT_S)
     else:  # an insert that was answered meanwhile may not be shown yet (docs/design/sql.md)
         await see_newest(state.shared.access)

@@ -207,7 +207,7 @@ class SessionState:
             return self._known_place
         role, login = catalog.role(self.bearings.role), catalog.role(self.user)
         if role is None or (login is not None and self.login not in (None, login.oid)):
-            raise SqlError("28000", "this session's role is gone")
+            raise SqlError("28000", "the current role has been dropped")
         has_own = catalog.schema(self.database, PG_TEMP) is not None
         path = self.bearings.search_path
         place = Place(self.database, role, (PG_TEMP, *path) if has_own else path, self.settings)

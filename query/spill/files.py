@@ -68,7 +68,7 @@ class Spill:
             if self.used_bytes + more > self.limits.bytes_max:
                 what = f"temporary file size exceeds sql_spill_mib ({self.limits.bytes_max // MIB} MiB)"
                 raise SqlError(
-                    "53400", what, detail="The statements at this node share that limit.", hint=Limit.SPILL.hint
+                    "53400", what, detail="All statements on this node share this limit.", hint=Limit.SPILL.hint
                 )
             self._files.add(file)
             file.room_bytes += more
@@ -175,7 +175,7 @@ class _SealedBlocks:
         try:
             return self._cipher.decrypt(self._nonces[number].to_bytes(NONCE_BYTES), sealed, None)
         except self._invalid as error:
-            raise SqlError("XX001", "a temporary file is not as it was written") from error
+            raise SqlError("XX001", "a temporary file is corrupt") from error
 
 
 def _disk_full() -> SqlError:

@@ -46,6 +46,6 @@ async def propose(ledger: Ledger, entry: bytes, *, deadline: float, level: int =
 def _check(ledger: Ledger, level: int) -> None:
     mesh = ledger.state.mesh
     if mesh is not None and mesh.feature_level < level:
-        hint = "upgrade them; `freecloud nodes list` shows their versions"
-        what = "more than 1 MiB in a row, or of definitions" if level == FRAGMENTS_LEVEL else "SQL tables"
-        raise RefusedError(f"some nodes are too old for {what}", hint=hint, code=BEHIND)
+        hint = "upgrade the older nodes; `freecloud nodes list` shows each node's version"
+        what = "rows or schema changes larger than 1 MiB" if level == FRAGMENTS_LEVEL else "SQL tables"
+        raise RefusedError(f"some nodes run a version that is too old for {what}", hint=hint, code=BEHIND)

@@ -20,6 +20,33 @@ DETAIL_MAX = 10_000
 
 _CONSTRAINT = re.compile(r'constraint "(.+?)"(?: on table |$)')
 
+_WORDING = (
+    ("this change of the SQL tables makes no sense", "invalid change to the SQL tables"),
+    ("too much is changed by transactions that are under way", "open transactions have changed too much data"),
+    (
+        r"A row was changed, or deleted, since it was read\.",
+        "A row was updated or deleted after this transaction read it.",
+    ),
+    (r"A table that was read has changed since\.", "A table was modified after this transaction read it."),
+    (
+        r"An earlier piece of this transaction was thrown away\.",
+        "An earlier part of this large transaction was discarded.",
+    ),
+    (
+        r"The pieces of this transaction were thrown away\.",
+        "The uncommitted changes of this large transaction were discarded.",
+    ),
+    (
+        r"Another transaction was given its locks by another keeper\.",
+        "Another transaction acquired conflicting locks after a leader change.",
+    ),
+    (r"Something that (.+) needs is gone\.", r"An object that \1 depends on has been dropped."),
+    (r'A row of (".+") refers to one that was changed\.', r"A row in \1 references a row that was modified."),
+    (r"There is no sequence (\d+) any more\.", r"Sequence \1 has been dropped."),
+    (r"(-?\d+) values of a sequence cannot be taken at once", r"cannot reserve \1 sequence values at once"),
+)
+"""Stored refusal texts, and the texts that clients see. The stored ones must be the same in every version."""
+
 
 class NotApplied(Exception):
     """Ends an entry that cannot be applied, and takes back what it has done so far; it never leaves the store."""
@@ -43,8 +70,15 @@ def sql_error(error: FreecloudError) -> FreecloudError:
     found = _CONSTRAINT.search(error.what) if error.stable_code.startswith(f"{CODE}23") else None
     return SqlError(
         error.stable_code.removeprefix(CODE),
-        error.what,
-        detail=error.why,
+        _reworded(error.what),
+        detail=_reworded(error.why),
         hint=Limit.STAGED.hint if error.stable_code == f"{CODE}53400" else error.hint,  # the store's only such limit
         fields={"n": found[1]} if found else None,
     )
+
+
+def _reworded(stored: str) -> str:
+    for pattern, shown in _WORDING:
+        if match := re.fullmatch(pattern, stored):
+            return match.expand(shown)
+    return stored

@@ -147,7 +147,7 @@ def view(moment: Moment, number: int, is_pretty: int = 0) -> str | None:
 @LIBRARY.scalar("pg_get_viewdef_wrap", momentary=True)
 def wrapped_view(moment: Moment, number: int, width: int) -> str | None:
     if width:
-        raise unsupported("pg_get_viewdef with a width of lines")
+        raise unsupported("pg_get_viewdef with a wrap column")
     return view(moment, number, is_pretty=1)
 
 

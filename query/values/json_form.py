@@ -54,7 +54,7 @@ def decode(reader: json.JSONDecoder, text: str) -> Any:
     except json.JSONDecodeError as error:
         raise invalid(_reason(text, error)) from None
     except RecursionError:
-        hint = "Lists within lists, or objects within objects, are nested too deeply."
+        hint = "Arrays or objects are nested too deeply."
         raise SqlError("54001", "stack depth limit exceeded", hint=hint) from None
     except ValueError:  # an integer with more digits than Python reads
         raise SqlError("22003", "value overflows numeric format") from None

@@ -59,7 +59,7 @@ def clipped(text: str) -> str:
 def single(text: str) -> str:
     """The type `"char"`: the first byte of a text."""
     if text and not text[0].isascii():
-        raise unsupported('a character outside of ASCII in the type "char"')
+        raise unsupported('a non-ASCII character in type "char"')
     return text[:1]
 
 

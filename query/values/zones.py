@@ -270,7 +270,7 @@ def zone_asked_for(name: str) -> Zone | Abbreviation:
     if found is None:
         rule = _WITH_SUMMER.fullmatch(name)
         if rule is not None and max(int(hours or 0) for hours in rule.groups()) <= 167:
-            raise unsupported("such a rule for a time zone with summer time")
+            raise unsupported("this daylight saving rule in a POSIX time zone")
         raise SqlError("22023", f'time zone "{name}" not recognized')
     return found
 

@@ -109,10 +109,12 @@ class Statement:
         if isinstance(told, Refusal):
             raise told.error()
         if told is None:
-            what = "the process that executed this statement has ended"
+            what = "the worker process running this statement exited"
             if self.may_commit:
-                raise OutcomeUnknown(what, why="it may or may not have happened")
-            raise SqlError("58000", what, hint="It may have wanted more memory than this node allows.")
+                raise OutcomeUnknown(what, why="the change may or may not have been committed")
+            raise SqlError(
+                "58000", what, hint="The statement may have exceeded this node's memory limit (sql_memory_mib)."
+            )
         return told
 
     def within(self) -> Statement:
@@ -324,7 +326,7 @@ class Life:
             await sleep.until(trio.current_time() + PING_EVERY_S)
             idle_s = 0.0 if self._statements else idle_s + PING_EVERY_S
         if self._statements:
-            logger.warning("the worker did not answer for %g s, and is ended", PINGS_MAX * PING_EVERY_S)
+            logger.warning("stopping the SQL worker: no response for %g s", PINGS_MAX * PING_EVERY_S)
         retire()
         scope.cancel()
 
@@ -364,7 +366,9 @@ class Worker:
             try:
                 self._life = Life(self._forks, self._begin, self.locks)
             except OSError as error:  # what it is forked off was killed
-                logger.warning("long statements are executed beside the others from now on: %s", error)
+                logger.warning(
+                    "cannot start the SQL worker; long statements now run in the main SQL process: %s", error
+                )
                 self._is_alone = True
             self._wanted.set()
         return None if self._life is None else self._life.add(runner, block)

@@ -135,7 +135,7 @@ class Executing:
                 elif isinstance(message, messages.Remark):
                     await self._note(message)
                 else:
-                    raise ProtocolError(f"the sessions' process said {type(message).__name__}")
+                    raise ProtocolError(f"unexpected message from the main SQL process: {type(message).__name__}")
             nursery.cancel_scope.cancel()
 
     async def _note(self, message: messages.Remark) -> None:

@@ -52,7 +52,12 @@ FAMILIES: dict[str, dict[str, tuple[str, ...]]] = {
 }
 """Types, and values that are equal to those of the others, or nearly."""
 
-REFUSED = ("storing blanks at the end", "a foreign key between", "RANGE with an offset", "a unique index where")
+REFUSED = (
+    "storing trailing spaces",
+    "a foreign key between",
+    "RANGE with an offset",
+    "this WHERE clause in a partial unique index",
+)
 """What may be refused by name."""
 
 FORMS = [line for line in Path(__file__).with_suffix(".sql").read_text().splitlines() if line and line[:2] != "--"]

@@ -80,7 +80,7 @@ def test_the_same_bytes_never_look_the_same_and_an_old_block_is_noticed(tmp_path
             seen.append(unnamed(tmp_path)[0].read_bytes())
     assert len({each[begin : begin + 16] for each in seen for begin in (0, SEALED_BYTES)}) == 8
     unnamed(tmp_path)[0].write_bytes(seen[-2])
-    with pytest.raises(SqlError, match="not as it was written"):
+    with pytest.raises(SqlError, match="temporary file is corrupt"):
         file.read(1, 0)
 
 

@@ -122,7 +122,7 @@ async def test_a_savepoint_of_before_the_worker_outlasts_it_and_its_cursor(tmp_p
                 os.kill(wait_until("the worker to be there", lambda: worker_of(node)), signal.SIGKILL)
                 wait_until("the worker to be gone", lambda: worker_of(node) is None)
                 connection.execute(b"ROLLBACK TO behind")
-                with pytest.raises(psycopg.Error, match="has ended"):
+                with pytest.raises(psycopg.Error, match="this statement exited"):
                     connection.execute(b"SELECT count(*) FROM t")
                 connection.execute(b"ROLLBACK TO before; COMMIT")
                 assert connection.execute(b"SELECT sum(n) FROM t").fetchone() == (3,)
@@ -183,7 +183,7 @@ async def test_what_is_prepared_takes_a_shorter_way_and_comes_to_the_same(tmp_pa
                 connection.execute(CHANGE, prepare=True)
                 os.kill(wait_until("the worker to be there", lambda: worker_of(node)), signal.SIGKILL)
                 wait_until("the worker to be gone", lambda: worker_of(node) is None)
-                with pytest.raises(psycopg.Error, match="has ended"):  # so it had held that one, too
+                with pytest.raises(psycopg.Error, match="this statement exited"):  # so it had held that one, too
                     connection.execute(b"COMMIT", prepare=True)
 
         await trio.to_thread.run_sync(ask)

@@ -117,11 +117,11 @@ async def test_a_notice_comes_before_the_end_of_its_statement() -> None:
 async def test_statements_and_portals_have_a_limit() -> None:
     limits = WireLimits(statements_max=2, portals_max=2)
     said = b"".join(parse(name, "select 1") for name in "abc") + SYNC
-    refused = f"E SERROR VERROR C53400 Mmore than 2 prepared statements H{Limit.PREPARED.hint}"
+    refused = f"E SERROR VERROR C53400 Mtoo many prepared statements (limit 2) H{Limit.PREPARED.hint}"
     assert (await converse(said, limits=limits))[-2:] == [refused, "Z I"]
     said = query("begin") + parse("a", "select 1") + b"".join(bind(name, "a") for name in "abc") + SYNC
     assert (await converse(said, limits=limits))[-2:] == [
-        f"E SERROR VERROR C53400 Mmore than 2 portals H{Limit.PORTALS.hint}",
+        f"E SERROR VERROR C53400 Mtoo many open portals and cursors (limit 2) H{Limit.PORTALS.hint}",
         "Z E",
     ]
 

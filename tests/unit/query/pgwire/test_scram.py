@@ -86,7 +86,7 @@ def test_a_login_is_bound_to_the_certificate_that_the_client_saw() -> None:
 def test_a_server_that_does_not_know_the_password_is_found_out() -> None:
     asked, client = server(make_verifier("secret", SALT)), ScramClient("secret", nonce=b"client")
     client.last(asked.first(PLAIN, client.first()))
-    with pytest.raises(FatalError, match="has not proven"):
+    with pytest.raises(FatalError, match="signature is invalid"):
         client.check(b"v=" + 43 * b"A" + b"=")
 
 

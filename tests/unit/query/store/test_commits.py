@@ -199,7 +199,7 @@ def test_an_entry_that_makes_no_sense_ends_no_node(
     good = script.insert(POSTS, (1, "", ""))
     script.store.part._tables._on_malformed = lambda error: None
     spoiled = spoil(script.insert(PEOPLE, (7, "x", None)))
-    assert refused(script, good, spoiled)[:2] == ("XX000", "this change of the SQL tables makes no sense")
+    assert refused(script, good, spoiled)[:2] == ("XX000", "invalid change to the SQL tables")
 
 
 @pytest.mark.parametrize("table", [PEOPLE, ALONE], ids=["referred to", "alone"])

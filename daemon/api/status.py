@@ -156,6 +156,28 @@ def no_quorum_warning(reached: int, voters: int, needed: int) -> str:
     )
 
 
+def _node_warnings(services: Services) -> list[str]:
+    found = []
+    for member in services.ledger.state.active_members().values():
+        seen = observed(services, member.node_id)
+        if member.status is MemberStatus.DRAINING:
+            is_stopped = seen.state == "left"
+            found.append(f"{member.name} {'was stopped with `freecloud down`' if is_stopped else 'is draining'}")
+        if member.status is MemberStatus.DRAINING and (day := dict(member.labels).get(LIED)) and not member.trusted:
+            found.append(
+                f"{member.name} failed a storage audit on {day}: it claimed chunks that it does not have; see "
+                "`freecloud nodes remove`"
+            )
+        if seen.state == "down":
+            found.append(f"{member.name} is down; see `freecloud nodes why {member.name}`")
+        elif not seen.direct:
+            found.append(
+                f"this node has no direct connection to {member.name}, but other nodes do; see `freecloud nodes why "
+                f"{member.name}`"
+            )
+    return found
+
+
 def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     state = services.ledger.state
     found = []
@@ -177,23 +199,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
             found.append("this node cannot reach any other voter")
     elif quorum.by_hearsay:
         found.append("this node has no direct connection to the leader and reaches it through other nodes")
-    for member in state.active_members().values():
-        seen = observed(services, member.node_id)
-        if member.status is MemberStatus.DRAINING:
-            is_stopped = seen.state == "left"
-            found.append(f"{member.name} {'was stopped with `freecloud down`' if is_stopped else 'is draining'}")
-        if member.status is MemberStatus.DRAINING and (day := dict(member.labels).get(LIED)) and not member.trusted:
-            found.append(
-                f"{member.name} failed a storage audit on {day}: it claimed chunks that it does not have; see "
-                "`freecloud nodes remove`"
-            )
-        if seen.state == "down":
-            found.append(f"{member.name} is down; see `freecloud nodes why {member.name}`")
-        elif not seen.direct:
-            found.append(
-                f"this node has no direct connection to {member.name}, but other nodes do; see `freecloud nodes why "
-                f"{member.name}`"
-            )
+    found.extend(_node_warnings(services))
     for app in apps:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
     if trouble := services.database.statistics().trouble:

@@ -41,6 +41,9 @@ PASSABLE = ("apps", "venvs")
 SMALL_MESH = re.compile(r"(only )?(one node|two nodes)\b")
 """Matches the daemon's warning about a mesh of one or two nodes. That size is a choice, not a fault."""
 
+ONE_COPY = re.compile(r"\bon (only one node|one node only)\b")
+"""Matches the warning that an app's source has no second copy, which a single node cannot have."""
+
 KEEP_STATE = "but delete nothing inside the state directory"
 
 LACKS = {
@@ -208,8 +211,9 @@ def _daemon(client: Client, *, here: bool) -> Iterator[Finding]:
         if other["state"] == "down":
             yield _finding(False, f"{other['name']} is down", f"see `freecloud nodes why {other['name']}`")
     told = tuple(f"{other['name']} is down" for other in nodes if other["state"] == "down")
+    is_alone = sum(other["trusted"] and other["state"] != "removed" for other in nodes) == 1
     for warning in status["warnings"]:
-        if SMALL_MESH.match(warning):
+        if SMALL_MESH.match(warning) or (is_alone and ONE_COPY.search(warning)):
             yield _finding(True, f"note: {warning}")
         elif not warning.startswith(told):
             yield _finding(False, warning)

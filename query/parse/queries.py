@@ -353,7 +353,8 @@ class Queries(Expressions):
 
     def _definitions(self) -> tuple[tuple[str, ...], tuple[TypeName, ...]]:
         """Columns' names; of a function that gives records, with their types."""
-        names, types = [], []
+        names: list[str] = []
+        types: list[TypeName] = []
         self.expect_mark("(")
         while True:
             names.append(self.name())

@@ -87,7 +87,7 @@ def play(nodes: list[Node], data: demo_database.DataSet | None) -> Demo:
     """The whole story; returns what the final table shows, every cell read from the API after the kill."""
     for number, node in enumerate(nodes):
         start(node, ZONES[number], nodes[0] if number else None)
-        output.note(f"{'joined' if number else 'started'}  {node.name.ljust(8)} {node.addresses['mesh']}")
+        output.note(f"{'joined ' if number else 'started'}  {node.name.ljust(8)} {node.addresses['mesh']}")
     _wait("five live nodes", lambda: _alive(nodes[0]) == len(nodes))
     rows = demo_database.load(nodes) + (demo_database.load_data_set(nodes, data) if data else 0)
     _deploy(nodes)

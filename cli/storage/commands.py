@@ -60,7 +60,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     about(remove, "keys", "object", nargs="+", metavar="KEY", help="object or folder to remove")
     remove.add_argument("-r", "--recursive", action="store_true", help="remove folders and their contents")
     which = remove.add_mutually_exclusive_group()
-    which.add_argument("--version", metavar="VERSION", help="permanently remove only this version")
+    which.add_argument("--version", metavar="ID", help="permanently remove only this version")
     which.add_argument("--all-versions", action="store_true", help="permanently remove every version")
     old = _in_bucket(place, "versions", "list object versions", show_versions, "freecloud storage versions notes.txt")
     about(old, "prefix", "object", nargs="?", default="", metavar="PREFIX", help="list only keys with this prefix")

@@ -25,6 +25,13 @@ class Reason(Enum):
     REPLACED = "replaced"  # another start of this node answers, and the ledger names it
 
 
+EXPLANATIONS = {
+    Reason.REMOVED: "the node was removed from the mesh",
+    Reason.TWIN: "a clone of the node with the same key is already connected",
+    Reason.REPLACED: "the node was replaced by another instance with the same key",
+}
+
+
 @WORDS.message("link.last-word")
 @dataclass(frozen=True, slots=True)
 class LastWord:
@@ -37,7 +44,7 @@ class Dismissed(RefusedError):
     """The peer has closed the link for good, and said why."""
 
     def __init__(self, word: LastWord) -> None:
-        super().__init__("the peer rejected this node", why=word.reason.value, code="link.dismissed")
+        super().__init__("the peer rejected this node", why=EXPLANATIONS[word.reason], code="link.dismissed")
         self.word = word
 
 

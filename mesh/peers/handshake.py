@@ -10,7 +10,7 @@ import trio
 
 from mesh.errors import RefusedError
 from mesh.link.clones import PROOF_S, older_stays, same_start, why_not
-from mesh.link.close_reason import LastWord, Reason, last_word_frame
+from mesh.link.close_reason import EXPLANATIONS, LastWord, Reason, last_word_frame
 from mesh.link.frame_rate import FrameRate
 from mesh.link.hello import Hello, exchange_hellos
 from mesh.link.link import Link
@@ -88,4 +88,4 @@ class Greeter:
     async def _send_away(self, tls: TlsStream, reason: Reason) -> NoReturn:
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             await tls.send_all(self.last_word(reason))
-        raise RefusedError("the peer's connection was rejected", why=reason.value, code=SENT_AWAY)
+        raise RefusedError("the peer's connection was rejected", why=EXPLANATIONS[reason], code=SENT_AWAY)

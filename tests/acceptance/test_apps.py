@@ -370,7 +370,7 @@ def test_a_command_runs_beside_a_replica_wherever_it_is(app: App) -> None:
         assert (done.status, done.out.strip()) == (0, only["id"])
         assert "aside" in done.err
     failed = app.apps("exec", "--", "sh", "-c", "exit 7")
-    assert (failed.status, failed.err) == (1, "freecloud: the command ended with exit status 7\n")
+    assert (failed.status, failed.err) == (1, "freecloud: the command exited with status 7\n")
     assert "command not found" in app.apps("exec", "--", "nope").err
 
 

@@ -19,7 +19,6 @@ LONGER_FILES: dict[str, str] = {
     "consensus/ledger/ledger.py": "the interface of the cluster state",
     "consensus/raft/raft.py": "the inputs and outputs of a Raft replica",
     "consensus/replica/group_core.py": "the state that a replica and an observer share",
-    "tests/acceptance/test_disk.py": "disk faults on real daemons",
 }
 """Files that may exceed the limit, each with the one subject that fills it. Never split a subject to fit the limit."""
 

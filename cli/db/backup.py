@@ -41,6 +41,8 @@ def session_of(options: argparse.Namespace) -> SqlSession:
     if not is_linux():
         hint = "run it on a node, or use psql or pg_dump with the URL that `freecloud db url --tcp` prints there"
         raise UsageError(f"cannot run `freecloud db {options.verb}` on this system", why=LINUX_ONLY, hint=hint)
+    if os.environ.get("FREECLOUD_NODE"):
+        output.warn(f"`freecloud db {options.verb}` ignores FREECLOUD_NODE and uses the node on this machine")
     from daemon.config.home import Home
     from daemon.sql.sql_session import SqlSession
 

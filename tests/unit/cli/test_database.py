@@ -7,9 +7,10 @@ import pytest
 from cli.db.result_table import ROWS_MEASURED, ResultTable
 from cli.db.sql_shell import is_complete
 from cli.db.statements import mistake_in
-from cli.main import parser_of
+from cli.main import parser_of, run
 from daemon.client import problem_to_error
 from daemon.documents.database import QueryResult
+from mesh.errors import UnreachableError
 
 
 @pytest.mark.parametrize(
@@ -82,3 +83,10 @@ def test_the_mark_allows_for_escaped_and_wide_characters() -> None:
 def test_values_may_follow_a_flag() -> None:
     assert parser_of("db").parse(["query", "SELECT $1", "--csv", "5"]).parameters == ["5"]
     assert parser_of("db").parse(["query", "SELECT 1", "--csv"]).parameters == []
+
+
+def test_a_local_command_warns_that_it_ignores_the_remote_node(tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.setenv("FREECLOUD_NODE", "https://127.0.0.1:1")
+    with pytest.raises(UnreachableError):
+        run(["db", "backup", str(tmp_path / "dump.sql"), "--home", str(tmp_path)])
+    assert "ignores FREECLOUD_NODE" in capsys.readouterr().err

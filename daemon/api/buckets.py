@@ -12,6 +12,7 @@ from urllib.parse import unquote_to_bytes
 
 from consensus.layout.table import COPIES, PARTITIONS, Layout
 from consensus.ledger.ledger_state import LedgerState
+from consensus.proposals.refusal_texts import plain
 from daemon.api.answers import CONTENT, Content, when
 from daemon.api.auth import check_alive
 from daemon.api.body import check, json_of
@@ -160,7 +161,7 @@ async def change_bucket(call: Call) -> BucketChanged:
     # Each is an entry of its own. The quota is the first, so all that could refuse a later one is asked before.
     rules = tuple(map(_expiry_of, expiry or ()))
     if why := wrong_expiry(rules):
-        raise UsageError("invalid expiry rule", why=why)
+        raise UsageError("invalid expiry rule", why=plain(why))
     if versioning is not None or expiry is not None:
         services.files.check_level(VERSIONS_LEVEL)
     if quota is not None:

@@ -132,7 +132,7 @@ def test_who_is_told_to_stop_and_then_not_to_goes_on_as_it_was(two: Cluster, tmp
     assert row_of("n2", first)["state"] == "draining"
     stopping.send_signal(signal.SIGINT)
     _, said = stopping.communicate(timeout=30)
-    assert (stopping.returncode, said) == (130, "interrupted: the node goes on as it was\n")
+    assert (stopping.returncode, said) == (130, "interrupted: the node keeps running\n")
     wait_until("it is in service", lambda: row_of("n2", first)["state"] == "alive")
     assert second.get("whereami")[0] == 200
     assert not Home(second.home).drained.exists()

@@ -99,7 +99,7 @@ def test_what_was_to_go_by_itself_is_gone_everywhere(mesh: Cluster, tmp_path: Pa
     storage(first, "expire", "files", "--prefix", "logs/", "--off")
     (bucket,) = first.client.get("/v1/buckets")["buckets"]
     assert [each["prefix"] for each in bucket["expiry"]] == [""]
-    assert "0 to 100 old versions are kept" in storage(first, "expire", "files", "--keep", "101", status=2)
+    assert "old versions to keep must be 0 to 100" in storage(first, "expire", "files", "--keep", "101", status=2)
 
 
 def test_a_bucket_goes_only_with_all_that_its_objects_were(mesh: Cluster, tmp_path: Path) -> None:

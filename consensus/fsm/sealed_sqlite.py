@@ -158,7 +158,8 @@ def failure(error: apsw.Error, path: str) -> Exception:
     """
     if isinstance(error, _DAMAGE):
         return damaged(path, str(error))
-    if isinstance(error, apsw.FullError):
+    # SQLite reports no room for the index of its write-ahead log as an I/O error.
+    if isinstance(error, apsw.FullError) or getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_SHMSIZE:
         hint = "free some space; writes resume automatically"
         return NoSpace("the disk is full", why=f"cannot write {path}", hint=hint)
     if isinstance(error, _OF_THE_DISK):

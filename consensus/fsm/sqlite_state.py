@@ -421,6 +421,7 @@ class SqliteState:
 
     def _create(self) -> None:
         temporary = file_name(1) + TEMPORARY
+        remove_all_but(self._disk, 0)  # what a try on a full disk has left
         self._disk.close(self._disk.create(temporary))
         path = str(self.folder / temporary)
         with told(path), closing(connect(path, self._key)) as connection:

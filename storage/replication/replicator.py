@@ -383,17 +383,13 @@ class Copies:
     # --- what others ask --------------------------------------------------------------------------------------
 
     async def _serve_keep(self, caller: Caller, chunk: KeepChunk) -> ChunkKept:
-        await self._get_in_step(chunk.version, caller)
-        self._check_caller(chunk)
-        self._check_copy()
+        await self._admit(caller, chunk)
         await self._put(chunk.name, chunk.sealed, is_compared=caller.node_id == self._me)
         self._check_caller(chunk)  # an heir may have asked for all that is here in between
         return ChunkKept()
 
     async def _serve_leave(self, caller: Caller, chunk: KeepChunk) -> ChunkTaken:
-        await self._get_in_step(chunk.version, caller)
-        self._check_caller(chunk)
-        self._check_copy()
+        await self._admit(caller, chunk)
         await self._last_copies.put(chunk.name, chunk.sealed)
         return ChunkTaken()
 
@@ -414,6 +410,14 @@ class Copies:
     async def _serve_list(self, caller: Caller, asked: ListChunks) -> ChunkNames:
         await self._get_in_step(asked.version, caller)
         return ChunkNames(await self._on_disk(lambda: self._store.names_in(asked.partitions, asked.after, NAMES_MAX)))
+
+    async def _admit(self, caller: Caller, chunk: KeepChunk) -> None:
+        """Raise unless the chunk belongs here and there is room for it."""
+        if chunk.version > self._places().version:
+            self._check_copy()  # a full node may be unable to catch up, and the sender must not wait for that
+        await self._get_in_step(chunk.version, caller)
+        self._check_caller(chunk)
+        self._check_copy()
 
     async def _get_in_step(self, version: int, caller: Caller) -> None:
         """Whoever knows a newer layout than this node knows something that was agreed on."""

@@ -157,3 +157,15 @@ async def test_an_upload_that_spans_a_join_copies_its_first_chunks_too(tmp_path:
 
         stored = await files.put("photos", "a", pieces(), Upload("", size_bytes=3 * CHUNK_BYTES + 3), change_s=10)
         assert [two.holds(ref.name) for ref in unpack_refs(stored.content.refs)] == [True] * 4
+
+
+async def test_a_full_node_with_an_old_layout_refuses_a_chunk_without_catching_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with keepers(tmp_path, 2) as ((one, full), mesh):
+        mesh.behind[full.id] = None
+        monkeypatch.setattr(full.copies, "_check_copy", Mock(side_effect=UnavailableError("the disk is full")))
+        sealed = CIPHER.seal(b"content").ciphertext
+        with pytest.raises(UnavailableError, match="the disk is full"):
+            await one.copies.give(full.id, name_of(sealed), sealed, deadline=soon())
+        assert mesh.refreshed == 0, "it cannot apply the newer layout, so the sender would wait for its deadline"

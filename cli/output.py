@@ -213,7 +213,8 @@ def one_line(text: str) -> str:
 
 
 def _is_harmless(char: str) -> bool:
-    return not unicodedata.category(char).startswith(("C", "Zl", "Zp"))
+    # Persian, Indic scripts and emoji need the two joiners. Unassigned characters (Cn) include newer emoji.
+    return char in "\u200c\u200d" or unicodedata.category(char) not in ("Cc", "Cf", "Cs", "Co", "Zl", "Zp")
 
 
 def _in_json(char: str) -> str:

@@ -73,3 +73,8 @@ def test_a_name_with_a_line_break_cannot_add_a_line(capsys: pytest.CaptureFixtur
     output.sentence("e\nf", mark="g\nh")
     output.Progress().show("i\nj")
     assert capsys.readouterr() == ("a\\nb  c\\nd\ng\\nh e\\nf\n", "i\\nj\n")
+
+
+def test_joiners_and_new_emoji_are_shown_as_they_are() -> None:
+    text = "\u0645\u06cc\u200c\u062e \U0001f468\u200d\U0001f467 \U0001fa77"
+    assert output.clean(text + "\u202e") == text + "\\u202e"

@@ -23,8 +23,8 @@ from mesh.errors import UsageError
 ENTRIES_MAX = 20_000
 BYTES_MAX = 1024 * 1024 * 1024
 ALWAYS_IGNORED = parse_rules(b".git\n.venv/\n__pycache__/\n*.pyc\nnode_modules/\n.DS_Store")
-PLACEHOLDERS = (".gitignore", ".gitkeep", ".keep")
-"""Files that only keep an otherwise ignored folder in the repository."""
+PLACEHOLDERS = (".gitignore", ".gitkeep", ".keep", "app.yaml")
+"""Files that a repository often keeps in an otherwise ignored build folder."""
 
 ENV_FILE = re.compile(r"\.env(rc|[._-].*)?|.*\.env", re.IGNORECASE | re.DOTALL)
 ENV_TEMPLATE = re.compile(r"(^|[._-])(example|sample|template|tmpl|tpl|dist)(\.env)?$", re.IGNORECASE)
@@ -80,12 +80,14 @@ def _add(archive: tarfile.TarFile, source: Path, path: Path) -> int:
 
 def _select(source: Path, ignores: Ignores) -> list[Path]:
     """List the files to pack. A source that is ignored as a whole, such as a build folder, is packed anyway."""
-    if not ignores.folder_is_ignored:
-        files = list(_files(source, ignores, []))
-        if any(path.name not in PLACEHOLDERS for path in files):
-            return files
+    kept = [] if ignores.folder_is_ignored else list(_files(source, ignores, []))
+    if any(path.name not in PLACEHOLDERS for path in kept):
+        return kept
     left_out: list[Path] = []
     files = list(_files(source, ignores.as_source(), left_out))
+    if extra := len(files) - len(kept):
+        name = output.one_line(str(source))
+        output.warn(f"git ignores the source folder {name}; deploying {output.count(extra, 'ignored file')} from it")
     # A rule such as `*.js` may be meant for the sources only, and would silently remove build output.
     if notable := [path for path in left_out if not _is_env_file(path.name) and not _is_built_in(path.name, True)]:
         more = f" and {len(notable) - 1} more" if len(notable) > 1 else ""
@@ -125,7 +127,8 @@ def _is_left_out(name: str, is_folder: bool, ignores: Ignores) -> bool:
     if not is_folder and _is_env_file(name):
         # Stricter than git: a .env that was committed by mistake, or lies in a submodule, still obeys the rule.
         return ignores.matches_in_any_repository(name)
-    return ignores.ignores(name, is_folder)
+    # Also stricter than git: a rule within the source is how users keep a committed file out of a deploy.
+    return ignores.ignores(name, is_folder) or ignores.matches_in_source(name, is_folder)
 
 
 def _is_built_in(name: str, is_folder: bool) -> bool:

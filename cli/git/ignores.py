@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import unicodedata
 from copy import copy
@@ -27,6 +28,7 @@ class Ignores:
         self._folder, self._prefix = top, b""
         self._rules: list[Rule] = []  # lowest precedence first
         self._tracked: set[bytes] = set()  # files, and the folders that lead to them
+        self._own: Ignores | None = None  # only the .gitignore files at or below the folder given to `of`
         self.folder_is_ignored = False
         named = settings.get("core.excludesfile")
         self._add(git.user_folder() / "ignore" if named is None else top / git.expanded(named))
@@ -48,16 +50,17 @@ class Ignores:
         ignores = cls(top, repository)
         for name in folder.relative_to(top).parts:
             ignores = ignores.enter(name)
+        ignores._own = own = copy(ignores)
+        own._rules, own._own, own._outer, own.folder_is_ignored = [], None, None, False
+        own._add_gitignore()
         return ignores
 
     def enter(self, name: str) -> Ignores:
         """Return the rules of a subfolder."""
         folder = self._folder / name
-        if repository := git.repository_at(folder):
-            return Ignores(folder, repository, self)
-        below = self._below(folder)
-        below.folder_is_ignored = self.matches(name, is_folder=True)
-        below._add_gitignore()
+        repository = git.repository_at(folder)
+        below = Ignores(folder, repository, self) if repository else self._enter_plain(folder)
+        below._own = self._own and self._own._enter_plain(folder)
         return below
 
     def as_source(self) -> Ignores:
@@ -80,6 +83,10 @@ class Ignores:
         """Return whether the rules of this repository, or of one that contains it, exclude a file."""
         return self.matches(name, False) or (self._outer is not None and self._outer.matches_in_any_repository(name))
 
+    def matches_in_source(self, name: str, is_folder: bool) -> bool:
+        """Return whether a .gitignore within the source folder excludes an entry, in whichever repository it lies."""
+        return self._own is not None and self._own.matches(name, is_folder)
+
     def ignores(self, name: str, is_folder: bool) -> bool:
         """Return whether git ignores an entry of this folder. It never ignores what it tracks."""
         return self._folded(self._path(name)) not in self._tracked and self.matches(name, is_folder)
@@ -94,6 +101,12 @@ class Ignores:
     def _deciding_rule(self, name: str, is_folder: bool) -> Rule | None:
         path = self._path(name)
         return next((rule for rule in reversed(self._rules) if rule.matches(path, is_folder)), None)
+
+    def _enter_plain(self, folder: Path) -> Ignores:
+        below = self._below(folder)
+        below.folder_is_ignored = self.matches(folder.name, is_folder=True)
+        below._add_gitignore()
+        return below
 
     def _below(self, folder: Path) -> Ignores:
         below = copy(self)
@@ -112,4 +125,11 @@ class Ignores:
             self._add(self._folder / ".gitignore")
 
     def _add(self, file: Path) -> None:
-        self._rules = self._rules + parse_rules(git.read(file), self._prefix, ignore_case=self._ignore_case)
+        self._rules = self._rules + parse_rules(_as_utf8(git.read(file)), self._prefix, ignore_case=self._ignore_case)
+
+
+def _as_utf8(content: bytes) -> bytes:
+    """Convert UTF-16, which `echo x > .gitignore` writes in Windows PowerShell. Git would ignore such rules."""
+    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return content.decode("utf-16", errors="replace").encode()
+    return content

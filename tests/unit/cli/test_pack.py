@@ -131,22 +131,41 @@ def test_a_submodule_has_its_own_rules(repo: Path, tmp_path: Path) -> None:
     git(repo, "submodule", "add", "../library", "lib")
     write(repo, {".git/modules/lib/info/exclude": "*.key", ".gitignore": "*.c\n.env"}, "lib/a.c", "lib/a.key")
     assert packed(repo / "lib") == kept_by_git(repo / "lib") == {"a.c"}
-    write(repo, {}, "lib/deep/.env")
-    assert packed(repo) == {".gitignore", ".gitmodules", "lib/a.c"}
+    write(repo, {}, "lib/deep/.env", "lib/b.h")
+    assert packed(repo) == {".gitignore", ".gitmodules", "lib/b.h"}, "rules within the source reach into it"
 
 
 @pytest.mark.parametrize("object_format", ["sha1", "sha256"])
 @pytest.mark.parametrize("option", ["--index-version=2", "--index-version=4", "--split-index"])
-def test_tracked_files_are_packed_although_a_rule_matches(option: str, object_format: str, tmp_path: Path) -> None:
+def test_tracked_files_are_packed_despite_a_rule_from_outside(option: str, object_format: str, tmp_path: Path) -> None:
     git(tmp_path, "init", f"--object-format={object_format}", "repo")
     repo = tmp_path / "repo"
     tracked = ["lib/" + "long" * 50, *(f"lib/{number}" for number in range(200))]
-    write(repo, {".gitignore": "lib/"}, "lib/untracked", "lib/intended", *tracked)
+    write(repo, {".git/info/exclude": "lib/"}, "lib/untracked", "lib/intended", *tracked)
     git(repo, "add", "--force", *tracked)
     git(repo, "update-index", option)
     git(repo, "rm", "--cached", "lib/7", "lib/150")
     git(repo, "add", "--force", "--intent-to-add", "lib/intended")
     assert packed(repo) == kept_by_git(repo) > {"lib/8", "lib/intended"}
+
+
+def test_a_rule_within_the_source_keeps_a_tracked_file_out(repo: Path) -> None:
+    write(repo, {".gitignore": "*.pem\nprivate/"}, "app.py", "id.pem", "lib/id.pem", "private/notes")
+    git(repo, "add", "--force", ".")
+    assert packed(repo) == {".gitignore", "app.py"}
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_rules_saved_as_utf_16_apply(encoding: str, repo: Path) -> None:
+    write(repo, {}, "app.py", "key.pem")
+    (repo / ".gitignore").write_bytes("\ufeffkey.pem\r\n".encode(encoding))
+    assert packed(repo) == {".gitignore", "app.py"}
+
+
+def test_a_build_folder_with_a_tracked_manifest_is_packed_whole(repo: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    write(repo, {".gitignore": "dist/*\n!dist/app.yaml"}, "dist/app.yaml", "dist/index.js")
+    assert packed(repo / "dist") == {"app.yaml", "index.js"}
+    assert "deploying 1 ignored file from it" in capsys.readouterr().err
 
 
 def test_an_ignored_env_file_stays_out_even_if_it_was_committed(repo: Path) -> None:

@@ -7,10 +7,14 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.ready
 SEEDS ?= 100
 PYTEST := $(BIN)/python -m pytest
+# Each worker has a network namespace of its own, which the sandbox tests need. tests/tiers.py defines the tiers.
+PARALLEL := $(PYTEST) -n 4 --dist loadscope --no-loadscope-reorder --hypothesis-profile suite --durations 15
+# Without cached bytecode, every worker and every child process compiles the tests again.
+unexport PYTHONDONTWRITEBYTECODE
 PACKAGES := cli consensus daemon gossip mesh query scheduler storage
 
 .DEFAULT_GOAL := help
-.PHONY: help setup system demo test unit sim e2e conformance fuzz bench soak lint docs lock clean
+.PHONY: help setup system demo quick test unit sim e2e conformance fuzz bench soak lint docs lock clean
 
 help: ## show this list
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -31,11 +35,14 @@ system: ## install the Debian packages that some tests need (root only; those te
 demo: setup ## five daemons, an app, a database, files; kill -9 of the leader; KEEP=1 leaves it running
 	$(BIN)/freecloud demo $(if $(KEEP),--keep) $(addprefix --data ,$(wildcard ../shared/data/relational/nycflights))
 
-test: setup system lint ## the whole suite
-	SIM_SEEDS=$(SEEDS) $(PYTEST) tests -n 3 --dist loadscope --no-loadscope-reorder --hypothesis-profile suite
+quick: setup lint ## lint, types, and the tests that start no daemon
+	$(PARALLEL) -m "not slow and not soak" tests
 
-unit: setup ## machines and parts
-	$(PYTEST) tests/unit
+test: setup system lint ## what CI runs: `quick`, and the tests with real daemons
+	$(PARALLEL) -m "not soak" tests
+
+unit: setup ## the unit tests
+	$(PARALLEL) -m "not soak" tests/unit
 
 sim: setup ## the simulator: SEEDS=n, or SEED=n to replay one
 ifdef SEED
@@ -44,19 +51,19 @@ else
 	$(BIN)/python -m tests.sim.run --seeds $(SEEDS) --keep .soak/sim.run
 endif
 
-e2e: setup system ## real daemons, real processes
-	$(PYTEST) tests/e2e tests/acceptance
+e2e: setup system ## the tests with real daemons
+	$(PARALLEL) -m "not soak" tests/acceptance
 
-conformance: setup system ## other people's clients and cases
-	$(PYTEST) tests/conformance
+conformance: setup system ## comparisons with PostgreSQL, and third-party clients and cases
+	$(PARALLEL) -m "not soak" tests/conformance
 
 fuzz: setup ## parsers against generated input
 	$(PYTEST) tests/fuzz
 
-bench: setup ## every figure claimed, as a ratio beside a peer
+bench: setup ## the benchmarks, each compared with a peer
 	$(BIN)/python -m bench
 
-soak: setup system ## everything at its full size, logs in bench/results/; skips what has passed (AGAIN=1); ONLY="serf fuzz"
+soak: setup system ## all tests, simulations and benchmarks at full size; ONLY="tests fuzz" selects, AGAIN=1 repeats passed parts
 	$(BIN)/python -m bench.soak $(addprefix --only ,$(ONLY)) $(if $(AGAIN),--again)
 
 lint: setup ## ruff, mypy strict, import-linter

@@ -1,8 +1,8 @@
 """The full-size runs: `python -m bench.soak` writes one log per part to bench/results/, which git ignores.
 
-The simulator runs first, then every benchmark. Each part is a separate process, so that none inherits another's memory,
-priority or children. A part that fails is logged with its exit status, and the run continues. `--smoke` uses small
-sizes, and `--only NAME` selects parts. The tables in docs/measurements.md summarize these logs.
+The tests run first, then the simulator, then every benchmark. Each part is a separate process, so that none inherits
+another's memory, priority or children. A part that fails is logged with its exit status, and the run continues.
+`--smoke` uses small sizes, and `--only NAME` selects parts. The tables in docs/measurements.md summarize these logs.
 
 A run that was interrupted goes on where it was: a part that has passed with the same code and the same command is not
 run again, unless `--again` says so. Parts that keep their own progress (`--keep`) begin anew when `.soak/` is removed.
@@ -51,7 +51,9 @@ def parts(smoke: bool) -> tuple[Part, ...]:
     of_tables = ("--first", "2000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.tables")))
     schedules = ("--seeds", "20") if smoke else ("--seeds", "100000", "--keep", ".soak/sim.collecting")
     talks = ("-m", "tests.acceptance.test_sql_sessions", *(("-k", "savepoint") if smoke else ()))
+    suite = ("-m", "pytest", "-n", "3", "--dist", "loadscope", "--hypothesis-profile", "suite", "--full-size")
     return (
+        Part("tests", (*suite, "tests/unit/bench" if smoke else "tests"), "All tests of all tiers, at full size."),
         sim("run", "Whole nodes under faults, every checker on.", *runs),
         Part("sim.files", ("-m", "tests.sim.run", *of_files), "Five nodes that are asked for files alone, and killed."),
         Part("sim.tables", ("-m", "tests.sim.run", *of_tables), "SQL alone, and leadership is lost at every step."),

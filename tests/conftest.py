@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import gc
 import inspect
+import os
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -21,7 +22,7 @@ from mesh.loop import clock
 from tests.e2e.apart import can_be_apart, move_apart
 from tests.e2e.uplink import uplink as uplink
 from tests.postgres import postgres as postgres
-from tests.tiers import mark_slow
+from tests.tiers import FULL_SIZE, assign_tier
 
 TEST_DEADLINE_S = 300
 """A test that hangs fails here, long before the whole run would: tenfold what nearly all of them take."""
@@ -32,7 +33,13 @@ MACHINE_WIDE = frozenset({"acceptance", "e2e", "scheduler_runtime", "test_http_w
 settings.register_profile("suite", derandomize=True, deadline=None)
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--full-size", action="store_true", help="use the input sizes and seed counts of `make soak`")
+
+
 def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("--full-size"):
+        os.environ[FULL_SIZE] = "1"
     # A shell has what it runs in the background ignore Ctrl-C, and so would every command that a test starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -45,7 +52,7 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
-        mark_slow(item)
+        assign_tier(item)
 
 
 @pytest.fixture(scope="module", autouse=True)

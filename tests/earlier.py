@@ -38,7 +38,7 @@ def unpack(folder: Path, commit: str) -> dict[str, str]:
     if packed.returncode:
         raise NoHistory(f"the project's history does not reach back to {commit[:10]}: {packed.stderr.decode()}")
     subprocess.run(["tar", "x", "-C", folder], input=packed.stdout, check=True)
-    return {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1"}
+    return {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
 
 
 class Beside:

@@ -4,19 +4,23 @@
     make test    tests without the `soak` mark
     make soak    all tests, at full size
 
-A test that starts a node or another server is `slow`. Long seed ranges, repeats and attack runs are `soak`.
+A test that starts a node, a database server or a sandbox is `slow`. Long seed ranges, repeats and attack runs are
+`soak`. On a parametrized test, `soak_except("a", "b")` marks every case as `soak` unless its id matches one of these
+regular expressions. `sized` gives a test a smaller input outside `make soak`.
 """
 
 from __future__ import annotations
 
 import os
+import re
 from typing import NoReturn, TypeVar
 
 import pytest
 
 T = TypeVar("T")
 
-FULL_SIZE = os.environ.get("FREECLOUD_TEST_SIZE") == "full"
+FULL_SIZE = "FREECLOUD_TEST_FULL_SIZE"
+"""The environment variable that `pytest --full-size` sets, so that child processes see it too."""
 
 SLOW_FOLDERS = ("tests/acceptance/", "tests/conformance/clients/")
 SLOW_FIXTURES = frozenset({"postgres"})
@@ -24,13 +28,22 @@ SLOW_FIXTURES = frozenset({"postgres"})
 
 def sized(default: T, *, full: T) -> T:
     """Return `full` under `make soak`, and `default` in the other tiers."""
-    return full if FULL_SIZE else default
+    return full if os.environ.get(FULL_SIZE) else default
 
 
-def mark_slow(item: pytest.Item) -> None:
-    """Add the `slow` mark to a test whose folder or fixtures show that it starts a server."""
+def simulator_seeds() -> int:
+    """Return how many seeds the simulator's tests run. SIM_SEEDS overrides the tier."""
+    return int(os.environ.get("SIM_SEEDS") or sized(12, full=100))
+
+
+def assign_tier(item: pytest.Item) -> None:
+    """Add the marks that follow from a test's folder, its fixtures and `soak_except`."""
     if item.nodeid.startswith(SLOW_FOLDERS) or SLOW_FIXTURES.intersection(getattr(item, "fixturenames", ())):
         item.add_marker(pytest.mark.slow)
+    if kept := item.get_closest_marker("soak_except"):
+        case = item.name.partition("[")[2].removesuffix("]")
+        if not any(re.search(pattern, case) for pattern in kept.args):
+            item.add_marker(pytest.mark.soak)
 
 
 def missing_data(reason: str) -> NoReturn:

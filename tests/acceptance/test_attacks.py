@@ -54,6 +54,7 @@ def serves(node: AttackedNode, attack: Attack, pid: int | None) -> None:
     node.daemon.client.post("/v1/invites", {"uses": 1, "life_ms": 60_000})  # its ledger decides
 
 
+@pytest.mark.soak_except("slow-loris at the ingress", "giant-heads at the http")
 @pytest.mark.parametrize("attack", [attack for attack in ATTACKS if attack not in IDLE], ids=str)
 def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, attack: Attack) -> None:
     pid, before = node.daemon.pid, node.counted()
@@ -69,6 +70,7 @@ def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, atta
     serves(node, attack, pid)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("attack", IDLE, ids=str)
 def test_as_many_idle_connections_as_there_may_be_give_way(patient_node: AttackedNode, attack: Attack) -> None:
     node, pid = patient_node, patient_node.daemon.pid

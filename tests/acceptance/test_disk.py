@@ -48,6 +48,7 @@ def folder() -> Iterator[Path]:
 # --- killed at a system call ----------------------------------------------------------------------------------
 
 
+@pytest.mark.soak_except("^compaction$")
 @traced
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.name.replace(" ", "-"))
 def test_a_daemon_killed_at_a_system_call_comes_back_with_all_it_promised(
@@ -92,6 +93,7 @@ def test_a_failed_fsync_ends_the_node_with_one_line_and_the_others_go_on(folder:
         serves(victim, kept)
 
 
+@pytest.mark.soak
 @traced
 @pytest.mark.parametrize("error", ["EIO", "ENOSPC"])
 def test_a_disk_that_fails_at_a_start_ends_it_with_one_line_or_is_lived_with(folder: Path, error: str) -> None:
@@ -318,6 +320,7 @@ def records(log: Path) -> list[int]:
     return [found.start() for found in re.finditer(RECORD, log.read_bytes())]
 
 
+@pytest.mark.soak
 def test_damaged_files_are_learnt_anew_or_told_and_what_is_told_to_do_works(folder: Path) -> None:
     with cluster(folder) as mesh:
         victim = Victim(mesh, folder)

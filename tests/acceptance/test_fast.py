@@ -24,6 +24,8 @@ from bench.serf import DOWN, Ear, busy, events, listen
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.namespaces import missing
 
+pytestmark = pytest.mark.soak
+
 Members = tuple[Daemon, list[Daemon]]
 ANSWERS_MIN = 3
 BUSY_S = 3.0

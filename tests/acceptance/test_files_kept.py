@@ -42,6 +42,7 @@ def set_to_work(stack: ExitStack, nodes: Sequence[Daemon], books: rivals.Books) 
     return [stack.enter_context(Filer(number, nodes)) for number in range(2)]
 
 
+@pytest.mark.soak
 def test_what_was_answered_is_there_and_linearizable_whoever_is_killed(folder: Path) -> None:
     """Ten kills; `python -m bench.files_kept --full` makes two hundred."""
     books, rng = rivals.Books(), random.Random(7)
@@ -89,6 +90,7 @@ def test_a_power_cut_of_all_nodes_at_once_loses_no_file_that_was_acknowledged(fo
         assert not books.wrong(nodes)
 
 
+@pytest.mark.soak
 def test_two_nodes_of_different_zones_go_for_good_at_once_and_all_has_three_copies_again(folder: Path) -> None:
     rng = random.Random(2)
     objects = {f"o{number}": rng.randbytes(rng.choice((20_000, 200_000))) for number in range(60)}
@@ -137,6 +139,7 @@ def test_nobody_is_removed_with_the_last_copies_and_what_has_none_is_named(folde
         assert first.run("storage", "check").status == 0
 
 
+@pytest.mark.soak
 def test_what_was_put_after_two_nodes_were_drained_stays_when_both_are_removed(folder: Path) -> None:
     content = random.Random(4).randbytes(3 << 20)
     with cluster(folder) as mesh:

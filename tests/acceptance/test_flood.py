@@ -15,6 +15,8 @@ from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.half_open import half_open
 from tests.e2e.insider import refused
 
+pytestmark = pytest.mark.soak
+
 DESCRIPTORS = 256
 HALF_OPEN = 1000
 MEMORY_GROWS_MAX = 16 << 20

@@ -14,6 +14,8 @@ from consensus.layout.table import COPIES, PARTITIONS
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.customer import Customer, content_at
 
+pytestmark = pytest.mark.soak
+
 BUCKET = "growing"
 ZONES = ("attic", "basement", "cloud", "attic", "basement")
 MORE = 15

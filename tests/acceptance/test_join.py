@@ -78,6 +78,7 @@ def again_with_the_answer_lost(asked: Daemon, admitted: Daemon, token: str) -> N
     wait_until("it is a member as before", lambda: admitted.status()["quorum"]["has_quorum"])
 
 
+@pytest.mark.soak
 def test_a_one_use_token_used_while_the_majority_is_gone_admits_exactly_one_when_it_is_back(
     mesh: Cluster, folder: Path
 ) -> None:

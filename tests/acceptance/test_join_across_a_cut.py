@@ -21,7 +21,11 @@ from tests.e2e.cuts import quorum
 from tests.e2e.namespaces import MESH_PORT, NetworkCluster, Resident, missing, network_cluster
 
 MISSING = missing()
-pytestmark = [pytest.mark.root, pytest.mark.skipif(bool(MISSING), reason=f"cuts in network namespaces: {MISSING}")]
+pytestmark = [
+    pytest.mark.soak,
+    pytest.mark.root,
+    pytest.mark.skipif(bool(MISSING), reason=f"cuts in network namespaces: {MISSING}"),
+]
 
 NODES = 5
 JOINERS_A_SIDE = 5

@@ -85,6 +85,7 @@ def test_the_relays_counted_every_request(outcome: Outcome) -> None:
     assert outcome.requests == Counter(shot.node for shot in outcome.shots)
 
 
+@pytest.mark.soak
 def test_no_get_fails_without_a_response_when_a_node_falls_silent(mesh: Cluster) -> None:
     run(mesh.nodes[0], "deploy", "--manifest", str(MANIFEST))
     with SteadyClient(APP, mesh.nodes, RATE, SLOW) as client:

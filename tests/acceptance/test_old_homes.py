@@ -210,6 +210,7 @@ def test_a_converted_index_has_the_rows_that_its_entries_make(home: Home, fixtur
     assert digest_of(home.parts / INDEX, snapshot[1]) == digest_of(tmp_path, None)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("fixture", FIRST_FORMS, ids=short)
 def test_a_converted_index_goes_on_through_starts_and_new_keys(node: Daemon, fixture: Path, tmp_path: Path) -> None:
     """Its objects do not say which key opens them, and the newest one is another after a node was removed."""

@@ -65,6 +65,7 @@ def deployed(node: Daemon, app: StrayApp) -> int:
     return int(body)
 
 
+@pytest.mark.soak_except("bubblewrap")
 @pytest.mark.parametrize("rung", RUNGS)
 def test_a_daemon_killed_and_restarted_finds_its_app_under_the_same_pids_strays_included(
     folder: Path, rung: str
@@ -89,6 +90,7 @@ def test_a_daemon_killed_and_restarted_finds_its_app_under_the_same_pids_strays_
         node.destroy()
 
 
+@pytest.mark.soak_except("bubblewrap")
 @pytest.mark.parametrize("rung", RUNGS)
 def test_a_daemon_that_stays_away_leaves_no_orphan(folder: Path, rung: str) -> None:
     """Here it may stay away for 4 s instead of 60."""

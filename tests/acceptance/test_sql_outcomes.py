@@ -62,6 +62,7 @@ def see_streams(inserters: Sequence[Inserter]) -> None:
         see_more()
 
 
+@pytest.mark.soak
 def test_no_insert_is_lost_whoever_dies_while_permits_are_out_and_commits_deferred(mesh: Cluster) -> None:
     with ExitStack() as stack:
         inserters = [stack.enter_context(Inserter(node)) for node in mesh.nodes]

@@ -107,6 +107,7 @@ def value(client: Connection, text: str) -> int | str:
 # --- 11: small. It comes first, for it is about nodes that have had no load -------------------------------------------
 
 
+@pytest.mark.soak
 def test_an_idle_node_with_a_thousand_tables_weighs_less_than_60_mb(mesh: Cluster) -> None:
     make_tables(mesh.nodes[0])
     wait_until("the daemons are alone", lambda: all(len(parts_of(node)) == 1 for node in mesh.nodes))

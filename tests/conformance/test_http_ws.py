@@ -45,10 +45,14 @@ def doors_for(case: dict[str, Any]) -> tuple[str, ...]:
     return ("relay", "server", "tls", "daemon") if case.get("kind") == "handshake" else ("relay", "tls", "daemon")
 
 
+def marks_for(door: str) -> list[pytest.MarkDecorator]:
+    return [pytest.mark.deadline(60), *([pytest.mark.slow] if door == "daemon" else [])]
+
+
 def cases(name: str, *, kind: str | None = None) -> Any:
     with (DATA / name).open() as file:
         found = [
-            pytest.param(case, door, way, id=f"{case['id']}-{door}-{way}", marks=pytest.mark.deadline(60))
+            pytest.param(case, door, way, id=f"{case['id']}-{door}-{way}", marks=marks_for(door))
             for case in map(json.loads, file)
             if case.get("kind") == kind
             for door in doors_for(case)
@@ -153,6 +157,7 @@ async def is_open(stream: trio.SocketStream) -> bool:
     return bool(told.answers)
 
 
+@pytest.mark.soak_except("-whole$", "-relay-warm$")
 @cases("http1-cases.jsonl")
 async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     expect = case["expect"]
@@ -185,6 +190,7 @@ async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way:
         nursery.cancel_scope.cancel()  # last: a wait behind it would end the test, and pass it
 
 
+@pytest.mark.soak_except("-whole$")
 @cases("websocket-cases.jsonl", kind="handshake")
 async def test_websocket_handshake_is_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     async with door.connected(way) as stream:
@@ -268,6 +274,7 @@ async def close_codes(frames: Frames) -> tuple[list[int | None], bool]:
     return codes, other
 
 
+@pytest.mark.soak_except("-whole$")
 @cases("websocket-cases.jsonl", kind="frames")
 async def test_websocket_frames_are_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     sent = trio.Event()

@@ -14,11 +14,11 @@ from tests.conformance import counts, data_sets, generated, regression, regressi
 from tests.conformance.clients import suites
 from tests.conformance.mirrored import Mirror
 from tests.postgres import Postgres
-from tests.tiers import missing_data
+from tests.tiers import missing_data, sized
 
 SHARED = Path(__file__).parents[3] / "shared/data"
 
-GENERATED = 5000
+GENERATED = sized(1500, full=5000)
 
 TPCH_GENERATOR = "tpchgen-cli==4.0.0"
 
@@ -97,6 +97,7 @@ def test_a_shop_and_an_airport_get_postgresqls_answers(mirror: Mirror) -> None:
     assert not data_sets.differences(mirror, data_sets.questions("nycflights"))
 
 
+@pytest.mark.soak
 def test_tpch_gets_postgresqls_answers(mirror: Mirror, tmp_path: Path) -> None:
     outside("tpch")
     try:

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from tests.sim.collecting import run
 from tests.sim.collecting_bugs import BUGS, catches
 from tests.sim.effects import workers
+from tests.tiers import simulator_seeds
 
-SEEDS = range(int(os.environ.get("SIM_SEEDS", "50")) * 2)
+SEEDS = range(simulator_seeds() * 2)
 
-CAUGHT_BY = dict(zip(BUGS, (130, 4, 3, 2, 7, 27), strict=True))
+CAUGHT_BY = dict(zip(BUGS, (478, 4, 3, 2, 7, 27), strict=True))
 
 
 @pytest.mark.deadline(600)
@@ -22,6 +21,7 @@ def test_what_objects_need_stays_and_all_else_is_gone_after_two_hours() -> None:
     assert not wrong
 
 
+@pytest.mark.soak_except("uploads under way", "old versions", "what lists name")
 @pytest.mark.parametrize("bug", BUGS)
 @pytest.mark.deadline(600)
 def test_a_planted_bug_is_found(bug: str) -> None:

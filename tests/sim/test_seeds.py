@@ -1,6 +1,7 @@
 """The seeds of the suite: whole nodes under faults, every checker on, and the same story each time.
 
-`SIM_SEEDS` says how many (make test: 100), `SIM_SEED=n` replays one with its trace on a failure.
+`SIM_SEEDS` says how many (by default 12, and 100 under `make soak`), `SIM_SEED=n` replays one with its trace on a
+failure.
 """
 
 from __future__ import annotations
@@ -19,8 +20,9 @@ from tests.sim.options import FAULTS, FILES_FROM, TABLES_FROM, WORKLOADS, draw
 from tests.sim.run import run_seeds
 from tests.sim.simulation import simulate
 from tests.sim.steps import Step
+from tests.tiers import simulator_seeds
 
-SEEDS = int(os.environ.get("SIM_SEEDS", "50"))
+SEEDS = simulator_seeds()
 ONE = os.environ.get("SIM_SEED")
 STEPS_MIN = 2_000
 EFFECT_SEEDS, EFFECTS = 50, 3
@@ -77,6 +79,7 @@ def test_every_seed_of_tables_is_green_and_leadership_is_lost_at_every_step() ->
     assert {*summary.ambushed} == {step.value for step in Step}
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", ["a retry runs again", "vote for any log"])
 def test_seeds_of_tables_catch_a_planted_bug(name: str) -> None:
     (mutant,) = (one for one in all_mutants() if one.name == name)
@@ -85,11 +88,13 @@ def test_seeds_of_tables_catch_a_planted_bug(name: str) -> None:
         assert any(report.checker in mutant.checkers for report in reports)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("seed", FINDINGS, ids=FINDINGS.values())
 def test_a_seed_that_has_found_a_fault_is_green(seed: int) -> None:
     assert not simulate(draw(seed)).failure
 
 
+@pytest.mark.soak
 @pytest.mark.deadline(600)
 def test_each_kind_of_fault_changes_an_outcome() -> None:
     """`python -m tests.sim.effects` counts on, and wants a fifth of all seeds."""

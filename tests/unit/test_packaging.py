@@ -8,7 +8,11 @@ import sys
 import zipfile
 from pathlib import Path
 
+import pytest
+
 from tests.unit.test_house import PACKAGES, ROOT
+
+pytestmark = pytest.mark.slow
 
 
 def files_in(folder: Path) -> dict[str, Path]:

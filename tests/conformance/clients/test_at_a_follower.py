@@ -79,6 +79,7 @@ def test_node_postgres(servers: Servers, tmp_path: Path) -> None:
     compare(servers, "node", ["node", PROGRAMS / "talk_node.js"], NODE_PATH=str(tmp_path / "node_modules"))
 
 
+@pytest.mark.soak
 def test_djangos_migrations_and_admin(servers: Servers, tmp_path: Path) -> None:
     try:
         suites.install(tmp_path, f"django=={suites.DJANGO}", *suites.FOR_DJANGO)

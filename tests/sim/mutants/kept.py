@@ -13,7 +13,7 @@ KEPT: dict[str, Kept] = {
     "learner counted in quorum": Kept(4, 1.0, "liveness"),
     "joint change with one majority": Kept(44, 0.5, "committed"),
     "truncate on short append": Kept(29, 0.5, "liveness"),
-    "term of a compacted index is 0": Kept(20, 0.25, "liveness"),
+    "term of a compacted index is 0": Kept(11, 0.25, "liveness"),
     "snapshot without sessions": Kept(3, 0.25, "replica-state"),
     "read round acknowledged by any answer": Kept(7, 0.25, "witness"),
     "removed peer's acknowledgement counts": Kept(8, 0.25, "liveness"),

@@ -40,6 +40,8 @@ from query.store.tables import StoreTables, open_store
 from tests.e2e.cluster import wait_until
 from tests.unit.consensus.test_ledger import mesh_of, soon
 
+pytestmark = pytest.mark.slow
+
 KEY = bytes(range(32))
 FEW_WORDS = (sys.executable, "-m", "tests.unit.query.few_words")
 

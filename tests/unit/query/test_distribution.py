@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgpack
 
-from cli.db.commands import TABLES
+from cli.db.statements import TABLES_IN_DETAIL
 from query.catalog.catalog_reader import CatalogReader
 from query.catalog.definitions import AT_HOME, CATALOG, Distribution, Table
 from query.session.sessions import Sessions
@@ -40,7 +40,7 @@ async def test_a_plan_knows_its_groups_and_refuses_those_that_are_not_served(tmp
     for text in (*reads, "insert into t values (1)", "update v set a = 1", "with d as (delete from t) select"):
         assert await refusal(session, text) == "0A000", text
     await say(session, "alter table t rename to there")
-    assert await say(session, TABLES) == [
+    assert await say(session, TABLES_IN_DETAIL) == [
         ("public", "here", "base table", "whole", listed([0])),
         ("public", "there", "base table", "whole", listed([3])),
         ("public", "v", "view", None, None),

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from query.errors import SqlError
 from query.session.sessions import Sessions
 from query.store.alone import Alone
@@ -34,6 +36,7 @@ LARGE = [
 ]
 
 
+@pytest.mark.soak
 async def test_who_asks_for_too_much_is_told_so_and_goes_on(tmp_path: Path) -> None:
     session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
 

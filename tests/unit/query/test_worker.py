@@ -25,6 +25,8 @@ from tests.unit.query.clients import say, sessions_at
 from tests.unit.query.conversing import Server, held
 from tests.unit.query.test_conversations import SCRIPTS
 
+pytestmark = pytest.mark.slow
+
 AS_IT_IS = (sys.executable, "-m", "query.process")
 ALWAYS_AWAY = (sys.executable, "-m", "tests.unit.query.always_away")
 

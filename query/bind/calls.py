@@ -6,6 +6,7 @@ Source: PostgreSQL 15, `parse_func.c`, `parse_agg.c`.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from math import isfinite
 from sys import float_info
@@ -139,9 +140,7 @@ class Calls(Expressions):
         rows_before = 0 if scope.rows is None else len(scope.rows)
         arguments = [self.bind(each, scope) for each in call.arguments]
         direct = [self.bind(key.expression, scope) for key in call.order] if call.within_group else []
-        types = [argument.type for argument in (*arguments, *direct)]
-        with located(call.at):
-            function = find_function(name, types, names=call.names, variadic=call.variadic)
+        function, arguments = self._resolved(name, call, arguments, direct, scope)
         if function.kind == "c":
             cast = self.cast(arguments[0], function.result, Occasion.EXPLICIT)
             assert cast is not None, "a call that is a cast is one that there is"
@@ -151,7 +150,7 @@ class Calls(Expressions):
         if function.kind in "aohw" and scope.rows is not None and len(scope.rows) > rows_before:
             kind = "aggregate" if call.over is None else "window"
             what = f"{kind} function calls cannot contain set-returning function calls"
-            raise SqlError("0A000", what, position=call.at + 1)
+            scope.rows.refuse_unless_grouped(SqlError("0A000", what, position=call.at + 1))
         if function.kind in "ao":
             return self._aggregate(function, given, call, scope, inner)
         if function.kind == "h":
@@ -166,6 +165,26 @@ class Calls(Expressions):
         width = width_of(function.result, given)
         called = fitting(function.function, function.result, width) + VARIADIC * function.spread
         return folded(collated(Apply(function.result, called, given, width), call, self.context), self.context)
+
+    def _resolved(
+        self, name: str, call: tree.Call, arguments: list[Bound], direct: Sequence[Bound], scope: Scope
+    ) -> tuple[Function, list[Bound]]:
+        """Find the function and its arguments; if none takes the value of a scalar function, pass its record."""
+
+        def find(given: Sequence[Bound]) -> Function:
+            with located(call.at):
+                types = [argument.type for argument in (*given, *direct)]
+                return find_function(name, types, names=call.names, variadic=call.variadic)
+
+        try:
+            return find(arguments), arguments
+        except SqlError as error:
+            records = [self.as_record(each, scope) for each in call.arguments]
+            if error.sqlstate == "42883" and any(records):
+                given = [record or value for record, value in zip(records, arguments, strict=True)]
+                with suppress(SqlError):  # the first error is the one to report
+                    return find(given), given
+            raise
 
     def _given(
         self, function: Function, arguments: Sequence[Bound], scope: Scope, at: int, places: Sequence[int]
@@ -227,8 +246,9 @@ class Calls(Expressions):
         filtered = None
         if call.filter is not None:
             filtered = self.truth(self.bind(call.filter, scope), "FILTER", call.at)
-        if scope.rows is not None:
-            scope.rows.refuse_since(rows_before, "ORDER BY of an aggregate" if filtered is None else "FILTER")
+        if scope.rows is not None and len(scope.rows) > rows_before:
+            where = "ORDER BY of an aggregate" if filtered is None else "FILTER"
+            scope.rows.refuse_unless_grouped(scope.rows.not_allowed(where))
         width = width_of(function.result, (*arguments, *(key.expression for key in order if call.within_group)))
         called = fitting(function.function, function.result, width)
         found = Aggregated(function.result, called, arguments, call.distinct, order, filtered, width)

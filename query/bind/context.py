@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 from query.bound.bound import Constant, Input
 from query.catalog.catalog import PG_CATALOG, Catalog
@@ -13,6 +14,8 @@ from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError, unsupported
 from query.parse.dotted_names import parts_of
 from query.types import UNKNOWN
+
+T = TypeVar("T")
 
 PARAMETERS_MAX = 65535
 """As many as the protocol can number."""
@@ -53,7 +56,13 @@ class Context:
     """Within a view: so many columns of these relations were there when it was made, and it knows no others."""
 
     lenient: bool = False
-    """Within a stored view that only binds under the looser rules of an older version; see `Sources.within_view`."""
+    """Whether the alias of a function in FROM is always a record, and names each of its unnamed columns."""
+
+    has_function_source: bool = False
+    """Whether a function in FROM was bound, so that `lenient` can make a difference."""
+
+    only_describes: bool = False
+    """Whether only the result columns are wanted, and the query will not run."""
 
     has_failing: bool = False
     """Whether a constant could not be computed."""
@@ -140,3 +149,28 @@ class Context:
         if not self.owner and not may_look_into(self.catalog, self.role, schema := self.catalog.schema_of(found)):
             raise SqlError("42501", f"permission denied for schema {schema.name}")
         return found.oid
+
+
+def with_fallback(context: Context, bind: Callable[[Context], T]) -> tuple[T, Context]:
+    """Bind a statement under PostgreSQL's rules or, if they reject it, with `Context.lenient`.
+
+    Args:
+        context: An unused context.
+
+    Returns:
+        The result of `bind`, and the context in which it succeeded. If both attempts fail, the first error is raised.
+    """
+    parameters = list(context.parameters)
+    try:
+        return bind(context), context
+    except SqlError as error:
+        if not context.has_function_source or error.sqlstate == "0A000":  # PostgreSQL may accept what is unsupported
+            raise
+        second = Context(
+            context.catalog, context.database, context.role, context.search_path, context.settings, parameters,
+            lenient=True, only_describes=context.only_describes, may_fail=context.may_fail,
+        )  # fmt: skip
+        try:
+            return bind(second), second
+        except SqlError:
+            raise error from None

@@ -148,6 +148,24 @@ class Expressions(Equalities):
         """A relation's row as one value."""
         if relation.is_scalar:
             return relation.columns[0].value
+        return self._record(relation)
+
+    def as_record(self, found: tree.Expression, scope: Scope) -> RowOf | None:
+        """Return the one-field record of a scalar function if `found` is its alias, else None.
+
+        This is for places that need a record, where PostgreSQL rejects the alias.
+        """
+        if not isinstance(found, tree.Name):
+            return None
+        *qualifiers, name = found.parts
+        relation = None
+        if qualifiers and name == "*":
+            relation = scope.relation(qualifiers[-1], "".join(qualifiers[-2:-1]))
+        elif not qualifiers and scope.column(name, found.at) is None:
+            relation = scope.relation(name)
+        return self._record(relation) if relation is not None and relation.is_scalar else None
+
+    def _record(self, relation: Relation) -> RowOf:
         values = tuple(column.value for column in relation.columns)
         sources = {value.source if isinstance(value, ColumnOf) else 0 for value in values}
         return RowOf(
@@ -155,7 +173,7 @@ class Expressions(Equalities):
         )
 
     def _field(self, found: tree.Field, scope: Scope) -> Bound:
-        operand = self.bind(found.operand, scope)
+        operand = self.as_record(found.operand, scope) or self.bind(found.operand, scope)
         known = fields_of(operand) if isinstance(operand, RowOf) else self._fields(found.operand, scope)
         if operand.type != RECORD:
             what = f"column notation .{found.name} applied to type {format_type(operand.type)}"

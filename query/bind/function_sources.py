@@ -5,7 +5,6 @@ Source: PostgreSQL 15, section 7.2.1.4; `transformRangeFunction` in `parse_claus
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -35,9 +34,37 @@ from query.errors import SqlError
 from query.parse import tree
 from query.resolution.functions import Function, find_function
 from query.resolution.system_tables import INFORMATION_SCHEMA
-from query.types import INT8, RECORD
+from query.resolution.types import type_of
+from query.types import (
+    BPCHAR,
+    FLOAT4,
+    FLOAT8,
+    INT2,
+    INT4,
+    INT8,
+    JSON,
+    JSONB,
+    NAME,
+    NUMERIC,
+    OID,
+    RECORD,
+    TEXT,
+    TIMESTAMP,
+    TIMESTAMPTZ,
+    UUID,
+    VARCHAR,
+)
 
 ORDINALITY = Output("ordinality", INT8)
+
+_INTEGERS, _STRINGS = {INT2, INT4, INT8, OID}, {TEXT, VARCHAR, BPCHAR, NAME, JSON, JSONB}
+_READ_AS = (
+    (_INTEGERS, _INTEGERS),
+    ({*_INTEGERS, FLOAT4, FLOAT8}, {FLOAT4, FLOAT8}),
+    ({*_STRINGS, NUMERIC, UUID}, _STRINGS),
+    ({TIMESTAMP, TIMESTAMPTZ}, {TIMESTAMP, TIMESTAMPTZ}),
+)
+"""Pairs of returned and declared types whose values have the same stored form."""
 
 
 class FunctionSources(Calls):
@@ -62,11 +89,13 @@ class FunctionSources(Calls):
         name = written.calls[0].name[-1].removeprefix("sql ")
         name = alias.name if alias is not None and alias.name else name
         strict = not self.context.lenient
-        if strict and alias is not None and alias.types:
-            self._check_definitions(written, alias, inner)
+        self.context.has_function_source = True
+        is_defined = alias is not None and bool(alias.types)
+        if alias is not None and is_defined and not (self.context.owner or self.context.only_describes):
+            self._check_definitions(written, alias, inner)  # not for a view: every stored one can be restored
         is_scalar = False
         if len(calls) > 1:  # the alias names the relation, and each column is named after its function
-            parts = [self._scan(call, source, None if strict else alias, inner) for call in calls]
+            parts = [self._scan(call, source, None if strict and not is_defined else alias, inner) for call in calls]
             outputs = [output for _, some in parts for output in some]
             found: FunctionScan | Zipped | Derived = Zipped(
                 source, tuple(scan for scan, _ in parts), written.ordinality
@@ -79,32 +108,41 @@ class FunctionSources(Calls):
             found = Derived(source, BoundQuery(body, shown), lateral=True)
         else:
             scan, outputs = self._scan(written.calls[0], source, alias, inner, ordinality=written.ordinality)
-            found, is_scalar = scan, len(outputs) == 1 and not scan.defined
+            found, is_scalar = scan, len(outputs) == 1
         if written.ordinality:
             outputs = [*outputs, ORDINALITY]
         if any(call.function in VOLATILE for call in within(found, Apply)) and not within(found, ColumnOf):
             found = self._called_once(found, tuple(outputs))
         namespace = self.named(source, outputs, alias, name, "", at)
-        if strict and is_scalar and not written.ordinality:
+        if strict and is_scalar and not is_defined and not written.ordinality:
             namespace = replace(namespace, relations=(replace(namespace.relations[0], is_scalar=True),))
         return found, namespace
 
     def _check_definitions(self, written: tree.CallSource, alias: tree.Alias, scope: Scope) -> None:
-        """Raise unless the function returns records whose columns only a list such as `AS t (a int)` can define."""
-        call, what = written.calls[0], ""
-        if len(written.calls) > 1:
-            what = "ROWS FROM() with multiple functions cannot have a column definition list"
-        elif len(_each_unnested(call)) > 1:
-            what = "UNNEST() with multiple arguments cannot have a column definition list"
-        elif self._value(call, scope) is not None or (function := self._found(call, scope)[0]).result != RECORD:
-            what = 'a column definition list is only allowed for functions returning "record"'
-        elif function.columns:
-            what = "a column definition list is redundant for a function with OUT parameters"
-        if what:
+        """Raise if a list such as `AS t (a int)` contradicts the columns that a function is known to return.
+
+        PostgreSQL rejects the list whenever the columns are known.
+        """
+        calls = [each for call in written.calls for each in _each_unnested(call)]
+        if len(calls) == 1 and self._value(calls[0], scope) is not None:
+            return  # the list only renames
+        declared = [self.type_named(type_)[0] for type_ in alias.types]
+        for call in calls:
+            function = self._found(call, scope)[0]
+            if function.result == RECORD and not function.columns:
+                continue
+            returned = [type_ for _, type_ in function.columns] or [function.result]
+            if len(declared) <= len(returned) and all(map(_reads_as, returned, declared)):
+                continue
+            if len(written.calls) > 1:
+                what = "ROWS FROM() with multiple functions cannot have a column definition list"
+            elif len(calls) > 1:
+                what = "UNNEST() with multiple arguments cannot have a column definition list"
+            elif function.result != RECORD:
+                what = 'a column definition list is only allowed for functions returning "record"'
+            else:
+                what = "a column definition list is redundant for a function with OUT parameters"
             raise SqlError("42601", what, position=alias.types[0].at + 1)
-        for name, count in Counter(alias.columns).items():
-            if count > 1:
-                raise SqlError("42701", f'column "{name}" specified more than once')
 
     def _called_once(self, rows: FunctionScan | Zipped | Derived, outputs: tuple[Output, ...]) -> Derived:
         """The same rows, kept: SQLite would compute the arguments anew for each row that they are joined with."""
@@ -130,7 +168,8 @@ class FunctionSources(Calls):
         arguments = [self.bind(each, scope) for each in call.arguments]
         with located(call.at):
             types = [argument.type for argument in arguments]
-            name = ".".join(call.name) if call.name[:-1] == (INFORMATION_SCHEMA,) else call.name[-1]
+            is_standard = call.name[:-1] == (INFORMATION_SCHEMA,) and call.name[-1].startswith("_pg_")
+            name = ".".join(call.name) if is_standard else call.name[-1]
             return find_function(name, types, names=call.names, variadic=call.variadic), arguments
 
     def _scan(
@@ -155,6 +194,16 @@ class FunctionSources(Calls):
         called = "array_unnest_records" if is_expanded else function.function
         scan = FunctionScan(source, called, given, width, ordinality, function.returns_set, defined)
         return scan, outputs
+
+
+def _reads_as(returned: int, declared: int) -> bool:
+    """Tell whether a value of one type can be read as another type without a cast."""
+    elements = type_of(returned).element, type_of(declared).element
+    return (
+        returned == declared
+        or any(returned in given and declared in wanted for given, wanted in _READ_AS)
+        or (all(elements) and _reads_as(*elements))
+    )
 
 
 def _each_unnested(call: tree.Call) -> list[tree.Call]:

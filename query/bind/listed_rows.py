@@ -23,6 +23,7 @@ class ListedRows:
         self.source = source
         self._scans: list[FunctionScan] = []
         self._last_at = 0  # where it stands in the statement
+        self._unless_grouped: SqlError | None = None
         self.list_is_bound = False
         """Set after SELECT's list: a call in a later clause means the equal call of the list, if there is one."""
 
@@ -53,12 +54,15 @@ class ListedRows:
     def refuse_since(self, count: int, where: str) -> None:
         """Raise 0A000 if there are more than so many by now: they stand where none may."""
         if len(self._scans) > count:
-            what = f"set-returning functions are not allowed in {where}"
-            raise SqlError("0A000", what, position=self._last_at + 1)
+            raise self.not_allowed(where)
 
-    def arguments(self) -> list[Bound]:
-        """Return the arguments of all calls."""
-        return [argument for scan in self._scans for argument in scan.arguments]
+    def not_allowed(self, where: str) -> SqlError:
+        """Return the error for the last call, which stands where none may."""
+        return SqlError("0A000", f"set-returning functions are not allowed in {where}", position=self._last_at + 1)
+
+    def refuse_unless_grouped(self, error: SqlError) -> None:
+        """Make `beside` raise this unless the calls are GROUP BY keys: only those run before the aggregates."""
+        self._unless_grouped = self._unless_grouped or error
 
     def together(self) -> FunctionScan | Zipped | None:
         """The relation; None: there are none."""
@@ -77,6 +81,8 @@ class ListedRows:
         parts = (part for key in group for part in all_parts(key))
         used = {part.column for part in parts if isinstance(part, ColumnOf) and part.source == self.source}
         if together is None or not used:
+            if self._unless_grouped is not None:
+                raise self._unless_grouped
             return source, together
         columns = (range(self._first(place), self._first(place + 1)) for place in range(len(self._scans)))
         if any(used.isdisjoint(each) for each in columns):

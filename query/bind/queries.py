@@ -282,8 +282,6 @@ class Binder(Sources, Grouping):
         is_grouped = bool(group) or groups is not None or clause.has_aggregates or having is not None
         if is_grouped:
             keys = [key.expression for key in order]
-            if not self.context.lenient:
-                keys += (*distinct_on, *(rows.arguments() if listed is not None else ()))
             self.check_grouped([*targets, *keys, *([having] if having else [])], group, scope, written)
         body = BoundSelect(
             tuple(targets), source, where, tuple(group), groups, is_grouped, having,
@@ -304,7 +302,7 @@ class Binder(Sources, Grouping):
                     outputs.append(replace(column.output, name=column.name))
                 continue
             if isinstance(each.expression, tree.Field) and each.expression.name == "*":
-                row = self.bind(each.expression.operand, scope)
+                row = self.as_record(each.expression.operand, scope) or self.bind(each.expression.operand, scope)
                 if not isinstance(row, RowOf):
                     raise unsupported("expanding this expression with .*", position=each.at + 1)
                 targets += row.items

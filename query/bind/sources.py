@@ -137,8 +137,8 @@ class Sources(FunctionSources):
     def within_view(self, view: View, bind: Callable[[], T], columns: Callable[[T], Sequence[Output | Bound]]) -> T:
         """Call `bind` with the owner and the known columns of a view.
 
-        A view is stored as text, and an older version may have accepted text that PostgreSQL rejects, such as
-        `(e).value` for the alias of a scalar function. Such a view is bound again under that version's rules.
+        A view is stored as text. Text that PostgreSQL's rules reject, such as `g = ROW(1)` for the alias of a
+        scalar function, is bound again with `Context.lenient`, as it was when the view was created.
 
         Args:
             columns: Returns the result columns of what `bind` returns.

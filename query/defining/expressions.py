@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import lru_cache
 
 from query.bind.context import Context as BindingContext
+from query.bind.context import with_fallback
 from query.bind.queries import Binder
 from query.bind.scope import Clause, Scope
 from query.bound.bound import Bound, Output, Reread
@@ -48,9 +49,21 @@ def binder(draft: Draft, catalog: Catalog | None = None) -> Binder:
     return Binder(BindingContext(catalog or draft.catalog, context.database, context.role, path, context.settings))
 
 
-def describe(draft: Draft, query: tree.Query, catalog: Catalog | None = None) -> tuple[Output, ...]:
+def describe(
+    draft: Draft, query: tree.Query, catalog: Catalog | None = None, *, lenient: bool = False
+) -> tuple[Output, ...]:
     """The columns of a query."""
-    return binder(draft, catalog).query(query, None).outputs
+    return describe_with_rules(draft, query, catalog, lenient=lenient)[0]
+
+
+def describe_with_rules(
+    draft: Draft, query: tree.Query, catalog: Catalog | None = None, *, lenient: bool = False
+) -> tuple[tuple[Output, ...], bool]:
+    """Return the columns of a query, and whether it was bound with `Context.lenient`."""
+    context = binder(draft, catalog).context
+    context.only_describes, context.lenient = True, lenient
+    found, context = with_fallback(context, lambda each: Binder(each).query(query, None))
+    return found.outputs, context.lenient
 
 
 def bind(draft: Draft, expression: tree.Expression, table: Table | None, place: str) -> Bound:

@@ -29,8 +29,9 @@ Common = tuple[tree.CommonTable, ...]
 class Keeper:
     """Makes one query fit to be kept; `needs` has the tables and views that it speaks of."""
 
-    def __init__(self, draft: Draft) -> None:
+    def __init__(self, draft: Draft, *, lenient: bool = False) -> None:
         self._draft = draft
+        self._lenient = lenient  # `*` is expanded under the same rules as the whole query
         self._resolve = resolver(draft, None)
         self.needs: set[int] = set()
 
@@ -95,7 +96,7 @@ class Keeper:
         every = tree.Target(tree.Name((*relation, "*"), 0), "", 0)
         query = tree.Query(tree.Select((every,), sources), 0, common, bool(common))
         try:
-            outputs = describe(self._draft, query)
+            outputs = describe(self._draft, query, lenient=self._lenient)
         except SqlError as error:  # it was understood as a whole: these relations speak of others around them
             raise unsupported("SELECT * in a lateral or correlated subquery of a view") from error
         return [(relation[-1], output.name) for output in outputs]

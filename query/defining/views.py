@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from query.bound.bound import Output
 from query.catalog.catalog import PG_TEMP
 from query.catalog.definitions import Relation, Schema, View, ViewColumn
 from query.defining.draft import Draft
-from query.defining.expressions import describe, relations_in
+from query.defining.expressions import describe_with_rules, relations_in
 from query.defining.names import is_relation
 from query.defining.queries import Keeper
 from query.errors import SqlError, unsupported
@@ -31,8 +32,9 @@ def create_view(draft: Draft, statement: CreateView) -> str:
         raise SqlError("22023", f'unrecognized parameter "{parameter}"')
     if isinstance(statement.query.body, tree.Select) and statement.query.body.into:
         raise SqlError("42601", "views must not contain SELECT INTO")
-    columns = _columns(draft, statement)
-    keeper = Keeper(draft)
+    outputs, lenient = describe_with_rules(draft, statement.query)
+    columns = _columns(statement, outputs)
+    keeper = Keeper(draft, lenient=lenient)
     text = written(keeper.query(statement.query))
     needs = tuple(sorted(keeper.needs))
     seen = tuple(len(getattr(draft.catalog.find(oid), "columns", ())) for oid in needs)
@@ -62,8 +64,7 @@ def _below(draft: Draft, needs: Sequence[int]) -> set[int]:
     return found
 
 
-def _columns(draft: Draft, statement: CreateView) -> tuple[ViewColumn, ...]:
-    outputs = describe(draft, statement.query)
+def _columns(statement: CreateView, outputs: Sequence[Output]) -> tuple[ViewColumn, ...]:
     if len(statement.columns) > len(outputs):
         raise SqlError("42601", "CREATE VIEW specifies more column names than columns")
     found: list[ViewColumn] = []

@@ -17,7 +17,7 @@ from typing import TypeVar
 from mesh.dataclass import dataclass
 from query.backend import Notice
 from query.bind.columns_used import by_columns
-from query.bind.context import Context
+from query.bind.context import Context, with_fallback
 from query.bind.simplifying import simplified
 from query.bind.together import StatementBinder
 from query.bound.bound import BoundQuery, Output
@@ -265,9 +265,13 @@ def make_plan(
     parameters = [type_ or UNKNOWN for type_ in types]
     context = Context(catalog, place.database, place.role, place.search_path, place.settings, parameters)
     context.may_fail = isinstance(statement, Query)
-    binder = StatementBinder(context)
-    binder.into = into
-    bound = binder.query(statement, None) if isinstance(statement, Query) else binder.change(statement)
+
+    def bind(context: Context) -> tuple[StatementBinder, BoundQuery | BoundChange]:
+        binder = StatementBinder(context)
+        binder.into = into
+        return binder, binder.query(statement, None) if isinstance(statement, Query) else binder.change(statement)
+
+    (binder, bound), context = with_fallback(context, bind)
     context.refuse_undecided()
     known = tuple(context.parameters)
     privileges = by_columns(context.privileges, [bound, *(step.statement for step in binder.steps)], catalog)

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
-from query.types import REGTYPE, TEXT, VARCHAR, Value
+from query.types import RECORD, REGTYPE, TEXT, VARCHAR, Value
 from query.values import array_form
 from query.values.codecs import codec_of
 from query.values.keys import key_of
@@ -44,6 +44,9 @@ def _unnest(moment: Moment, columns: Sequence[tuple[str, int, int]], array: byte
             yield (None,) * len(columns)
             continue
         fields, padded = unpack(record)
+        if [type_ for _, type_, _ in columns] == [RECORD] != [type_ for _, type_ in fields]:
+            yield (record,)  # `AS t (r record)` takes the whole element
+            continue
         _check_fields(moment, [type_ for _, type_ in fields], [type_ for _, type_, _ in columns])
         forms = zip(columns, padded, unpack_bare(record)[1], strict=True)
         yield tuple(whole if typmod < 0 else bare for (_, _, typmod), whole, bare in forms)

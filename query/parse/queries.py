@@ -358,12 +358,12 @@ class Queries(Expressions):
         self.expect_mark("(")
         while True:
             names.append(self.name())
-            if types or (len(names) == 1 and not self.is_mark(",") and not self.is_mark(")")):  # all have one, or none
+            if not self.is_mark(",") and not self.is_mark(")"):
                 types.append(self.type_name())
             if not self.take_mark(","):
                 break
         self.expect_mark(")")
-        return tuple(names), tuple(types)
+        return tuple(names), tuple(types) if len(types) == len(names) else ()  # an incomplete list only renames
 
 
 def _is_plain(query: Query) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from query.bind.context import Context
 from query.bind.queries import Binder
 from query.bind.scope import Namespace, Scope
-from query.bound.bound import Bound, BoundQuery, BoundSource, BoundValues, Output
+from query.bound.bound import Bound, BoundQuery, BoundSource, BoundValues, Output, RowOf
 from query.catalog.definitions import View
 from query.errors import unsupported
 from query.parse import tree
@@ -28,6 +28,12 @@ class Meanings(Binder):
     def bind(self, found: tree.Expression, scope: Scope) -> Bound:
         value = self.values[id(found)] = super().bind(found, scope)
         return value
+
+    def as_record(self, found: tree.Expression, scope: Scope) -> RowOf | None:
+        record = super().as_record(found, scope)
+        if record is not None:
+            self.values[id(found)] = record
+        return record
 
     def query(self, query: tree.Query, scope: Scope | None) -> BoundQuery:
         found = super().query(query, scope)

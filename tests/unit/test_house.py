@@ -19,6 +19,7 @@ LONGER_FILES: dict[str, str] = {
     "consensus/ledger/ledger.py": "the interface of the cluster state",
     "consensus/raft/raft.py": "the inputs and outputs of a Raft replica",
     "consensus/replica/group_core.py": "the state that a replica and an observer share",
+    "query/bind/expressions.py": "binding each kind of expression",
     "storage/replication/replicator.py": "sending chunks to their nodes, and serving them",
 }
 """Files that may exceed the limit, each with the one subject that fills it. Never split a subject to fit the limit."""

@@ -12,8 +12,7 @@ select u, s, l, c from unnest(array[4]) u (a), string_to_table('x', ',') s (b), 
 select r from rows from (jsonb_array_elements('[1]')) r;
 select id, e from posts left join jsonb_array_elements(tags) e on e <> '"go"' order by id, e;
 update posts set tags = (select jsonb_agg(t) from jsonb_array_elements(tags) t where t <> '"go"') where id = 1 returning tags;
-select (e).value from jsonb_array_elements('[1]') e;
-select row_to_json(e) from jsonb_array_elements('[1]') e;
+select length(e) from jsonb_array_elements('[1]') e;
 
 -- It means a record with ordinality, with several functions, and for a function that returns records.
 select to_jsonb(e) from jsonb_array_elements('[1]') with ordinality e;
@@ -36,9 +35,8 @@ select n from unnest(array[row(1, row(2)), row(3, row(4))]) u (n int, r record) 
 select *, c || 'x', n = 1.5 from unnest(array[row(1.5::numeric(4, 2), 'a'::char(3))]) as (n numeric(4, 2), c char(3));
 select * from unnest(array[row(1, 2)]) u (n int);
 select * from unnest(array[row(1, 2)]) u (n int, s text);
-select * from unnest(array[row(1, 2)]) u (n int, m);
 select * from unnest(array[row(1, 2)], array[3]) u (n int, m int);
 select * from unnest(array[1]) u (s text);
-select * from lower('a') u (n int);
+select * from generate_series(1, 2) u (n int, m int);
 select * from jsonb_each('{"a": 1}') u (k int, v int);
-select * from rows from (jsonb_to_record('{}'), generate_series(1, 2)) u (n int);
+select * from rows from (jsonb_to_record('{}'), generate_series(1, 2)) u (s text);

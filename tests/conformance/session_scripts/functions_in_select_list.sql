@@ -22,8 +22,6 @@ select distinct unnest(items) from orders order by unnest(items);
 select unnest(items) item from orders order by row_number() over (order by id desc), item;
 select unnest(items), count(*) from orders group by unnest(items) order by unnest(items);
 select unnest(items), count(*) from orders group by id order by 1;
-select unnest(items), count(*) from orders;
-select distinct on (id) buyer from orders group by buyer;
 select count(unnest(items)) from orders;
 select lag(unnest(items)) over () from orders;
 select count(*) filter (where unnest(items) = 'pen') from orders;

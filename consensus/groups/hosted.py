@@ -16,7 +16,7 @@ from consensus.groups.steward import TOKEN, Steward
 from consensus.ledger.boot import fenced_error
 from consensus.ledger.ledger import OWN_WRITE_S, RETRY_S, Ledger
 from consensus.ledger.ledger_entries import Entry
-from consensus.proposals.outcomes import Committed, Quorum, committed, no_quorum
+from consensus.proposals.outcomes import Committed, Quorum, committed, unanswered_read
 from consensus.proposals.proposals import Proposals
 from consensus.proposals.read_indexes import ReadIndexes
 from consensus.replica.group_effects import Fenced, GroupOutput, Mode, Settled
@@ -117,7 +117,7 @@ class HostedGroup:
         return Quorum(voters, reached, self.group.leader is not None, self.group.is_hearsay)
 
     def _quorum_text(self) -> str:
-        return f"{self.quorum().text(self._ledger.state.members)} in group {self.slot}"
+        return self.quorum().text(self._ledger.state.members)
 
     def is_newest(self) -> bool:
         """See `Ledger.is_newest`."""
@@ -132,7 +132,7 @@ class HostedGroup:
                     await self._catch_up(index)
                     return self.state.applied
                 await self.wait_moved(RETRY_S)
-        raise no_quorum(self._quorum_text(), "no leader responded in time")
+        raise unanswered_read(self.quorum(), self._ledger.state.members, is_full=self.group.is_full)
 
     async def propose(self, entry: Entry, *, deadline: float) -> Committed:
         """See `Ledger.propose`."""

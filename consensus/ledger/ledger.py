@@ -25,7 +25,7 @@ from consensus.ledger.watchers import LedgerChanged as LedgerChanged
 from consensus.ledger.watchers import Pace, Watchers
 from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
-from consensus.proposals.outcomes import Committed, Quorum, committed, no_quorum
+from consensus.proposals.outcomes import Committed, Quorum, committed, unanswered_read
 from consensus.proposals.proposals import Proposals
 from consensus.proposals.read_indexes import ReadIndexes
 from consensus.raft.messages import Configuration
@@ -216,7 +216,7 @@ class Ledger:
                         await self._wait_moved(deadline, "timed out waiting for this node to replay its Raft log")
                     return self.state.applied
                 await self._pause(deadline)
-        raise no_quorum(self._quorum_text(), "no leader responded in time")
+        raise unanswered_read(self.quorum(), self.state.members, is_full=self._group.is_full)
 
     async def wait_index(self, index: int, *, deadline: float) -> None:
         """Wait until this copy has applied the entry.

@@ -79,6 +79,17 @@ def committed(outcome: Outcome, quorum: Callable[[], str]) -> Committed:
     raise AssertionError(f"no such outcome: {outcome}")
 
 
+def unanswered_read(quorum: Quorum, members: Mapping[NodeId, Member], *, is_full: bool) -> NoQuorumError:
+    """Build the error for a read that could not catch up with a leader. `is_full` is about this node's disk."""
+    if is_full and len(quorum.reached) >= quorum.needed:
+        return NoQuorumError(
+            "this node's disk is full",
+            why="it cannot store the latest changes, so it cannot read current data",
+            hint="free some disk space on this node, or use another node",
+        )
+    return no_quorum(quorum.text(members), "no leader responded in time")
+
+
 def no_quorum(quorum: str, reason: str) -> NoQuorumError:
     """The error that names who is missing."""
     return NoQuorumError(f"no quorum: {quorum}", why=reason, hint="nothing was changed; running apps are not affected")

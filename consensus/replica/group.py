@@ -170,6 +170,11 @@ class Group:
         if self._replica is not None:
             self._replica.raft.step_down(now, why)
 
+    @property
+    def is_full(self) -> bool:
+        """Whether the log or the state machine is waiting for disk space."""
+        return bool(self._core.no_room)
+
     def set_read_only(self, now: float, why: str) -> None:
         """Refuse proposals from now on, and hand over; "" ends it. A full disk says so again and again."""
         self._core.now = now

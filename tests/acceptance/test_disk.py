@@ -194,6 +194,10 @@ def test_files_rows_and_deploys_go_on_while_the_leader_has_no_room_for_its_state
             assert done.status == 0, done.err
         deploy_web(healthy[0], folder)
         assert full not in (mesh.leader(), leader_of_bucket(mesh, "files"))
+        read = full.run("db", "query", "SELECT count(*) FROM notes")
+        assert (read.status, "this node's disk is full" in read.err, "another node" in read.err) == (5, True, True), (
+            read
+        )
         filler.unlink()
         wait_until("it has room again", lambda: not says_full(full))
         put(full, "files", "after", b"kept")

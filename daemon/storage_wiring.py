@@ -44,7 +44,7 @@ from storage.objects.objects import Objects
 from storage.objects.service import Files
 from storage.objects.uploads import Uploads
 from storage.replication.capacity import MIB, Offering
-from storage.replication.placement import Places, guests_in, has_newcomers, others_in, reserves_in
+from storage.replication.placement import Places, guests_in, has_newcomers, others_in, removed_in, reserves_in
 from storage.replication.redundancy import Redundancy
 from storage.replication.replicator import Copies
 from storage.replication.throttle import Throttle
@@ -83,14 +83,15 @@ class Filing:
         self._gossip = gossip
         self._check_copy = check_copy
         self._free_bytes = free_bytes
-        self._known = (-1, -1)  # the version of the cluster state that `_places` is from
+        self._known = (-1, -1, frozenset[NodeId]())  # the state's version and the lost nodes that `_places` is for
         self._places = Places(None, ())
+        self._redundancy = Redundancy(me, ledger, peers, is_here=self._is_here)
         self.chunks = Shelf(home.chunks)
         self._copies = self._make_copies(peers, server)
         keys = SealedBucketKeys(ledger, secrets)
         uploads = Uploads(peers, server, members=self._trusted, boottime=boottime)
         self._objects = Objects(self._copies)
-        indexes = Indexes(ledger, groups, Redundancy(me, ledger, peers, is_here=self._is_here))
+        indexes = Indexes(ledger, groups, self._redundancy)
         self.files = Files(ledger, indexes, keys, self._objects, uploads, boottime=boottime)
         clock = VotersClock(me, ledger, peers, wall_ms)
         self.expirer = Expirer(self.files, ledger, clock.now_ms, jobs, note, boottime=boottime)
@@ -219,10 +220,12 @@ class Filing:
     def places(self) -> Places:
         """Who holds what, as this node's copy of the ledger has it now."""
         state = self._ledger.state
-        known = (state.members_at, state.news)
+        lost = self._redundancy.lost()
+        known = (state.members_at, state.news, lost)
         if known != self._known:  # it is asked for each chunk
-            nodes = others_in(state), guests_in(state), reserves_in(state)
-            self._known, self._places = known, Places(state.layout.table, *nodes, has_newcomers(state))
+            nodes = others_in(state), guests_in(state), reserves_in(state, lost)
+            self._places = Places(state.layout.table, *nodes, has_newcomers(state), lost | removed_in(state))
+            self._known = known
         return self._places
 
     def _trusted(self) -> list[NodeId]:

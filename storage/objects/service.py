@@ -114,8 +114,12 @@ class Files:
         return age_s
 
     def warnings(self) -> list[str]:
-        """Return a warning for `status` while stored files may have a single copy."""
-        warning = "" if self.indexes.redundancy is None else self.indexes.redundancy.warning()
+        """Return a warning for `status` while uploads are refused, or stored files may have a single copy."""
+        if (redundancy := self.indexes.redundancy) is None:
+            return []
+        if (refusal := redundancy.refusal_warning()) and self.indexes.buckets_at_hand():
+            return [refusal]
+        warning = redundancy.warning()
         has_files = bool(warning) and any(bucket.size_bytes for bucket in self.indexes.buckets_at_hand())
         return [warning] if has_files else []
 
@@ -236,11 +240,15 @@ class Files:
 
     async def _write_chunks(self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, size_bytes: int) -> Written:
         """Store the chunks. If a second node joins meanwhile, also give it those that were stored with one copy."""
-        redundancy = self.indexes.redundancy
-        needed = 0 if redundancy is None else redundancy.copies_needed()
-        written = await self._objects.write(pieces, cipher, size_bytes=size_bytes)
-        if redundancy is not None and redundancy.copies_needed() > needed:
-            await self._objects.replicate(written.content, cipher)
+        if (redundancy := self.indexes.redundancy) is None:
+            return await self._objects.write(pieces, cipher, size_bytes=size_bytes)
+        needed = redundancy.copies_needed()
+        try:
+            written = await self._objects.write(pieces, cipher, size_bytes=size_bytes)
+            if redundancy.copies_needed() > needed:
+                await self._objects.replicate(written.content, cipher)
+        except UnavailableError as error:
+            raise redundancy.explain(error) from None
         return written
 
     async def _has_room_within(self, bucket_name: str) -> bool:

@@ -45,29 +45,37 @@ def others_in(state: LedgerState) -> tuple[Holder, ...]:
     return tuple([Holder(member.node_id, member.zone) for member in staying if member.node_id not in state.outs])
 
 
-def counted_in(state: LedgerState, *, is_away: Callable[[NodeId], bool]) -> tuple[Holder, ...]:
-    """List the trusted members that decide whether an upload needs a second copy.
-
-    A member counts from the moment it joins, even while it is down. It stops counting only when an operator has chosen
-    to continue without it: it was stopped after a drain (`freecloud down`), or it is absent from a recovered mesh.
-    """
-    is_recovered = state.mesh is not None and state.mesh.epoch > 1
-    return tuple(
-        Holder(member.node_id, member.zone)
-        for member in state.active_members().values()
-        if member.trusted
-        and not (
-            member.seen_alive and (is_recovered or member.status is MemberStatus.DRAINING) and is_away(member.node_id)
-        )
+def lost_in(state: LedgerState, *, is_away: Callable[[NodeId], bool]) -> frozenset[NodeId]:
+    """Find the members that a recovered mesh continues without. One that was stopped after a drain is not lost."""
+    if state.mesh is None or state.mesh.epoch <= 1:
+        return frozenset()
+    return frozenset(
+        node_id
+        for node_id, member in state.active_members().items()
+        if member.seen_alive and member.status is MemberStatus.ACTIVE and is_away(node_id)
     )
 
 
-def reserves_in(state: LedgerState) -> tuple[Holder, ...]:
+def removed_in(state: LedgerState) -> frozenset[NodeId]:
+    """Find the removed members, which the layout may still name for a moment."""
+    return frozenset(node_id for node_id, member in state.members.items() if member.status is MemberStatus.REMOVED)
+
+
+def counted_in(state: LedgerState, lost: Collection[NodeId]) -> tuple[Holder, ...]:
+    """List the trusted members that decide whether an upload needs a second copy.
+
+    A member counts from the moment it joins, even while it is down or stopped, until it is removed or `lost`.
+    """
+    members = state.active_members().values()
+    return tuple(Holder(each.node_id, each.zone) for each in members if each.trusted and each.node_id not in lost)
+
+
+def reserves_in(state: LedgerState, lost: Collection[NodeId] = ()) -> tuple[Holder, ...]:
     """List the members that must take a copy because `others_in` has too few: new, draining or down ones."""
     others = others_in(state)
-    if len(others) >= ENOUGH:
+    if sum(other.node_id not in lost for other in others) >= ENOUGH:
         return ()
-    return tuple([holder for holder in counted_in(state, is_away=state.outs.__contains__) if holder not in others])
+    return tuple([holder for holder in counted_in(state, lost) if holder not in others])
 
 
 def has_newcomers(state: LedgerState) -> bool:
@@ -94,6 +102,7 @@ class Places:
         guests: Who may hold further copies, and is never counted on (`guests_in`).
         reserves: Nodes that are asked for a copy when `others` are too few (`reserves_in`).
         has_newcomers: Whether a node that refuses a copy now may take it in a moment.
+        gone: Nodes that are not asked for a copy, although the table may name them (`lost_in`, `removed_in`).
     """
 
     table: Layout | None
@@ -101,6 +110,7 @@ class Places:
     guests: tuple[Holder, ...] = ()
     reserves: tuple[Holder, ...] = ()
     has_newcomers: bool = False
+    gone: frozenset[NodeId] = frozenset()
 
     @property
     def version(self) -> int:
@@ -151,7 +161,7 @@ class Places:
 
     def enough(self, name: bytes) -> int:
         """The least number of copies with which any chunk is safe."""
-        return max(1, min(ENOUGH, len(self._everybody(self.seats(name)))))
+        return max(1, min(ENOUGH, len(self._everybody(self.seats(name)) - self.gone)))
 
     def order(self, name: bytes) -> tuple[NodeId, ...]:
         """Everybody who could have this chunk, those first who should."""

@@ -26,7 +26,7 @@ from consensus.replica.pull import STALE_S, PullRequest
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
-from storage.replication.placement import ENOUGH, JOIN_POLL_S, JOIN_S, counted_in, has_newcomers
+from storage.replication.placement import ENOUGH, JOIN_POLL_S, JOIN_S, counted_in, has_newcomers, lost_in
 
 ASK_S = 1.0
 """Time limit for one node to report how far it has applied a log."""
@@ -74,12 +74,25 @@ class Redundancy:
         if self._is_replicated(log):
             return True
         if self._lacks_partner(joining=False):
-            raise UnavailableError(
-                "cannot store a second copy",
-                why=f"no other trusted node is reachable ({self._names()})",
-                hint="start that node, or run `freecloud nodes remove NAME` if it is gone for good",
-            )
+            raise self._refusal()
         return False
+
+    def explain(self, error: UnavailableError) -> UnavailableError:
+        """Return the error to show for chunks that were not stored: as for a small file, and with nodes by name."""
+        if self._lacks_partner(joining=False):
+            return self._refusal()
+        for node_id, member in self._ledger.state.members.items():
+            error.why = error.why.replace(node_id, member.name)
+        return error
+
+    def lost(self) -> frozenset[NodeId]:
+        """Find the members that a recovered mesh continues without. A voter has taken part since the recovery."""
+        state = self._ledger.state
+
+        def is_away(node_id: NodeId) -> bool:
+            return node_id not in _voters(self._ledger) and not self._is_here(node_id)
+
+        return lost_in(state, is_away=is_away)
 
     async def confirm(self, log: Log, index: int, *, was_replicated: bool, deadline: float) -> None:
         """Wait until two nodes have the committed entry at `index`, and the cluster state with its bucket's key.
@@ -105,13 +118,21 @@ class Redundancy:
             hint="check `freecloud status`, then try again",
         )
 
+    def refusal_warning(self) -> str:
+        """Describe why uploads are refused although this node has a quorum by itself, or return ""."""
+        is_alone = len(_voters(self._ledger)) < ENOUGH and self._lacks_partner(joining=False)
+        if not is_alone or has_newcomers(self._ledger.state):
+            return ""
+        refusal = self._refusal()
+        return f"uploads are refused because they need two copies and {refusal.why}; {refusal.hint}"
+
     def warning(self) -> str:
         """Describe why stored files may have one copy although the mesh has several trusted nodes, or return ""."""
         state = self._ledger.state
         if sum(member.trusted for member in state.active_members().values()) < ENOUGH:
             return ""
         if not self._partners():
-            return "only one trusted node is running: new files are stored without a second copy"
+            return "only one trusted node is left after the recovery: new files are stored without a second copy"
         table = state.layout.table
         if table is not None and any(len(place.holders) < ENOUGH for place in table.places):
             return "older files may have only one copy until replication finishes; see `freecloud storage status`"
@@ -119,9 +140,18 @@ class Redundancy:
 
     def _partners(self) -> list[NodeId]:
         """List the other nodes that are expected to hold a second copy."""
-        state = self._ledger.state
-        counted = counted_in(state, is_away=lambda node_id: node_id in state.outs or not self._is_here(node_id))
+        counted = counted_in(self._ledger.state, self.lost())
         return [holder.node_id for holder in counted if holder.node_id != self._me]
+
+    def _refusal(self) -> UnavailableError:
+        names = self._names()
+        if len(self._partners()) == 1:
+            why = f"the only other trusted node, {names}, is stopped or unreachable"
+            hint = f"start {names}, or run `freecloud nodes remove {names}` if it is gone for good"
+        else:
+            why = f"all other trusted nodes ({names}) are stopped or unreachable"
+            hint = "start one of them, or run `freecloud nodes remove NAME` for each if they are gone for good"
+        return UnavailableError("cannot store a second copy", why=why, hint=hint)
 
     def _names(self) -> str:
         return ", ".join(sorted(self._ledger.state.members[node_id].name for node_id in self._partners()))

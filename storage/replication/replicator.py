@@ -238,6 +238,8 @@ class Copies:
         tally, own = carried.tally, [] if seat is None else [seat]
         is_here = seat is not None and self._is_here(seat) and not is_doubted
         for node_id in chain(own if is_here else (), carried.stand_ins, () if is_here else own):
+            if node_id in tally.places.gone:
+                continue
             begun = trio.current_time()
             self._pace.begin(node_id)
             try:

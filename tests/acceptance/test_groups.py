@@ -14,6 +14,7 @@ import pytest
 
 from consensus.groups.directory import SLOTS
 from consensus.ledger.voters import voter_count
+from mesh.errors import FreecloudError
 from tests.e2e.cluster import Cluster, Daemon, cluster, forget, wait_until
 from tests.e2e.filer import Filer
 from tests.e2e.groups import BUCKETS, are_at_rest, found_all, get, groups_of, led_by, open_indexes, put
@@ -92,8 +93,20 @@ def test_groups_go_to_their_places_on_the_ring_while_they_work_and_leave_a_node_
 
 def test_nodes_that_are_stopped_one_after_the_other_leave_each_group_a_quorum(mesh: Cluster) -> None:
     *others, last = founded(mesh, 4)
+    ids = {node.name: node.status()["node"]["id"] for node in others}
+    for bucket in BUCKETS.values():
+        put(last, bucket, "word", b"four")
     for node in others:
         assert node.run("down").status == 0
+    for bucket in BUCKETS.values():  # a delete needs the group's quorum, but no second copy
+        last.client.delete(f"/v1/buckets/{bucket}/word")
+    for size in (3, 100_000):
+        with pytest.raises(FreecloudError, match=r"second copy: all other trusted nodes \(n1, n2, n3\) are stopped"):
+            put(last, BUCKETS[1], "refused", bytes(size))
+    assert any(warning.startswith("uploads are refused") for warning in last.status()["warnings"])
+    for node in others:
+        assert last.run("nodes", "remove", node.name, "--force", ids[node.name]).status == 0
+    put(last, BUCKETS[1], "large", bytes(100_000))
     check_all_work([last], b"one")
 
 

@@ -39,3 +39,5 @@ def test_uploads_right_after_the_second_node_joins_are_on_its_disk(mesh: Cluster
     done = second.run("recover", "--yes", second.status()["mesh"]["id"])
     assert done.status == 0, done.err
     assert [name for name, content in files.items() if get(second, *name) != content] == []
+    for size in (3, 100_000):  # the lost node is not waited for
+        put(second, new, "recovered", bytes(size))

@@ -18,8 +18,10 @@ FUNCTION_LINES_MAX = 60
 LONGER_FILES: dict[str, str] = {
     "consensus/ledger/ledger.py": "the interface of the cluster state",
     "consensus/raft/raft.py": "the inputs and outputs of a Raft replica",
+    "consensus/replica/group.py": "the inputs and outputs of one Raft group",
     "consensus/replica/group_core.py": "the state that a replica and an observer share",
     "query/bind/expressions.py": "binding each kind of expression",
+    "storage/objects/service.py": "the operations on buckets and objects",
     "storage/replication/replicator.py": "sending chunks to their nodes, and serving them",
 }
 """Files that may exceed the limit, each with the one subject that fills it. Never split a subject to fit the limit."""

@@ -66,8 +66,11 @@ async def test_an_upload_is_refused_while_the_second_node_is_down_and_works_once
     down: set[NodeId] = set()
     async with voter_and_observer(tmp_path, down) as (one, two):
         down.add(two.member.node.id)
-        with pytest.raises(UnavailableError, match="cannot store a second copy"):
+        with pytest.raises(UnavailableError, match="cannot store a second copy") as refused:
             await one.change(put("refused", "1"))
+        name = one.member.ledger.state.members[two.member.node.id].name
+        assert f"`freecloud nodes remove {name}`" in refused.value.hint
+        assert one.files.warnings()[0].startswith("uploads are refused")
         await one.member.ledger.propose(RemoveMember(two.member.node.id, "a test"), deadline=soon())
         await one.change(put("alone", "1"))
         assert await one.keys() == ["alone"]
@@ -113,7 +116,7 @@ async def test_status_warns_while_the_layout_has_one_holder(tmp_path: Path) -> N
         ({"seen_alive": False}, False, 2),
         ({}, True, 2),
         ({"status": MemberStatus.DRAINING}, False, 2),
-        ({"status": MemberStatus.DRAINING}, True, 1),
+        ({"status": MemberStatus.DRAINING}, True, 2),
         ({"status": MemberStatus.REMOVED}, False, 1),
         ({"trusted": False}, False, 1),
     ],

@@ -44,6 +44,9 @@ SMALL_MESH = re.compile(r"(only )?(one node|two nodes)\b")
 ONE_COPY = re.compile(r"\bon (only one node|one node only)\b")
 """Matches the warning that an app's source has no second copy, which a single node cannot have."""
 
+REPLICATING = "older files may have only one copy"
+"""Starts the warning that follows a join and ends by itself."""
+
 KEEP_STATE = "but delete nothing inside the state directory"
 
 LACKS = {
@@ -213,7 +216,7 @@ def _daemon(client: Client, *, here: bool) -> Iterator[Finding]:
     told = tuple(f"{other['name']} is down" for other in nodes if other["state"] == "down")
     is_alone = sum(other["trusted"] and other["state"] != "removed" for other in nodes) == 1
     for warning in status["warnings"]:
-        if SMALL_MESH.match(warning) or (is_alone and ONE_COPY.search(warning)):
+        if SMALL_MESH.match(warning) or warning.startswith(REPLICATING) or (is_alone and ONE_COPY.search(warning)):
             yield _finding(True, f"note: {warning}")
         elif not warning.startswith(told):
             yield _finding(False, warning)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -54,7 +55,7 @@ def in_parallel(
             try:
                 result = work.result(number)
             except FreecloudError as error:
-                if names and repr(names[number]) not in error.what:
+                if names and not _is_named(names[number], error.what):
                     error.what = f"{names[number]}: {error.what}"
                 errors.append(error)
             else:
@@ -147,3 +148,9 @@ class _Line:
 
     def clear(self) -> None:
         self._progress.end()
+
+
+def _is_named(key: str, what: str) -> bool:
+    """Check whether an error already names the object, or the local file of the same name."""
+    file = rf"(.*[/\\])?{re.escape(key.rpartition('/')[2])}"
+    return repr(key) in what or re.fullmatch(rf"cannot read {file}|{file} changed while .*", what) is not None

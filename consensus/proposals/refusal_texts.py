@@ -73,6 +73,10 @@ WORDING = {
     "{} was assigned anew": "replica {} was reassigned",
     # Buckets and objects
     "there is a bucket {} already": "bucket {} already exists",
+    "1 objects are in it": "it contains 1 object",
+    "1 objects are in it, and 1 old versions": "it contains 1 object and 1 old version",
+    "1 objects are in it, and {} old versions": "it contains 1 object and {} old versions",
+    "{} objects are in it, and 1 old versions": "it contains {} objects and 1 old version",
     "{} objects are in it": "it contains {} objects",
     "{} objects are in it, and {} old versions": "it contains {} objects and {} old versions",
     "{} cannot be a bucket's name": "invalid bucket name {}",
@@ -121,6 +125,8 @@ def error_of(refusal: Refused) -> FreecloudError:
     """Turn a refusal into the error that the user sees. SQL errors keep PostgreSQL's wording."""
     texts = refusal.what, refusal.why, refusal.hint
     what, why, hint = texts if refusal.code.startswith("sql.") else map(plain, texts)
+    if refusal.code == "conflict" and what.endswith(" already exists"):
+        hint = ""  # the stored hint says to try again, which cannot help
     return rebuild(refusal.code, Kind(refusal.kind), what, why, hint)
 
 

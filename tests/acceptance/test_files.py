@@ -125,7 +125,7 @@ def test_wrong_use_is_answered_with_the_right_word(mesh: Cluster, tmp_path: Path
         (("rm", "b"), 3, "no object 'b'"),
         (("mb", "Big_Name"), 2, "invalid bucket name"),
         (("mb", "files"), 1, "bucket files already exists"),
-        (("rb", "files"), 1, "it contains 1 objects"),
+        (("rb", "files"), 1, "it contains 1 object"),
         (("upload", str(tmp_path / "none")), 2, "no such file"),
         (("download", "b"), 3, "no object 'b'"),
         (("mb", "small", "--quota", "much"), 2, "invalid size"),

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from consensus.ledger.ledger_entries import Refused
-from consensus.proposals.outcomes import Quorum
+from consensus.ledger.ledger_facts import conflict
+from consensus.proposals.outcomes import Quorum, unanswered_read
 from consensus.proposals.refusal_texts import WORDING, error_of, plain
 from mesh.errors import Kind, UsageError
 from mesh.names import NodeId
-from storage.index.index_rules import wrong_bucket_name
+from storage.index.index_rules import not_empty, wrong_bucket_name
 
 
 def test_an_error_is_reworded_and_keeps_its_code_and_kind() -> None:
@@ -31,3 +32,17 @@ def test_a_quorum_without_a_leader_does_not_contradict_itself() -> None:
     one, two = NodeId("a"), NodeId("b")
     assert Quorum((one,), (one,), False, False).text({}).endswith("1 needed, but no leader is elected")
     assert Quorum((one, two), (one,), False, False).text({}).endswith("no response from b), 2 needed")
+
+
+def test_a_full_disk_is_blamed_for_a_failed_read_only_if_enough_voters_answer() -> None:
+    one, two = NodeId("a"), NodeId("b")
+    whole, cut = Quorum((one, two), (one, two), True, False), Quorum((one, two), (one,), False, False)
+    assert unanswered_read(whole, {}, is_full=True).what == "this node's disk is full"
+    assert unanswered_read(whole, {}, is_full=False).what.startswith("no quorum")
+    assert unanswered_read(cut, {}, is_full=True).what.startswith("no quorum")
+
+
+def test_bucket_refusals_count_correctly_and_give_no_useless_hint() -> None:
+    assert error_of(conflict("there is a bucket files already", "")).hint == ""
+    assert error_of(not_empty("files", 1, 0)).why == "it contains 1 object"
+    assert error_of(not_empty("files", 11, 1)).why == "it contains 11 objects and 1 old version"

@@ -18,6 +18,7 @@ from daemon.services import Services
 from daemon.telemetry.changes import Pulse
 from gossip.members import MemberState
 from tests.unit.consensus.test_ledger_state import member
+from tests.unit.mesh.test_lines import until
 from tests.unit.scheduler.test_service import LocalLedger
 
 
@@ -93,8 +94,8 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_stop, cast(Services, cast(Any, services)), True, emit)
+        await until(lambda: ledger.state.members[me].status is MemberStatus.DRAINING)
         await trio.testing.wait_all_tasks_blocked(0.05)
-        assert ledger.state.members[me].status is MemberStatus.DRAINING
         nursery.cancel_scope.cancel()
     assert ledger.state.members[me].status is after
     assert Home(tmp_path).drained.exists() is is_ending, "the next start takes back what this one did not"

@@ -214,7 +214,7 @@ async def test_retries_stop_when_the_budget_is_spent() -> None:
         await field.raw_replica(TWO, hang_up)
         field.ingress.set_routes(table_of(ONE, TWO))
         for _ in range(60):
-            async with field.ask() as response:
+            async with field.ask(body=b"x") as response:  # a body rules out hedging, which spends the same budget
                 assert response.status == 502
         retries = field.ingress.statistics().retries
         assert 20 <= retries <= 20 + 60 * 0.2

@@ -19,8 +19,6 @@ from scheduler.runtimes.sandbox_probe import probe_rung
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources, get
 from tests.unit.scheduler_runtime.rungs import GROUPS
 
-pytestmark = pytest.mark.slow
-
 APP = "import greeting\nopen('greeted', 'w').write(greeting.WORD)\n" + SERVER
 
 

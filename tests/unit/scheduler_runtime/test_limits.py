@@ -24,8 +24,6 @@ from scheduler.runtimes.shim_memory import LOOK_EVERY_S
 from tests.unit.scheduler_runtime.launching import bare_sandbox, hear, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 async def test_a_fork_bomb_meets_its_limit(which: Rung, home: Path) -> None:

@@ -27,8 +27,6 @@ from tests.unit.scheduler_runtime.launching import bare_sandbox, hear, launch_py
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
 from tests.unit.scheduler_runtime.targets import FAR, remote_machine, require_own_network, targets
 
-pytestmark = pytest.mark.slow
-
 HOSTILE = Path(__file__).parents[2] / "e2e" / "hostile_app" / "src" / "tries.py"
 
 TRIES = (

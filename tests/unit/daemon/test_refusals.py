@@ -118,7 +118,7 @@ async def test_a_call_too_many_is_counted_also_when_its_link_is_over(tmp_path: P
         refusals.ask_links(first.peers, first.server)
         link = first.peers.link_to(second.id)
         assert link is not None
-        with pytest.raises(ExhaustedError, match="too many calls"):
+        with pytest.raises(ExhaustedError, match="too many concurrent requests"):
             while True:
                 link.open_stream(Lane.BULK, b"x")
         assert refusals.limits_hit() == {"limit.calls": 1}

@@ -171,7 +171,7 @@ async def test_an_app_that_stays_unhealthy_is_unrouted_and_then_started_again(
         report = await node.until_healthy("web-1")
         await get(report.port, "/sick")
         reports = await node.until(lambda reports: reports[0].health is ReplicaHealth.UNHEALTHY)
-        assert reports[0].detail == "GET / answered 500"
+        assert reports[0].detail == "GET / returned 500"
         await node.until(lambda reports: reports[0].health is ReplicaHealth.BACKING_OFF)
         (tmp_path / "apps" / "web-1" / "work" / "sick").unlink()
         await node.until_healthy("web-1", restarts=1)

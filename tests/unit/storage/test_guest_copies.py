@@ -269,7 +269,7 @@ async def test_when_all_others_are_lost_a_guest_has_it_and_nobody_believes_it_un
         keeper.copies._places = lambda: made.places
         keeper.shelf.delete(NAMES[0])
         assert await keeper.copies.fetch(NAMES[0], deadline=soon()) == SEALED[0]
-        with pytest.raises(RefusedError, match="is not trusted"):
+        with pytest.raises(RefusedError, match="untrusted node"):
             await keeper.node.peers.call(guest.id, FETCH, FetchChunk(NAMES[0]), deadline=soon())
 
         async def lie(caller: object, asked: FetchChunk) -> ChunkContent:

@@ -4,9 +4,9 @@
     make test    tests without the `soak` mark
     make soak    all tests, at full size
 
-A test that starts a node, a database server or a sandbox is `slow`. Long seed ranges, repeats and attack runs are
-`soak`. On a parametrized test, `soak_except("a", "b")` marks every case as `soak` unless its id matches one of these
-regular expressions. `sized` gives a test a smaller input outside `make soak`.
+A test that starts a node, a database server, a sandbox or a pool of processes is `slow`. Long seed ranges, repeats and
+attack runs are `soak`. On a parametrized test, `soak_except("a", "b")` marks every case as `soak` unless its id matches
+one of these regular expressions. `sized` gives a test a smaller input outside `make soak`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ T = TypeVar("T")
 FULL_SIZE = "FREECLOUD_TEST_FULL_SIZE"
 """The environment variable that `pytest --full-size` sets, so that child processes see it too."""
 
-SLOW_FOLDERS = ("tests/acceptance/", "tests/conformance/clients/")
+SLOW_FOLDERS = ("tests/acceptance/", "tests/conformance/clients/", "tests/unit/scheduler_runtime/")
 SLOW_FIXTURES = frozenset({"postgres"})
 
 

@@ -14,6 +14,7 @@ SEEDS = range(simulator_seeds() * 2)
 CAUGHT_BY = dict(zip(BUGS, (478, 4, 3, 2, 7, 27), strict=True))
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(600)
 def test_what_objects_need_stays_and_all_else_is_gone_after_two_hours() -> None:
     with workers() as pool:

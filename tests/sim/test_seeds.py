@@ -28,6 +28,7 @@ STEPS_MIN = 2_000
 EFFECT_SEEDS, EFFECTS = 50, 3
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(ONE is not None, reason="SIM_SEED replays one seed")
 @pytest.mark.deadline(3600)
 def test_every_seed_is_green_and_long_enough() -> None:
@@ -63,6 +64,7 @@ FINDINGS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(ONE is not None, reason="SIM_SEED replays one seed")
 @pytest.mark.deadline(3600)
 def test_every_seed_of_files_is_green_and_kills_somebody() -> None:
@@ -71,6 +73,7 @@ def test_every_seed_of_files_is_green_and_kills_somebody() -> None:
     assert summary.deaths["killed"] >= summary.seeds // 2
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(ONE is not None, reason="SIM_SEED replays one seed")
 @pytest.mark.deadline(3600)
 def test_every_seed_of_tables_is_green_and_leadership_is_lost_at_every_step() -> None:

@@ -55,6 +55,7 @@ def test_a_mesh_is_upgraded_under_faults_and_nothing_diverges() -> None:
     assert seen["looks at which a new node led"]
 
 
+@pytest.mark.soak
 def test_a_seed_tells_the_same_story_each_time() -> None:
     assert upgrade(SEEDS[0]).digest == upgrade(SEEDS[0]).digest
 

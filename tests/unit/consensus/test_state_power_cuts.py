@@ -45,6 +45,7 @@ def live(folder: Path) -> Writer:
     return writer
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not has_strace(), reason="needs strace, and leave to trace")
 def test_whenever_the_power_is_cut_the_state_is_one_that_was(tmp_path: Path) -> None:
     folder = tmp_path / "state"

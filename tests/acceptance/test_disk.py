@@ -154,6 +154,7 @@ def test_a_full_disk_refuses_writes_goes_on_serving_and_resumes_by_itself(folder
         serves(node, kept)
 
 
+@pytest.mark.soak
 @pytest.mark.root
 def test_a_leader_whose_disk_is_full_hands_over_and_nothing_is_refused(folder: Path) -> None:
     if not mounts.can_mount(folder / "probe"):
@@ -406,6 +407,7 @@ def rotten_key(victim: Victim, home: Home) -> None:
 # --- power cut ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.soak
 @pytest.mark.root
 def test_a_power_cut_of_all_nodes_at_once_loses_nothing_that_was_acknowledged(folder: Path) -> None:
     if not mounts.PowerDisk.works():

@@ -175,6 +175,7 @@ def test_groups_that_lost_their_majority_while_the_ledger_did_not_are_recovered_
     assert {get(node, bucket, "word") for bucket in BUCKETS.values() for node in gone} == {b"recovered"}
 
 
+@pytest.mark.soak
 def test_the_last_of_three_recovers_the_ledger_and_all_groups_at_once(mesh: Cluster) -> None:
     *gone, last = nodes = founded(mesh, 3)
     for node in nodes:

@@ -22,6 +22,8 @@ from daemon.config.home import Home
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.leftovers import processes_of
 
+pytestmark = pytest.mark.soak
+
 MANIFEST = "name: listener\nsource: ./src\ncommand: python3 -m http.server $PORT\n"
 MARK = "begun-for-one-who-hung-up"
 CLOSE_WAIT = "08"  # as /proc/net/tcp has it

@@ -44,6 +44,8 @@ from tests.e2e.insider import Insider, honest, insider, refused, remove, send_da
 from tests.sim.lies import SEEN
 from tests.unit.mesh.nodes import next_event, soon
 
+pytestmark = pytest.mark.soak
+
 UNDECLARED = Method("ledger.give-me-all", Rumour, Rumour, GOSSIP, Role.ANYONE, Lane.CONTROL, Shape.UNARY)
 
 FOUR_BILLION = b"\xdd\xff\xff\xff\xff"

@@ -53,6 +53,7 @@ def members(node: Daemon) -> set[str]:
     return {str(row["name"]) for row in node.client.get("/v1/nodes")["nodes"]}
 
 
+@pytest.mark.soak
 def test_a_one_use_token_used_by_ten_at_once_admits_exactly_one(mesh: Cluster, folder: Path) -> None:
     first, *others = mesh.start(3)  # three vote: the one that is admitted can be killed, and they still decide
     token = mesh.token(uses=1)

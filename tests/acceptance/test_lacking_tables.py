@@ -47,6 +47,7 @@ def lose_tables(node: Daemon) -> None:
     shutil.rmtree(Home(node.home).parts / PART)
 
 
+@pytest.mark.soak
 def test_it_fetches_them_though_nothing_can_be_committed_without_it(folder: Path) -> None:
     with cluster(folder) as mesh:
         other, victim = voters(mesh)

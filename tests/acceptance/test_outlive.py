@@ -116,6 +116,7 @@ def test_a_daemon_that_stays_away_leaves_no_orphan(folder: Path, rung: str) -> N
         running.process.wait(10)
 
 
+@pytest.mark.soak
 def test_deployed_through_a_node_that_is_then_destroyed_an_app_is_placed_elsewhere_from_the_second_copy(
     folder: Path,
 ) -> None:

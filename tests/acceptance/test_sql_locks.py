@@ -52,6 +52,7 @@ def waiting(node: Daemon, text: str) -> Future[str]:
     return answer
 
 
+@pytest.mark.soak
 @needs_programs
 def test_pgbench_through_all_nodes_at_once_has_no_failure(mesh: Cluster) -> None:
     open_branches(mesh.nodes[0])

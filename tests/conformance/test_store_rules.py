@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -135,6 +136,7 @@ def _listed(table: Table) -> str:
     return ", ".join(column.name for column in table.columns)
 
 
+@pytest.mark.soak
 def test_what_breaks_a_key_is_what_postgresql_says(postgres: Postgres) -> None:
     with psycopg.connect(postgres.conninfo()) as judge:
         judge.execute(MADE)

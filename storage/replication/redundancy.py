@@ -147,10 +147,10 @@ class Redundancy:
         names = self._names()
         if len(self._partners()) == 1:
             why = f"the only other trusted node, {names}, is stopped or unreachable"
-            hint = f"start {names}, or run `freecloud nodes remove {names}` if it is gone for good"
+            hint = f"start {names}, or run `freecloud nodes remove {names}` if it will not return"
         else:
             why = f"all other trusted nodes ({names}) are stopped or unreachable"
-            hint = "start one of them, or run `freecloud nodes remove NAME` for each if they are gone for good"
+            hint = "start one of them, or run `freecloud nodes remove NAME` for each that will not return"
         return UnavailableError("cannot store a second copy", why=why, hint=hint)
 
     def _names(self) -> str:

@@ -15,6 +15,8 @@ from tests.e2e.attackers import ADDRESSES, APP, ATTACKS, BOTH, Attack, attacked
 from tests.e2e.cluster import wait_until
 from tests.e2e.harm import CLOSED
 
+pytestmark = pytest.mark.soak
+
 ASKED = 10
 SOON = {"http_head_s": 2, "http_body_idle_s": 2, "http_body_mib": 1, "websocket_ping_s": 1, "auth_failures": 2}
 COUNTED_AS = {
@@ -54,7 +56,6 @@ def serves(node: AttackedNode, attack: Attack, pid: int | None) -> None:
     node.daemon.client.post("/v1/invites", {"uses": 1, "life_ms": 60_000})  # its ledger decides
 
 
-@pytest.mark.soak_except("slow-loris at the ingress", "giant-heads at the http")
 @pytest.mark.parametrize("attack", [attack for attack in ATTACKS if attack not in IDLE], ids=str)
 def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, attack: Attack) -> None:
     pid, before = node.daemon.pid, node.counted()
@@ -70,7 +71,6 @@ def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, atta
     serves(node, attack, pid)
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("attack", IDLE, ids=str)
 def test_as_many_idle_connections_as_there_may_be_give_way(patient_node: AttackedNode, attack: Attack) -> None:
     node, pid = patient_node, patient_node.daemon.pid

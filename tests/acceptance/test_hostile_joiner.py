@@ -24,6 +24,8 @@ from mesh.security.invite import decode_token
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.insider import honest
 
+pytestmark = pytest.mark.soak
+
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[Daemon]:

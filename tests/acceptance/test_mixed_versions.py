@@ -71,6 +71,7 @@ def test_a_mesh_is_upgraded_node_by_node_and_can_do_more_when_all_are(mesh: Clus
     assert "upgrade" in back.err
 
 
+@pytest.mark.soak
 def test_files_of_an_older_program_are_there_and_get_versions_when_all_know_them(mesh: Cluster, tmp_path: Path) -> None:
     mesh.environment = older(tmp_path / "older", BEFORE_VERSIONS)
     first, second = nodes = mesh.start(2)

@@ -157,7 +157,7 @@ async def is_open(stream: trio.SocketStream) -> bool:
     return bool(told.answers)
 
 
-@pytest.mark.soak_except("-whole$", "-relay-warm$")
+@pytest.mark.soak_except("-(server|daemon)-whole$", "-relay-warm$")
 @cases("http1-cases.jsonl")
 async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     expect = case["expect"]

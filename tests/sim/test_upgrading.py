@@ -43,6 +43,7 @@ def test_the_old_program_is_that_commit_and_has_nothing_of_todays(old: Program) 
         assert not [home for home in homes if home.startswith(("mesh.", "gossip.", "consensus.", "daemon."))]
 
 
+@pytest.mark.soak
 def test_a_mesh_is_upgraded_under_faults_and_nothing_diverges() -> None:
     seen = Counter[str]()
     for seed in SEEDS:

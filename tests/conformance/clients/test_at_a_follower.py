@@ -61,6 +61,7 @@ def compare(servers: Servers, name: str, command: Sequence[str | Path], **variab
     assert printed[0] == printed[1]
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(not (JDBC.exists() and shutil.which("javac")), reason="no JDK, or no libpostgresql-jdbc-java")
 def test_debians_jdbc_driver(servers: Servers) -> None:
     compare(servers, "jdbc", ["java", "-XX:TieredStopAtLevel=1", "-cp", JDBC, PROGRAMS / "TalkJdbc.java"])

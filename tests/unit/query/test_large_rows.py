@@ -147,6 +147,7 @@ def count_pages(script: Script, monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return pages
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("text", "left"),
     [

@@ -116,6 +116,21 @@ class Codec:
         packed: bytes = msgpack.Packer(buf_size=SMALL_BYTES).pack(self._by_class[type(message)].encode(message))
         return packed
 
+    def encode_oldest(self, message: object) -> bytes:
+        """Encode a message in the oldest version that can hold it, so that older programs can read it.
+
+        A version can hold it if that version's upgrade appends exactly the values of the message's last fields.
+        """
+        entry = self._by_class[type(message)]
+        kind, version, fields = msgpack.unpackb(self.encode(message))
+        while (upgrade := entry.upgrades.get(version - 1)) is not None:
+            older = fields[: 2 * len(fields) - len(upgrade(list(fields)))]
+            if upgrade(list(older)) != fields:
+                break
+            version, fields = version - 1, older
+        packed: bytes = msgpack.packb([kind, version, fields])
+        return packed
+
     def encode_parts(self, message: object) -> list[bytes]:
         """The same bytes in parts: what is large among the fields is not copied."""
         kind, version, fields = self._by_class[type(message)].encode(message)

@@ -22,7 +22,7 @@ from mesh.errors import ConflictError, MissingError, RefusedError, UsageError
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.transfer import BundleExchange
-from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
+from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest, fit_to_level
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
 from scheduler.planning.model import ClusterView, Condition, condition_of
@@ -229,11 +229,10 @@ class Scheduler:
     ) -> int:
         """Propose it under the next number; a deploy from elsewhere at the same time makes this one the later."""
         size = self._store.size_of(bundle)
+        encoded = encode_manifest(fit_to_level(manifest, self._level()))
         for attempt in range(RETRIES):
             number = self._next_number(manifest.name)
-            release = Release(
-                manifest.name, number, bundle, size, encode_manifest(manifest), text, self._now_ms(), holders
-            )
+            release = Release(manifest.name, number, bundle, size, encoded, text, self._now_ms(), holders)
             try:
                 committed = await self._ledger.propose(PutRelease(release, manifest.replicas), deadline=deadline)
             except ConflictError:
@@ -245,7 +244,12 @@ class Scheduler:
                 return number
         raise AssertionError("every attempt returns or raises")
 
+    def _level(self) -> int:
+        mesh = self._ledger.state.mesh
+        return 0 if mesh is None else mesh.feature_level
+
     def _check(self, manifest: Manifest) -> None:
+        fit_to_level(manifest, self._level())
         unset = [name for name in manifest.secrets if name not in self._ledger.state.secrets]
         if unset:
             raise MissingError(f"secret {unset[0]} is not set", hint=f"run `freecloud secrets set {unset[0]}`")

@@ -6,11 +6,12 @@ import argparse
 from typing import TYPE_CHECKING, Any
 
 from cli import output
+from cli.commands import app_exec
 from cli.options import about, client_of, verb, verbs
 from daemon.client import segment
 
 if TYPE_CHECKING:
-    from daemon.documents.apps import App, AppReasons, AppRemoved, Apps, ExecLine, LogLine, RolledBack, Scaled
+    from daemon.documents.apps import App, AppReasons, AppRemoved, Apps, LogLine, RolledBack, Scaled
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -31,11 +32,11 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     )
     back.add_argument("--to", type=int, metavar="RELEASE", help="release number (default: the last stable release)")
     _named(place, "remove", "stop and remove an app", remove_app, "freecloud apps remove web")
-    execute = _named(
-        place, "exec", "run a command in a replica's environment", exec_app, "freecloud apps exec web -- env"
+    app_exec.configure(
+        _named(
+            place, "exec", "run a command in a replica's environment", app_exec.run, "freecloud apps exec web -- env"
+        )
     )
-    about(execute, "--replica", "replica", help="replica to use (default: any)")
-    execute.add_argument("words", nargs="+", metavar="COMMAND", help="command and its arguments, after --")
 
 
 def _named(place: Any, name: str, summary: str, run: Any, example: str) -> argparse.ArgumentParser:
@@ -128,26 +129,6 @@ def logs_app(options: argparse.Namespace) -> int:
         else:
             output.line(entry["text"], mark=entry["replica"] or entry["node"])
     return 0
-
-
-def exec_app(options: argparse.Namespace) -> int:
-    request = {"command": options.words, "replica": options.replica}
-    status = 1
-    event: ExecLine
-    for event in client_of(options).lines("POST", f"/v1/apps/{segment(options.app)}/exec", body=request):
-        if options.json:
-            output.result(event)
-        elif event["stream"] != "freecloud":
-            text = event["text"].removesuffix("\n")
-            if event["stream"] == "stderr":
-                output.note(text, as_is=True)
-            else:
-                output.line(text)
-        if event["exit_code"] is not None:
-            status = 0 if event["exit_code"] == 0 else 1
-            if status and not options.json:
-                output.note(f"freecloud: the command exited with status {event['exit_code']}")
-    return status
 
 
 def _done(options: argparse.Namespace, answer: Scaled | RolledBack | AppRemoved, text: str) -> int:

@@ -15,10 +15,13 @@ from typing import Any
 import trio
 
 from daemon.api import (
+    app_exec,
+    app_logs,
     apps,
     buckets,
     census,
     database,
+    deploys,
     events,
     groups,
     ingress,
@@ -60,6 +63,9 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *nodes.OPERATIONS,
     *leaving.OPERATIONS,
     *apps.OPERATIONS,
+    *deploys.OPERATIONS,
+    *app_logs.OPERATIONS,
+    *app_exec.OPERATIONS,
     *ingress.OPERATIONS,
     *secrets.OPERATIONS,
     *buckets.OPERATIONS,

@@ -107,6 +107,7 @@ class DeployLine(TypedDict):
     debts: list[str]  # Same as `warnings`
     warnings: list[str]  # Problems such as a missing copy of the source, one sentence each
     log: list[str]  # Last log lines of a release that did not become healthy
+    output: list[str]  # New output of the build or the release command
 
 
 class Scaled(TypedDict):

@@ -6,16 +6,24 @@ versioned, so that a release deployed by an older program means the same under a
 
 from __future__ import annotations
 
+from dataclasses import field, replace
 from enum import Enum
 from functools import lru_cache
+from typing import Any
 
 from mesh.dataclass import dataclass
+from mesh.errors import UpgradeNeeded
 from mesh.versioned import Codec
 
 MANIFEST = Codec()
 """Its limits (64 KiB of text, 10,000 items) are far above what `parse` lets through."""
 
+APPS_LEVEL = 13
+"""The feature level that adds builds, static sites, workers, release commands, cron jobs and domains."""
+
 MIB = 1024 * 1024
+STATIC = "static"
+CRON_TIMEOUT_S = 600.0
 
 DATABASE = "database:"
 """What the secret with the database access of an app is called, and then by the app: no secret of a user's can be. It
@@ -23,6 +31,11 @@ stands among a release's secrets, so that older programs can read releases that 
 
 Pairs = tuple[tuple[str, str], ...]
 """Sorted (key, value) pairs."""
+
+
+class AppKind(Enum):
+    WEB = "web"
+    WORKER = "worker"  # has no port and no URL
 
 
 class Spread(Enum):
@@ -74,14 +87,26 @@ class Restart:
     give_up_after: int = 0  # restarts in a row; 0: never
 
 
-@MANIFEST.message("app.manifest")
+@dataclass(frozen=True, slots=True)
+class CronJob:
+    name: str
+    schedule: str  # five fields, UTC
+    command: str
+    timeout_s: float = CRON_TIMEOUT_S
+
+
+def _add_app_kinds(fields: list[Any]) -> list[Any]:
+    return [*fields, AppKind.WEB.value, "", ".", False, "", [], [], False, False]
+
+
+@MANIFEST.message("app.manifest", version=2, upgrades={1: _add_app_kinds})
 @dataclass(frozen=True, slots=True)
 class Manifest:
     name: str
-    command: str  # for `sh -c`; $PORT is set
+    command: str  # for `sh -c`; $PORT is set; "" for a static site
     source: str = "."  # relative to the manifest; matters only to whoever packs it
     runtime: str = "process"
-    install: str = ""  # path of a requirements file within the source; "": nothing to install
+    install: str = ""  # path of a requirements file, pyproject.toml or package.json in the source
     env: Pairs = ()
     secrets: tuple[str, ...] = ()
     replicas: int = 1
@@ -93,11 +118,30 @@ class Manifest:
     restart: Restart = Restart()
     exclusive: bool = False  # never runs twice, at the price of a pause whenever it moves
     untrusted: bool = False  # may run on nodes that are not trusted
+    kind: AppKind = AppKind.WEB
+    build: str = ""  # shell command that runs after the install
+    root: str = "."  # directory of the source that a static site serves
+    spa: bool = False  # a static site answers unknown pages with index.html
+    release_command: str = ""
+    cron: tuple[CronJob, ...] = ()
+    domains: tuple[str, ...] = ()  # lowercase ASCII
+    replicas_set: bool = field(default=False, compare=False)  # app.yaml has `replicas`
+    deadline_set: bool = field(default=False, compare=False)  # app.yaml has `rollout.deadline`
 
     @property
     def has_database(self) -> bool:
-        """Whether it has a role and a schema in the SQL database."""
+        """Whether the app has a role and a schema of its own in the SQL database."""
         return DATABASE + self.name in self.secrets
+
+    @property
+    def database_app(self) -> str:
+        """The app whose database role this app uses, which may be itself; "" if it has no database."""
+        return next((name.removeprefix(DATABASE) for name in self.secrets if name.startswith(DATABASE)), "")
+
+    @property
+    def fails_fast(self) -> bool:
+        """Whether a release that cannot start fails before the deadline. Older releases lack `deadline_set`."""
+        return not self.deadline_set and self.rollout.deadline_s == Rollout().deadline_s
 
 
 def show_size(size_bytes: float) -> str:
@@ -109,8 +153,36 @@ def show_size(size_bytes: float) -> str:
 
 
 def encode_manifest(manifest: Manifest) -> bytes:
-    """The form in which a release carries it."""
-    return MANIFEST.encode(manifest)
+    """Encode a manifest for a release, in the oldest format that can hold it."""
+    return MANIFEST.encode_oldest(manifest)
+
+
+def fit_to_level(manifest: Manifest, level: int) -> Manifest:
+    """Return the manifest in a form that every node of a mesh at this feature level can read.
+
+    Raises:
+        UpgradeNeeded: The manifest uses a feature that some node lacks.
+    """
+    if level >= APPS_LEVEL:
+        return manifest
+    used = {
+        "kind": manifest.kind is not AppKind.WEB,
+        "runtime: static": manifest.runtime == STATIC,
+        f"install: {manifest.install}": manifest.install.rpartition("/")[2] in ("pyproject.toml", "package.json"),
+        "build": manifest.build,
+        "release_command": manifest.release_command,
+        "cron": manifest.cron,
+        "domains": manifest.domains,
+        f"database: {manifest.database_app}": manifest.database_app not in ("", manifest.name),
+    }
+    for key, is_used in used.items():
+        if is_used:
+            raise UpgradeNeeded(
+                f"`{key}` needs a newer version on every trusted node",
+                why=f"the mesh is at feature level {level}, and this needs {APPS_LEVEL}",
+                hint="upgrade the remaining nodes",
+            )
+    return replace(manifest, replicas_set=False, deadline_set=False)
 
 
 @lru_cache(maxsize=16 * 1024)  # every look at the cluster decodes every release of the ledger; releases never change

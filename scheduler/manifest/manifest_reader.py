@@ -6,11 +6,10 @@ The first mistake ends the reading: a user corrects from the top, and half of al
 from __future__ import annotations
 
 import re
-import shlex
-from pathlib import PurePosixPath
 
 from mesh.errors import ManifestError
-from scheduler.manifest.manifest import DATABASE, Health, Manifest, Pairs, Resources, Restart, Rollout, Spread
+from scheduler.manifest.app_kinds import command_of, inner_path, optional_command, read_cron, read_domains, read_kind
+from scheduler.manifest.manifest import DATABASE, STATIC, Health, Manifest, Pairs, Resources, Restart, Rollout, Spread
 from scheduler.manifest.manifest_fields import (
     Section,
     choice_of,
@@ -21,7 +20,7 @@ from scheduler.manifest.manifest_fields import (
     pairs_of,
     text_of,
 )
-from scheduler.manifest.yaml_nodes import Node, Scalar, Sequence, mistake, read_tree
+from scheduler.manifest.yaml_nodes import Node, Scalar, ScalarKind, describe, mistake, read_tree
 
 TEXT_BYTES_MAX = 64 * 1024
 """The longest text the ledger's codec takes; a real manifest has one or two KiB."""
@@ -30,17 +29,19 @@ REPLICAS_MAX = 1_000
 """The ledger's own bound (consensus.ledger.apply_apps)."""
 
 GIB = 1024**3
-RUNTIMES = ("process",)
-RUNTIMES_LATER = ("static", "docker", "podman", "nomad", "kubernetes")
+RUNTIMES = ("process", STATIC)
+RUNTIMES_LATER = ("docker", "podman", "nomad", "kubernetes")
 
 KEYS = (
     "name", "source", "command", "runtime", "install", "env", "secrets", "database", "replicas", "resources", "health",
-    "constraints", "spread", "rollout", "restart", "exclusive", "untrusted",
+    "constraints", "spread", "rollout", "restart", "exclusive", "untrusted", "kind", "build", "root", "spa",
+    "release_command", "cron", "domains",
 )  # fmt: skip
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 _LABEL = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._/-]{0,61}[A-Za-z0-9])?")
+_ROLLOUT_KEYS = ("max_unavailable", "max_surge", "deadline", "rollback")
 _GIVEN = ("PORT", "SECRETS_DIR")  # set by the runner
 _URL = "DATABASE_URL"  # set by it for an app that has a database
 
@@ -61,13 +62,13 @@ def parse(text: str) -> Manifest:
         )
     top = Section(read_tree(text), "", KEYS)
     exclusive = top.flag("exclusive", False)
-    name, env = _name(top), _env(top)
+    name, env, runtime = _name(top), _env(top), _runtime(top)
     manifest = Manifest(
         name=name,
-        command=_command(top),
+        command=_command(top, runtime),
         source=top.text("source", "."),
-        runtime=_runtime(top),
-        install=_install(top),
+        runtime=runtime,
+        install=inner_path(top, "install", "", "requirements.txt"),
         env=env,
         secrets=_secrets(top, env) + _database(top, name, env),
         replicas=_replicas(top, exclusive),
@@ -79,6 +80,15 @@ def parse(text: str) -> Manifest:
         restart=_restart(top),
         exclusive=exclusive,
         untrusted=top.flag("untrusted", False),
+        kind=read_kind(top, runtime),
+        build=optional_command(top, "build"),
+        root=inner_path(top, "root", ".", "dist"),
+        spa=top.flag("spa", False),
+        release_command=optional_command(top, "release_command"),
+        cron=read_cron(top),
+        domains=read_domains(top),
+        replicas_set=top.has("replicas"),
+        deadline_set=(rollout := _section(top, "rollout", _ROLLOUT_KEYS)) is not None and rollout.has("deadline"),
     )
     if manifest.untrusted and manifest.secrets:
         raise mistake(
@@ -103,18 +113,19 @@ def _name(top: Section) -> str:
     return name
 
 
-def _command(top: Section) -> str:
+def _command(top: Section, runtime: str) -> str:
+    if runtime == STATIC:
+        if top.has("command"):
+            raise mistake(
+                top.node_of("command"),
+                "a static site has no command",
+                hint="remove `command`, or use `build` for a command that generates the files",
+            )
+        return ""
     if not top.has("command"):
-        raise mistake(top.node, "command is missing", hint="add a line such as `command: python app.py`")
-    node = top.node_of("command")
-    if isinstance(node, Sequence):
-        words = [text_of(item, "command") for item in items_of(node, "command", 200)]
-        command = shlex.join(words)
-    else:
-        command = text_of(node, "command", bytes_max=8192)
-    if not command.strip():
-        raise mistake(node, "command is empty", hint="for example, `command: python app.py`")
-    return command
+        hint = "add a line such as `command: python app.py`, or `runtime: static` to serve files"
+        raise mistake(top.node, "command is missing", hint=hint)
+    return command_of(top.node_of("command"), "command")
 
 
 def _runtime(top: Section) -> str:
@@ -125,22 +136,6 @@ def _runtime(top: Section) -> str:
     if runtime in RUNTIMES_LATER:
         raise mistake(node, f"runtime {runtime} is not supported in this version", hint="use `runtime: process`")
     return choice_of(node, "runtime", RUNTIMES)
-
-
-def _install(top: Section) -> str:
-    if not top.has("install"):
-        return ""
-    node = top.node_of("install")
-    text = text_of(node, "install")
-    path = PurePosixPath(text)
-    if not text or path.is_absolute() or ".." in path.parts or "\\" in text:
-        raise mistake(
-            node,
-            "install must be a relative path inside the source folder",
-            why=f"got {text!r}",
-            hint="for example, requirements.txt",
-        )
-    return path.as_posix()
 
 
 def _env(top: Section) -> Pairs:
@@ -170,15 +165,20 @@ def _secrets(top: Section, env: Pairs) -> tuple[str, ...]:
 
 
 def _database(top: Section, name: str, env: Pairs) -> tuple[str, ...]:
-    if not top.flag("database", False):
+    if not top.has("database"):
         return ()
+    node = top.node_of("database")
+    if isinstance(node, Scalar) and node.kind is ScalarKind.FLAG:
+        if not top.flag("database", False):
+            return ()
+        owner, line = name, "database: true"
+    elif isinstance(node, Scalar) and node.kind is not ScalarKind.NULL and _NAME.fullmatch(node.text):
+        owner, line = node.text, f"database: {node.text}"
+    else:
+        raise mistake(node, "database must be true, false or the name of another app", why=f"got {describe(node)}")
     if _URL in dict(env) or _URL in _secrets(top, env):
-        raise mistake(
-            top.node_of("database"),
-            f"`database: true` sets {_URL}",
-            hint=f"remove {_URL} from env and secrets, or remove `database: true`",
-        )
-    return (DATABASE + name,)
+        raise mistake(node, f"`{line}` sets {_URL}", hint=f"remove {_URL} from env and secrets, or remove `{line}`")
+    return (DATABASE + owner,)
 
 
 def _check_variable(key: Scalar, where: str) -> None:
@@ -261,7 +261,7 @@ def _spread(top: Section) -> Spread:
 
 def _rollout(top: Section, exclusive: bool) -> Rollout:
     default = Rollout(max_unavailable=1, max_surge=0) if exclusive else Rollout()
-    section = _section(top, "rollout", ("max_unavailable", "max_surge", "deadline", "rollback"))
+    section = _section(top, "rollout", _ROLLOUT_KEYS)
     if section is None:
         return default
     rollout = Rollout(

@@ -71,6 +71,7 @@ class Launch:
     renewal_limit_s: float  # the run ends itself when nobody renewed it for so long
     entitled: float  # CLOCK_BOOTTIME at which the replica was last known to belong here
     database: int = 0  # port of the SQL database on this machine, for an app that has a role there; 0: it has none
+    local_ports: tuple[int, ...] = ()  # other loopback ports that it may connect to, such as a build's proxy
 
 
 @dataclass(frozen=True, slots=True)

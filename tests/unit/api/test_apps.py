@@ -10,7 +10,8 @@ from typing import Any, cast
 import pytest
 
 from consensus.ledger.records import Assignment
-from daemon.api.apps import _chosen, _execute, _is_preparing
+from daemon.api.app_exec import _chosen, _execute
+from daemon.api.deploys import _is_preparing
 from daemon.services import Services
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth, ReplicaReport

@@ -13,7 +13,7 @@ import signal
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -23,9 +23,9 @@ from mesh.errors import FailedError, ProtocolError, UnavailableError
 from scheduler.runtimes import confine, procfs
 from scheduler.runtimes.cgroups import MEMORY_BYTES_MIN, NO_CONTROL_GROUPS, ControlGroups
 from scheduler.runtimes.logs import LOG_BURST_BYTES, LOG_BYTES_PER_S, LOG_FILES
-from scheduler.runtimes.runtime import Launch, RunExit, RunFacts
+from scheduler.runtimes.runtime import Launch, RunExit, RunFacts, oom_message
 from scheduler.runtimes.sandbox import Sandbox
-from scheduler.runtimes.shim_wire import PROTOCOL_VERSION
+from scheduler.runtimes.shim_wire import OUT_OF_MEMORY, PROTOCOL_VERSION
 
 SHIM = str(Path(__file__).with_name("shim.py"))
 """It is run, and not imported: the daemon has no use for its code."""
@@ -130,6 +130,7 @@ class ProcessRuntime:
         return self._spec(launch, groups)
 
     def _spec(self, launch: Launch, groups: tuple[str, ...]) -> dict[str, Any]:
+        memory_bytes = max(launch.limits.memory_bytes, MEMORY_BYTES_MIN)
         return {
             "run": launch.run_id,
             "argv": self._sandbox.wrap(launch, groups),
@@ -143,7 +144,8 @@ class ProcessRuntime:
             "pids": launch.limits.pids,
             "descriptors": launch.limits.descriptors,
             "cores": launch.limits.cpu,
-            "memory_bytes": 0 if self._groups.controls("memory") else max(launch.limits.memory_bytes, MEMORY_BYTES_MIN),
+            "memory_bytes": 0 if self._groups.controls("memory") else memory_bytes,
+            "oom_message": oom_message(memory_bytes, launch.memory_advice),
             "sockets": self._sandbox.sockets(launch),
             "log": str(launch.log),
             "log_file_bytes_max": launch.limits.log_file_bytes,
@@ -160,6 +162,7 @@ class ProcessRun:
 
     _folder: Path
     _facts: RunFacts
+    _changed: trio.Event = field(default_factory=trio.Event)
 
     @property
     def facts(self) -> RunFacts:
@@ -167,20 +170,35 @@ class ProcessRun:
 
     async def renew(self, entitled: float) -> bool:
         try:
-            self._facts = _facts(await _ask(self._folder, self._facts.run_id, {"op": "renew", "entitled": entitled}))
+            self._update(_facts(await _ask(self._folder, self._facts.run_id, {"op": "renew", "entitled": entitled})))
         except (OSError, UnavailableError, FailedError):
             return False
         return True
+
+    async def wait_change(self, known: RunFacts) -> RunFacts:
+        await trio.lowlevel.checkpoint()
+        while self._facts == known:
+            await self._changed.wait()
+        return self._facts
+
+    def _update(self, facts: RunFacts) -> None:
+        """Take a status from the shim, unless a newer one has already arrived on another connection."""
+        if self._facts.exit is None and facts.oom_kills >= self._facts.oom_kills and facts != self._facts:
+            self._facts = facts
+            self._changed.set()
+            self._changed = trio.Event()
 
     async def wait_exit(self) -> RunExit:
         """Returns also when the shim was killed: its app dies with it, and what is left is swept."""
         try:
             async with _connected(self._folder) as lines:
-                await lines.send({"op": "watch", "run": self._facts.run_id})
-                await lines.receive()
-                self._facts = _facts(await lines.receive())
-        except (OSError, FailedError):
-            pass  # no shim any more: its record tells, or its absence
+                await lines.send({"op": "watch", "run": self._facts.run_id, "changes": True})
+                while self._facts.exit is None:
+                    self._update(_facts(await lines.receive()))
+        except (OSError, FailedError):  # no shim any more: its record tells, or its absence
+            record = await trio.to_thread.run_sync(read_record, self._folder)
+            if record is not None and record.run_id == self._facts.run_id and record.exit is not None:
+                self._update(record)
         if self._facts.exit is None:
             return await sweep(self._folder, self._facts.run_id)
         return self._facts.exit
@@ -242,6 +260,8 @@ def _remove_secrets(folder: str) -> None:
 def _facts(answer: dict[str, Any]) -> RunFacts:
     try:
         ended = answer["exit"]
+        message = str(answer.get("oom_message", oom_message(None)))
+        is_oom = ended is not None and ended["reason"] == OUT_OF_MEMORY
         return RunFacts(
             run_id=answer["run"],
             shim_pid=int(answer["shim_pid"]),
@@ -254,9 +274,13 @@ def _facts(answer: dict[str, Any]) -> RunFacts:
             cgroups=tuple(map(str, answer.get("cgroups", ()))),
             secrets_folder=str(answer.get("secrets_folder", "")),
             reached=tuple((str(name), int(times)) for name, times in dict(answer.get("reached", {})).items()),
+            oom_kills=int(answer.get("oom_kills", is_oom)),
+            oom_message=message,
             exit=None
             if ended is None
-            else RunExit(ended["code"], ended["signal"], int(ended["at_ms"]), str(ended["reason"])),
+            else RunExit(
+                ended["code"], ended["signal"], int(ended["at_ms"]), str(ended["reason"]), message if is_oom else ""
+            ),
         )
     except (KeyError, TypeError, ValueError) as error:
         raise ProtocolError("invalid response from the replica's supervisor process", why=repr(error)) from error

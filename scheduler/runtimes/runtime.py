@@ -13,6 +13,7 @@ from typing import Protocol
 
 from mesh.dataclass import dataclass
 from scheduler.runtimes.logs import LOG_FILE_BYTES_MAX, LOG_LINE_BYTES_MAX
+from scheduler.runtimes.shim_wire import OUT_OF_MEMORY
 
 RENEWAL_LIMIT_S, RENEW_EVERY_S = 60.0, 10.0
 EXCLUSIVE_LIMIT_S, EXCLUSIVE_RENEW_EVERY_S = 8.0, 1.0
@@ -21,6 +22,22 @@ before it places an exclusive replica elsewhere."""
 
 PIDS_MAX = 512
 DESCRIPTORS_MAX = 1024
+
+MEMORY_ADVICE = "raise resources.memory in app.yaml"
+
+
+def format_memory(size: int) -> str:
+    """Format a number of bytes as app.yaml would give it, such as 128Mi or 500M."""
+    for unit, factor in (("Gi", 1 << 30), ("G", 10**9), ("Mi", 1 << 20), ("M", 10**6)):
+        if size % factor == 0:
+            return f"{size // factor}{unit}"
+    return f"{size / (1 << 20):.1f}Mi"
+
+
+def oom_message(limit_bytes: int | None, advice: str = MEMORY_ADVICE) -> str:
+    """Describe a kill for lack of memory. The limit is None when the run's shim is too old to report it."""
+    limit = "" if limit_bytes is None else f" (limit {format_memory(limit_bytes)})"
+    return f"killed: {OUT_OF_MEMORY}{limit}; {advice}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +89,7 @@ class Launch:
     entitled: float  # CLOCK_BOOTTIME at which the replica was last known to belong here
     database: int = 0  # port of the SQL database on this machine, for an app that has a role there; 0: it has none
     local_ports: tuple[int, ...] = ()  # other loopback ports that it may connect to, such as a build's proxy
+    memory_advice: str = MEMORY_ADVICE  # what the user can do if the run is killed for lack of memory
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,8 +100,16 @@ class RunExit:
     signal: int | None  # the signal that killed it; neither: nobody saw it end
     at_ms: int
     reason: str  # "exited", "stopped", "no daemon for 60 s", …
+    message: str = ""  # replaces the description made from the fields above
+
+    @property
+    def out_of_memory(self) -> bool:
+        """Whether the run failed because it, or a process that it waited for, was killed for lack of memory."""
+        return self.reason == OUT_OF_MEMORY
 
     def __str__(self) -> str:
+        if self.message:
+            return self.message
         because = "" if self.reason in ("exited", "stopped") else f" ({self.reason})"
         if self.signal is not None:
             return f"killed by signal {self.signal}{because}"
@@ -108,6 +134,8 @@ class RunFacts:
     cgroups: tuple[str, ...] = ()
     secrets_folder: str = ""
     reached: tuple[tuple[str, int], ...] = ()  # how often it ran into each limit of its `Allowance`, by the setting
+    oom_kills: int = 0  # its processes that were killed for lack of memory, whether or not the run survived
+    oom_message: str = ""  # describes such a kill, with the limit and advice
 
 
 class Run(Protocol):
@@ -126,6 +154,9 @@ class Run(Protocol):
         Returns:
             False when the run is ending or has ended.
         """
+
+    async def wait_change(self, known: RunFacts) -> RunFacts:
+        """Wait until `facts` differs from `known`. Another task must be in `wait_exit`, or call `renew`."""
 
     async def wait_exit(self) -> RunExit:
         """Wait until the run has ended and nothing of it is left."""

@@ -22,7 +22,8 @@ The protocol, version 1: one JSON object a line, one answer a request, over `con
                                                               replica was last known to belong here
     {"v": 1, "op": "adopt",  "run": ID, "entitled": SECONDS}  the same, by a daemon that just started; noted in the log
     {"v": 1, "op": "stop",   "run": ID, "grace": SECONDS}     SIGTERM, then SIGKILL; answered at once
-    {"v": 1, "op": "watch",  "run": ID}                       answered now, and by one more line when the run has ended
+    {"v": 1, "op": "watch",  "run": ID}                       answered now, and by one more line when the run has ended;
+                                                              with "changes": true, also by one for each change
 
 Source: the shim of containerd (`runtime/v2`), reduced to one run; attacks 34, 37 and 39.
 """

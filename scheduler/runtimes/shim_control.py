@@ -29,6 +29,7 @@ class Client:
         self.sock = sock
         self.received = b""
         self.watching = False  # it is told when the run has ended
+        self.wants_changes = False  # and of changes in the status before that
         self.silent_since = time.monotonic()
 
 
@@ -68,6 +69,17 @@ class ControlSocket:
         for client in list(self._clients.values()):
             if not client.watching and now - client.silent_since > CLIENT_SILENT_S_MAX:
                 self._drop(client)
+
+    def announce(self, status: dict[str, Any]) -> None:
+        """Send a changed status to the clients that asked for changes."""
+        for client in list(self._clients.values()):
+            if client.wants_changes:
+                try:
+                    client.sock.send(encode(status).encode() + b"\n")
+                except BlockingIOError:
+                    continue  # the daemon is not reading; its next renewal returns the status
+                except OSError:
+                    self._drop(client)
 
     def close(self, last_word: dict[str, Any]) -> None:
         """Stop listening, tell those who watch, and hang up."""

@@ -7,6 +7,8 @@ JavaScript programs cannot live with. So the whole tree below the shim, whose su
 looks an app can take what the machine gives it in a quarter of a second; should that be all there is, the kernel ends
 the app first (its `oom_score_adj`). Memory that is mapped nowhere (an unmapped memfd) is seen by control groups alone.
 
+Where a control group enforces the limit, the kernel does the killing and `OomKills` reads its counter.
+
 Imported by the shim: small modules only.
 """
 
@@ -23,6 +25,71 @@ LOOK_SHARE_MAX = 0.02
 
 ROUGH = (b"RssAnon:", b"RssShmem:", b"VmSwap:")
 EXACT = (b"Pss_Anon:", b"Pss_Shmem:", b"SwapPss:")
+
+COUNT_EVERY_S = 0.25
+REPORT_AFTER_S = 0.5
+"""A kill is reported as a child's only if the main process is still alive this much later."""
+
+FATAL_WITHIN_S = 3.0
+"""A run that fails this soon after a kill has failed because of it: shells, npm and make exit when a child dies."""
+
+
+class OomKills:
+    """Counts the processes of one run that were killed for lack of memory.
+
+    The kernel's counter is read when the shim is awake anyway, so an idle app causes no further wake-ups.
+
+    Args:
+        cgroups: The run's control groups, version 1 or 2. They may be reused, with a counter above zero.
+    """
+
+    def __init__(self, cgroups: list[str]) -> None:
+        paths = [f"{group}/{name}" for group in cgroups for name in ("memory.events", "memory.oom_control")]
+        self._path = next((path for path in paths if b"oom_kill " in read_file(path)), "")
+        self._counter = self._read()
+        self._read_at = 0.0
+        self._killed_at: float | None = None
+        self._report_at = 0.0
+        self._unreported = 0
+        self.count = 0
+
+    def wait_s(self) -> float | None:
+        """Return the seconds until `check` has something to report, or None."""
+        return max(0.0, self._report_at - time.monotonic()) if self._unreported else None
+
+    def check(self) -> int:
+        """Return how many kills, not reported before, the main process has survived."""
+        now = time.monotonic()
+        if now >= self._read_at + COUNT_EVERY_S:
+            self._update(now)
+        return self._take() if now >= self._report_at else 0
+
+    def finish(self) -> int:
+        """Return the kills that were not reported before the main process ended."""
+        self._update(time.monotonic())
+        return self._take()
+
+    def is_recent(self) -> bool:
+        """Check whether the last kill can explain a failure of the main process now."""
+        return self._killed_at is not None and time.monotonic() - self._killed_at <= FATAL_WITHIN_S
+
+    def _update(self, now: float) -> None:
+        new, self._read_at = self._read() - self._counter, now
+        if new > 0:
+            if not self._unreported:
+                self._report_at = now + REPORT_AFTER_S
+            self._counter += new
+            self._unreported += new
+            self._killed_at = now
+
+    def _take(self) -> int:
+        taken, self._unreported = self._unreported, 0
+        self.count += taken
+        return taken
+
+    def _read(self) -> int:
+        words = read_file(self._path).split() if self._path else []
+        return int(words[words.index(b"oom_kill") + 1]) if b"oom_kill" in words[:-1] else 0
 
 
 class MemoryWatch:

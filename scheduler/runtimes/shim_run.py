@@ -12,22 +12,14 @@ import select
 import time
 
 from mesh.loop.linux_calls import memory_file
-from scheduler.runtimes.procfs import (
-    boot_id,
-    boottime,
-    kill,
-    kill_group,
-    numbers_in,
-    read_file,
-    start_time_of,
-)
+from scheduler.runtimes.procfs import boot_id, boottime, kill, kill_group, numbers_in, start_time_of
 from scheduler.runtimes.shim_control import Client, ControlSocket
 from scheduler.runtimes.shim_limits import LimitWatch
 from scheduler.runtimes.shim_log import Flow, RotatedLog
-from scheduler.runtimes.shim_memory import MemoryWatch
+from scheduler.runtimes.shim_memory import MemoryWatch, OomKills
 from scheduler.runtimes.shim_share import FairShare
 from scheduler.runtimes.shim_sockets import SocketBroker
-from scheduler.runtimes.shim_wire import PROTOCOL_VERSION, decode, encode, refusal
+from scheduler.runtimes.shim_wire import OUT_OF_MEMORY, PROTOCOL_VERSION, decode, encode, refusal
 
 TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
@@ -40,8 +32,6 @@ REAP_S_MAX = 5.0
 """How long the dead are waited for after SIGKILL: a process in an uninterruptible wait must not keep the shim."""
 
 SIGTERM, SIGKILL = 15, 9
-
-OUT_OF_MEMORY = "out of memory"
 
 
 class Shim:
@@ -82,6 +72,8 @@ class Shim:
         self.sockets: SocketBroker | None = None
         self.share = FairShare(self.cgroups, float(spec.get("cores", 1.0)))
         self.memory = MemoryWatch(int(spec["memory_bytes"])) if spec.get("memory_bytes") else None
+        self.oom_kills = OomKills(self.cgroups)
+        self.oom_message = str(spec.get("oom_message", f"killed: {OUT_OF_MEMORY}"))
 
     # --- starting ------------------------------------------------------------------------------------------------
 
@@ -189,9 +181,8 @@ class Shim:
             waits.append(self.share.wait_s())
         if self.output_paused:
             waits.append(self.flow.wait_s())
-        pause_s = self.sockets.wait_s() if self.sockets else None
-        if pause_s is not None:
-            waits.append(pause_s)
+        pauses = (self.sockets.wait_s() if self.sockets else None, self.oom_kills.wait_s())
+        waits += [pause_s for pause_s in pauses if pause_s is not None]
         return max(0, int(min(waits) * 1000) + 1)
 
     def check_lease(self) -> None:
@@ -214,7 +205,11 @@ class Shim:
         if self.share.possible:
             self.share.check()
         if self.memory and not self.kill_at and self.memory.is_over():
+            self.oom_kills.count += 1
             self.end(OUT_OF_MEMORY, 0.0)
+        if self.oom_kills.check():
+            self.log.note(f"a child process was {self.oom_message}")
+            self.control.announce(self.status())
         self.control.drop_silent()
 
     def end(self, reason: str, grace_s: float) -> None:
@@ -240,9 +235,8 @@ class Shim:
                 # Still a zombie, so that its number cannot belong to a stranger while its group is killed.
                 self.kill_all()
                 status = os.waitpid(self.pid, 0)[1]
+                self.explain_exit(failed=status != 0)
                 self.reap_leftovers()
-                if os.WIFSIGNALED(status) and os.WTERMSIG(status) == SIGKILL and self.ran_out_of_memory():
-                    self.end_reason = OUT_OF_MEMORY
                 self.exit = {
                     "code": os.WEXITSTATUS(status) if os.WIFEXITED(status) else None,
                     "signal": os.WTERMSIG(status) if os.WIFSIGNALED(status) else None,
@@ -265,14 +259,13 @@ class Shim:
         for pid in numbers_in(f"/proc/{me}/task/{me}/children"):
             kill(pid, SIGKILL)
 
-    def ran_out_of_memory(self) -> bool:
-        """Whether the kernel killed something in our control group for want of memory."""
-        for path in self.cgroups:
-            for name in ("memory.events", "memory.oom_control"):
-                words = read_file(f"{path}/{name}").split()
-                if b"oom_kill" in words[:-1] and words[words.index(b"oom_kill") + 1] != b"0":
-                    return True
-        return False
+    def explain_exit(self, *, failed: bool) -> None:
+        """Blame the memory limit if the app failed on its own right after the kernel killed one of its processes."""
+        unreported = self.oom_kills.finish()
+        if failed and not self.kill_at and self.oom_kills.is_recent():
+            self.end_reason = OUT_OF_MEMORY
+        elif unreported:
+            self.log.note(f"a child process was {self.oom_message}")
 
     def reap_leftovers(self) -> None:
         """After the app: kill and collect what it left, each generation falling to us in turn."""
@@ -298,8 +291,9 @@ class Shim:
                     break
         self.limits.look()
         self.log.finish()
-        exit_facts = self.exit or {}
-        self.log.note(f"ended: {_describe(exit_facts)}")
+        if self.end_reason == OUT_OF_MEMORY:
+            self.log.note(self.oom_message)
+        self.log.note(f"ended: {_describe(self.exit or {})}")
         self.write_status()
         _remove_folder(self.secrets_folder)
         for path in self.cgroups:
@@ -356,7 +350,7 @@ class Shim:
             case {"op": "status"}:
                 pass
             case {"op": "watch"}:
-                client.watching = True
+                client.watching, client.wants_changes = True, request.get("changes") is True
             case {"op": "renew" | "adopt" as op, "entitled": float() | int() as entitled}:
                 if self.kill_at:
                     return refusal("ending", self.end_reason)
@@ -388,6 +382,8 @@ class Shim:
             "secrets_folder": self.secrets_folder,
             "exit": self.exit,
             "reached": self.limits.reached(),
+            "oom_kills": self.oom_kills.count,
+            "oom_message": self.oom_message,
         }
 
     def write_status(self) -> None:

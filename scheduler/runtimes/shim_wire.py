@@ -10,6 +10,9 @@ if TYPE_CHECKING:
 
 PROTOCOL_VERSION = 1
 
+OUT_OF_MEMORY = "out of memory"
+"""The reason in the exit of a run that was killed for its memory use."""
+
 INFO_FD = 3
 ENV_FD = 4
 SOCKETS_FD = 5

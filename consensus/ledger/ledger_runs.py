@@ -1,0 +1,365 @@
+"""One-off runs (release commands and cron jobs) and restarts of apps: a part of the ledger.
+
+A run takes three entries. The leader proposes `PlaceRun`, which is accepted once for a release or a cron slot. The
+chosen node prepares the release and proposes `ClaimRun`, which is accepted for one token; the node starts the command
+only after that. `EndRun` records the result. No entry returns a run to an earlier state, so a command starts at most
+once, whichever node crashes or loses its disk.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from enum import Enum
+from types import MappingProxyType
+
+from consensus.ledger.ledger_entries import ForPart, Result
+from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
+from mesh.dataclass import dataclass
+from mesh.errors import DamagedError, ProtocolError
+from mesh.names import NodeId
+from mesh.versioned import Codec, Limits
+
+PART = "runs"
+
+RUNS = Codec(Limits(total_bytes_max=1 << 30))
+
+LATE_MS = 5 * 60_000
+"""A cron slot is not started this long after its time."""
+
+CLOCK_ERROR_MS = 24 * 3_600_000
+"""A recorded time this far in the future came from a wrong clock, and does not hold back cron jobs."""
+
+SLOTS_KEPT = 8
+"""Slots remembered for each job. They are a minute apart or more, so they span more than `LATE_MS`."""
+
+JOBS_KEPT = 100
+RUNS_KEPT_PER_JOB = 10
+RUNS_KEPT_PER_APP = 300
+REMOVED_APPS_KEPT = 100
+DETAIL_CHARACTERS_MAX = 400
+
+
+class RunState(Enum):
+    PENDING = "pending"  # placed; its node is preparing the release
+    RUNNING = "running"  # claimed; the command may have started
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"
+    SKIPPED = "skipped"  # the command never started, and nothing is wrong with it
+
+
+ACTIVE = (RunState.PENDING, RunState.RUNNING)
+
+
+@dataclass(frozen=True, slots=True)
+class RunRecord:
+    """One run of a release command or of a cron job. Times are the leader's wall clock."""
+
+    app: str
+    number: int  # unique in the mesh
+    job: str  # name of the cron job; "" for a release command
+    release: int
+    slot_ms: int  # scheduled time of a cron run
+    node: NodeId  # "" if it was skipped without being placed
+    index: int  # of the entry that placed it
+    state: RunState
+    created_ms: int
+    started_ms: int = 0
+    ended_ms: int = 0
+    exit_code: int | None = None
+    detail: str = ""  # why it failed or was skipped
+    token: str = ""  # of the accepted claim
+    replicas: int | None = None  # see `PlaceRun`
+    orphaned: bool = False  # its app was removed, so its node must stop it
+
+    @property
+    def run_id(self) -> str:
+        """The name of the run and of its log. It cannot be a replica's id, because app names contain no dot."""
+        return f"{self.app}.{self.job or 'release'}.{self.number}"
+
+    @property
+    def is_active(self) -> bool:
+        return self.state in ACTIVE
+
+    @property
+    def title(self) -> str:
+        return f"cron job {self.job}" if self.job else "the release command"
+
+
+@dataclass(frozen=True, slots=True)
+class AppRuns:
+    """The runs of one app name, and what keeps them from being repeated after they leave the history."""
+
+    app: str
+    runs: tuple[RunRecord, ...] = ()  # oldest first
+    attempted: int = 0  # the newest release whose release command was placed
+    released: tuple[int, ...] = ()  # releases whose release command succeeded
+    slots: tuple[tuple[str, tuple[int, ...]], ...] = ()  # the latest used slots of each job, last used job last
+    restart_index: int = 0  # replicas assigned before this entry are replaced
+
+    def release_run(self, release: int) -> RunRecord | None:
+        """Return the run of this release's release command."""
+        return next((run for run in self.runs if not run.job and run.release == release and not run.orphaned), None)
+
+    def active(self, job: str) -> RunRecord | None:
+        """Return the unfinished run of a cron job, or of any release command if `job` is empty."""
+        return next((run for run in self.runs if run.job == job and run.is_active), None)
+
+    def is_used(self, job: str, slot_ms: int) -> bool:
+        """Return whether this slot, or a later one, was run or skipped."""
+        return any(slot_ms <= used < slot_ms + CLOCK_ERROR_MS for used in dict(self.slots).get(job, ()))
+
+
+NO_RUNS = AppRuns("")
+
+
+@RUNS.message("runs.place")
+@dataclass(frozen=True, slots=True)
+class PlaceRun:
+    """Give a release command or a cron slot to a node, or skip the slot."""
+
+    app: str
+    release: int
+    release_created_ms: int  # tells the release from one with the same number of a removed app
+    node: NodeId  # "": skip the slot
+    job: str = ""
+    slot_ms: int = 0
+    detail: str = ""  # why the slot is skipped
+    replicas: int | None = None  # the app is scaled to this when the release command succeeds
+
+
+@RUNS.message("runs.claim")
+@dataclass(frozen=True, slots=True)
+class ClaimRun:
+    """Ask to start the command. The token exists only in the memory of the asking daemon, which may repeat it."""
+
+    app: str
+    number: int
+    token: str
+
+
+@RUNS.message("runs.end")
+@dataclass(frozen=True, slots=True)
+class EndRun:
+    """Record the result of a run that is still in the state `expected`."""
+
+    app: str
+    number: int
+    expected: RunState
+    state: RunState
+    detail: str = ""
+    exit_code: int | None = None
+
+
+@RUNS.message("runs.restart")
+@dataclass(frozen=True, slots=True)
+class RestartApp:
+    """Replace every replica that the app has now."""
+
+    app: str
+
+
+@RUNS.message("runs.snapshot")
+@dataclass(frozen=True, slots=True)
+class RunsSnapshot:
+    placed: int
+    apps: tuple[AppRuns, ...]  # by name
+
+
+RunChange = PlaceRun | ClaimRun | EndRun | RestartApp
+
+
+def for_runs(change: RunChange) -> ForPart:
+    """Wrap a change in a ledger entry."""
+    return ForPart(PART, RUNS.encode(change))
+
+
+def run_change(entry: object) -> RunChange | None:
+    """Unwrap an entry that `for_runs` made; return None for any other."""
+    if not isinstance(entry, ForPart) or entry.part != PART:
+        return None
+    change: RunChange = RUNS.decode(entry.payload)
+    return change
+
+
+class Runs:
+    """The agreed runs at one index; see `consensus.fsm.parts.Part`.
+
+    Args:
+        facts: Returns the ledger's own facts.
+    """
+
+    name = PART
+
+    def __init__(self, facts: Callable[[], Facts]) -> None:
+        self._facts = facts
+        self._placed = 0
+        self._apps: dict[str, AppRuns] = {}
+        self.apps: Mapping[str, AppRuns] = MappingProxyType(self._apps)
+        self.on_event: Callable[[Context, str, str], None] = lambda context, kind, text: None
+        """Called with the kind and text of each event for the user."""
+
+    def of(self, app: str) -> AppRuns:
+        return self._apps.get(app) or AppRuns(app)
+
+    def find(self, app: str, number: int) -> RunRecord | None:
+        return next((run for run in self.of(app).runs if run.number == number), None)
+
+    def run(self, payload: bytes, context: Context) -> Result:
+        try:
+            change: object = RUNS.decode(payload)
+        except ProtocolError as error:
+            return refused("unreadable", "invalid entry about a one-off run", str(error))
+        match change:
+            case PlaceRun():
+                return self._place(change, context)
+            case ClaimRun():
+                return self._claim(change, context)
+            case EndRun():
+                return self._end(change, context)
+            case RestartApp(app=app):
+                if app not in self._facts().apps:
+                    return missing(f"no app {app}")
+                self._apps[app] = replace(self.of(app), restart_index=context.index)
+                self.on_event(context, "app.restarted", f"restarting the replicas of {app}")
+                return done(str(context.index))
+        return refused("unreadable", f"a {type(change).__name__} is not an entry")
+
+    def remove_app(self, app: str) -> None:
+        """Forget a removed app, except for what binds the next app of that name: unfinished runs and used slots."""
+        known = self._apps.get(app)
+        if known is None:
+            return
+        orphans = tuple(replace(run, orphaned=True) for run in known.runs if run.is_active)
+        self._store(AppRuns(app, orphans, slots=known.slots))
+        living = self._facts().apps
+        removed = [each for name, each in self._apps.items() if name not in living and not each.runs]
+        removed.sort(key=lambda each: (each.slots[-1][1][-1], each.app))
+        for each in removed[:-REMOVED_APPS_KEPT]:
+            del self._apps[each.app]
+
+    def _place(self, entry: PlaceRun, context: Context) -> Result:
+        known = self.of(entry.app)
+        if why := self._conflict(entry, known, context):
+            return conflict(f"cannot place a run of {entry.app}", why)
+        self._placed += 1
+        now_ms = context.time_ms
+        run = RunRecord(
+            entry.app, self._placed, entry.job, entry.release, entry.slot_ms, entry.node, context.index,
+            RunState.PENDING, now_ms, replicas=entry.replicas,
+        )  # fmt: skip
+        if not entry.node:
+            run = replace(run, state=RunState.SKIPPED, ended_ms=now_ms, detail=entry.detail[:DETAIL_CHARACTERS_MAX])
+            self.on_event(context, "run.skipped", f"{run.app}: {run.title} was skipped: {run.detail}")
+        if entry.job:
+            slots = dict(known.slots)
+            slots[entry.job] = (*slots.pop(entry.job, ()), entry.slot_ms)[-SLOTS_KEPT:]
+            known = replace(known, slots=tuple(slots.items())[-JOBS_KEPT:])
+        else:
+            known = replace(known, attempted=entry.release)
+        self._store(replace(known, runs=_trimmed((*known.runs, run))))
+        return done(run.run_id)
+
+    def _conflict(self, entry: PlaceRun, known: AppRuns, context: Context) -> str:
+        """Return why the run cannot be placed, or an empty string."""
+        facts = self._facts()
+        release = facts.releases.get((entry.app, entry.release))
+        if release is None or release.created_ms != entry.release_created_ms:
+            return f"release {entry.release} was removed"
+        if entry.job and known.is_used(entry.job, entry.slot_ms):
+            return f"this slot of {entry.job} was already used"
+        if entry.job and not 0 <= context.time_ms - entry.slot_ms < LATE_MS:
+            return f"this slot of {entry.job} is not due"
+        if not entry.job and (entry.release <= known.attempted or entry.release != facts.apps[entry.app].current):
+            return f"release {entry.release} was replaced, or its release command was already placed"
+        if entry.node and (other := known.active(entry.job)) is not None:
+            return f"{other.run_id} has not finished"
+        if entry.node and (facts.active(entry.node) is None or entry.node in facts.outs):
+            return "the chosen node is out of service"
+        return ""
+
+    def _claim(self, entry: ClaimRun, context: Context) -> Result:
+        facts, run = self._facts(), self.find(entry.app, entry.number)
+        what = f"cannot start run {entry.number} of {entry.app}"
+        if run is None or run.node != context.proposer:
+            return conflict(what, "it is not placed on this node")
+        if run.orphaned:
+            return conflict(what, "the app was removed")
+        if run.node in facts.outs:
+            return conflict(what, "its node is marked out")
+        if run.state is RunState.RUNNING and run.token == entry.token:
+            return done()
+        if run.state is not RunState.PENDING:
+            return conflict(what, f"its state is {run.state.value}")
+        if not run.job and facts.apps[run.app].current != run.release:
+            return conflict(what, f"release {run.release} was replaced")
+        self._update(replace(run, state=RunState.RUNNING, token=entry.token, started_ms=context.time_ms))
+        return done()
+
+    def _end(self, entry: EndRun, context: Context) -> Result:
+        run = self.find(entry.app, entry.number)
+        if run is None or not run.is_active or run.state is not entry.expected or entry.state in ACTIVE:
+            return conflict(f"cannot end run {entry.number} of {entry.app}", f"it is not {entry.expected.value}")
+        detail = entry.detail[:DETAIL_CHARACTERS_MAX]
+        run = replace(run, state=entry.state, ended_ms=context.time_ms, exit_code=entry.exit_code, detail=detail)
+        self._update(run)
+        if run.orphaned:
+            return done()
+        if run.state is RunState.FAILED:
+            self.on_event(context, "run.failed", f"{run.app}: {run.title} {run.detail} (run {run.run_id})")
+        elif run.state is RunState.SUCCEEDED and not run.job:
+            self._release(run)
+        return done()
+
+    def _release(self, run: RunRecord) -> None:
+        """Let the release roll out, with the number of replicas that its manifest names."""
+        facts, known = self._facts(), self.of(run.app)
+        kept = (number for number in known.released if (run.app, number) in facts.releases)
+        self._store(replace(known, released=(*kept, run.release)))
+        app = facts.apps[run.app]
+        if run.replicas is not None and app.current == run.release:
+            facts.apps[run.app] = replace(app, replicas=run.replicas)
+
+    def _update(self, changed: RunRecord) -> None:
+        known = self.of(changed.app)
+        runs = [changed if run.number == changed.number else run for run in known.runs]
+        self._store(replace(known, runs=tuple(run for run in runs if run.is_active or not run.orphaned)))
+
+    def _store(self, known: AppRuns) -> None:
+        if known == AppRuns(known.app):
+            self._apps.pop(known.app, None)
+        else:
+            self._apps[known.app] = known
+
+    def snapshot(self, at: int = 0) -> bytes:
+        apps = tuple(known for _, known in sorted(self._apps.items()))
+        return RUNS.encode(RunsSnapshot(self._placed, apps)) if self._placed or apps else b""
+
+    def check(self, payload: bytes) -> None:
+        _read(payload)
+
+    def restore(self, payload: bytes) -> None:
+        snapshot = _read(payload)
+        self._placed = snapshot.placed
+        self._apps.clear()
+        self._apps.update({known.app: known for known in snapshot.apps})
+
+
+def _trimmed(runs: Iterable[RunRecord]) -> tuple[RunRecord, ...]:
+    """Drop the oldest finished runs. Skipped slots are counted apart, so that they do not push out results."""
+    kept: list[RunRecord] = []
+    counts: Counter[tuple[str, bool]] = Counter()
+    for run in reversed(tuple(runs)):
+        key = run.job, run.state is RunState.SKIPPED
+        counts[key] += 1
+        if run.is_active or (counts[key] <= RUNS_KEPT_PER_JOB and len(kept) < RUNS_KEPT_PER_APP):
+            kept.append(run)
+    return tuple(reversed(kept))
+
+
+def _read(payload: bytes) -> RunsSnapshot:
+    try:
+        return RUNS.decode(payload, RunsSnapshot) if payload else RunsSnapshot(0, ())
+    except ProtocolError as error:
+        raise DamagedError("invalid snapshot of the one-off runs", why=str(error)) from error

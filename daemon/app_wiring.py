@@ -244,7 +244,8 @@ class Serving:
         detour = way_round(mesh.gossip.view, mesh.peers, mesh.rng)
         upstreams = MeshUpstreams(self._me, mesh.peers, self._local, detour)
         room = self._headroom
-        self._ingress = Ingress(for_ingress(mesh.config.limits), upstreams, mesh.rng, room.refusal, room.is_tight)
+        config = for_ingress(mesh.config.limits, mesh.config.trusted_proxies)
+        self._ingress = Ingress(config, upstreams, mesh.rng, room.refusal, room.is_tight)
         register_landing(mesh.server, self._local)
         register_detour(mesh.server, mesh.peers)
         self._routes = RouteFollower(self._me, mesh.ledger, mesh.gossip, self._runner.reports, self._ingress.set_routes)

@@ -46,6 +46,7 @@ SETTINGS = (
     "sandbox",
     "unsandboxed",
     "labels",
+    "trusted_proxies",
 )
 
 LIMITS = "limits"
@@ -74,6 +75,7 @@ class Config:
     sql: str | None = None
     sandbox: str = "auto"
     unsandboxed: bool = False
+    trusted_proxies: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] = ()
     limits: NodeLimits = field(default_factory=NodeLimits)
     ready_descriptor: int | None = None
     join_token: str = field(default="", repr=False)
@@ -126,6 +128,7 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
         sql=_address("sql", setting("sql")),
         sandbox=_one_of("sandbox", setting("sandbox"), SANDBOXES),
         unsandboxed=_truth(setting("unsandboxed")),
+        trusted_proxies=_networks("trusted_proxies", setting("trusted_proxies")),
         limits=limits_of(toml.get(LIMITS)),
         ready_descriptor=_number(flags.get("ready_descriptor")),
         join_token=str(flags.get("join_token") or ""),
@@ -230,6 +233,21 @@ def _labels(value: object) -> tuple[tuple[str, str], ...]:
         items = value if isinstance(value, list | tuple) else str(value or "").split(",")
         pairs = labels_of(str(item) for item in items if item)
     return tuple(sorted(pairs.items()))
+
+
+def _networks(setting: str, value: object) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...]:
+    """Read addresses and CIDR ranges, given as a list or separated by commas."""
+    items = value if isinstance(value, list | tuple) else str(value or "").split(",")
+    networks = []
+    for text in filter(None, (str(item).strip() for item in items)):
+        try:
+            networks.append(ipaddress.ip_network(text, strict=False))
+        except ValueError as error:
+            raise UsageError(
+                f"invalid address {text!r} in {setting}",
+                hint="give IP addresses or ranges, such as 127.0.0.1 or 10.0.0.0/8",
+            ) from error
+    return tuple(networks)
 
 
 def _address(setting: str, value: object) -> str | None:

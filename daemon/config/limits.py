@@ -79,6 +79,7 @@ class NodeLimits:
         http_body_mib: Of a request to an app.
         http_pipelined: Requests to apps in a row that do not wait for an answer; further ones are slowed.
         http_answer_s: For an app to begin its answer.
+        http_stream_idle_s: Of silence within an app's response, such as an event stream, before it is closed.
         websocket_message_kib: Of one message to the API; those to apps pass through unread.
         websocket_queue: Messages that wait for the API; then no more are read.
         websocket_ping_s: Of silence before the API sends a ping, and as long for the answer.
@@ -155,6 +156,7 @@ class NodeLimits:
     http_body_mib: int = 256
     http_pipelined: int = 16
     http_answer_s: int = 60
+    http_stream_idle_s: int = 300
     websocket_message_kib: int = 1024
     websocket_queue: int = 64
     websocket_ping_s: int = 30

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from daemon.config.limits import NodeLimits
 from mesh.http.limits import KIB, MIB, HttpLimits
+from mesh.http.proxies import Network
 from mesh.http.relay import RelayLimits
 from scheduler.bundles.archive import Limits
 from scheduler.ingress.accounts import End, IngressStatistics
@@ -31,7 +32,7 @@ def for_api(limits: NodeLimits) -> HttpLimits:
     )
 
 
-def for_ingress(limits: NodeLimits) -> IngressConfig:
+def for_ingress(limits: NodeLimits, trusted_proxies: tuple[Network, ...] = ()) -> IngressConfig:
     """On the port of the apps."""
     return IngressConfig(
         retries_max=limits.ingress_retries,
@@ -39,8 +40,10 @@ def for_ingress(limits: NodeLimits) -> IngressConfig:
         in_flight_max=limits.ingress_in_flight,
         uploads_percent=limits.ingress_uploads_percent,
         uploads_bytes_a_second=limits.ingress_uploads_mib_per_second * MIB,
-        http=_for_http(limits),
-        relay=RelayLimits(answer_s=limits.http_answer_s, upgraded_idle_s=limits.websocket_idle_s),
+        http=replace(_for_http(limits), trusted_proxies=trusted_proxies),
+        relay=RelayLimits(
+            answer_s=limits.http_answer_s, idle_s=limits.http_stream_idle_s, upgraded_idle_s=limits.websocket_idle_s
+        ),
     )
 
 

@@ -1,22 +1,27 @@
 """What of a message passes a relay, and as what: pure, both directions.
 
 A relay speaks for its client to the upstream, so whatever the client says about itself in a relay's words
-(X-Forwarded-*, Forwarded, X-Real-IP, our own X-Freecloud-*) is dropped and said anew (attack 28). Hop-by-hop fields,
-and those that Connection names, end here (RFC 9110 7.6.1). Of upgrades only a valid WebSocket passes: h2c smuggles.
+(X-Forwarded-*, Forwarded, X-Real-IP, our own X-Freecloud-*) is dropped and said anew (attack 28). Only a trusted
+proxy's X-Forwarded-* fields are kept. Hop-by-hop fields, and those that Connection names, end here (RFC 9110 7.6.1).
+Of upgrades only a valid WebSocket passes: h2c smuggles.
 """
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
 
 from mesh.dataclass import dataclass
 from mesh.http.messages import AnswerFields, Endpoints, Framing, Headers, RequestHead, ResponseHead, tokens_of
+from mesh.http.prefixes import with_prefix
+from mesh.http.proxies import forwarded_fields
 from mesh.http.responses import HOP_BY_HOP, encode_lines, fields_of
 from mesh.http.ws_handshake import asks_for_websocket, handshake_fault
 
 SAFE_METHODS = frozenset(("GET", "HEAD", "OPTIONS"))
 """RFC 9110 9.2.1: asking twice is no more than asking once."""
 
+_PLAIN_PATH = re.compile(rb"(/[A-Za-z0-9._~%-]+)+")
 _TOLD_BY_RELAYS = (b"x-forwarded", b"x-freecloud-", b"x-original-", b"x-rewrite-")
 _NOT_TAKEN_OVER = HOP_BY_HOP | {b"host", b"content-length", b"expect", b"forwarded", b"x-real-ip", b"via"}
 
@@ -40,7 +45,10 @@ def upstream_head(request: RequestHead, endpoints: Endpoints, address: Address, 
     if fields.onward is None:
         fields.onward = encode_lines(_passed_on(fields.headers))
     client = endpoints.client[0] if endpoints.client is not None else "127.0.0.1"
-    told = _told(client, endpoints.scheme, request.host, address.prefix, address.extra)
+    if endpoints.is_proxy:
+        told = _told_for_proxy(request, client, endpoints.scheme, address)
+    else:
+        told = _told(client, endpoints.scheme, request.host, address.prefix, address.extra)
     framing, length = body
     if framing is Framing.CHUNKED:
         told += b"transfer-encoding: chunked\r\n"
@@ -71,16 +79,30 @@ def _passed_on(headers: Headers) -> Headers:
 @lru_cache(maxsize=256)
 def _told(client: str, scheme: str, host: bytes, prefix: bytes, extra: tuple[tuple[bytes, bytes], ...]) -> bytes:
     """The lines that the relay says itself."""
-    fields = [
-        (b"host", host or b"localhost"),
-        (b"x-forwarded-for", client.encode()),
-        (b"x-forwarded-proto", scheme.encode()),
-    ]
+    return encode_lines([*_own_fields(client, scheme, host, prefix).items(), *extra])
+
+
+def _told_for_proxy(request: RequestHead, client: str, scheme: str, address: Address) -> bytes:
+    """The same lines for a request from a trusted proxy, whose X-Forwarded-* fields take precedence."""
+    fields = _own_fields(client, scheme, request.host, b"") | forwarded_fields(request)
+    if address.prefix:
+        fields[b"x-forwarded-prefix"] = _proxy_prefix(fields) + address.prefix
+    return encode_lines([*fields.items(), *address.extra])
+
+
+def _own_fields(client: str, scheme: str, host: bytes, prefix: bytes) -> dict[bytes, bytes]:
+    fields = {b"host": host or b"localhost", b"x-forwarded-for": client.encode(), b"x-forwarded-proto": scheme.encode()}
     if host:
-        fields.append((b"x-forwarded-host", host))
+        fields[b"x-forwarded-host"] = host
     if prefix:
-        fields.append((b"x-forwarded-prefix", prefix))
-    return encode_lines([*fields, *extra])
+        fields[b"x-forwarded-prefix"] = prefix
+    return fields
+
+
+def _proxy_prefix(forwarded: dict[bytes, bytes]) -> bytes:
+    """The path under which a proxy serves this ingress; b"" if it names none, or no plain path."""
+    prefix = forwarded.get(b"x-forwarded-prefix", b"").rstrip(b"/")
+    return prefix if _PLAIN_PATH.fullmatch(prefix) else b""
 
 
 def downstream_fields(response: ResponseHead) -> AnswerFields:
@@ -88,6 +110,16 @@ def downstream_fields(response: ResponseHead) -> AnswerFields:
     if response.onward is None:
         response.onward = fields_of(_passed_back(response))
     return response.onward
+
+
+def prefixed_fields(response: ResponseHead, request: RequestHead, endpoints: Endpoints, prefix: bytes) -> AnswerFields:
+    """Like `downstream_fields`, but keep redirects and cookies under the prefix that was cut off the request's path."""
+    fields = downstream_fields(response)
+    if not prefix or (b"location:" not in fields.lines and b"set-cookie:" not in fields.lines):
+        return fields
+    forwarded = forwarded_fields(request) if endpoints.is_proxy else {}
+    hosts = (request.host.lower(), forwarded.get(b"x-forwarded-host", request.host).lower())
+    return fields_of(with_prefix(_passed_back(response), _proxy_prefix(forwarded) + prefix, hosts))
 
 
 def _passed_back(response: ResponseHead) -> Headers:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from ipaddress import IPv4Network, IPv6Network
+
 from mesh.dataclass import dataclass
 from mesh.loop.descriptors import KEPT
 
@@ -50,7 +52,8 @@ class HttpLimits:
 
     backlog_s: float = 0.25  # in the kernel's queue, while clients give up there
     connections_max: int = 10_000
-    connections_an_address_max: int = 100  # loopback is exempt
+    connections_an_address_max: int = 100  # loopback and trusted proxies are exempt
+    trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = ()  # their X-Forwarded-* fields are believed
     descriptors_kept: int = KEPT  # of the process, which no connection to this server gets
 
     websocket_message_bytes_max: int = MIB

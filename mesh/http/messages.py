@@ -116,6 +116,7 @@ class Endpoints:
     client: tuple[str, int] | None = None  # None for a unix socket
     server: tuple[str, int] | None = None
     peer: PeerCredentials | None = None
+    is_proxy: bool = False  # the client is one of the server's trusted proxies
 
 
 class HttpRefused(ProtocolError):

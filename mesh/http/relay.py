@@ -16,7 +16,7 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.http.exchange import Exchange
-from mesh.http.forwarding import Address, downstream_fields, passes_upgrade, upgrade_headers, upstream_head
+from mesh.http.forwarding import Address, passes_upgrade, prefixed_fields, upgrade_headers, upstream_head
 from mesh.http.http1 import ResponseReader
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
 from mesh.http.messages import Framing, HttpRefused, PeerGone, ResponseHead, Signal
@@ -239,11 +239,12 @@ class _Relaying:
         self._began = trio.current_time()
         self._is_sending = False  # a body is on its way, each piece within a deadline of its own
         self._all_sent = False
+        self._prefix = b""
         self._client_fault: HttpRefused | PeerGone | None = None
         self.outcome = Outcome(Fate.SERVED)
 
     async def run(self, address: Address) -> None:
-        request = self._exchange.request
+        request, self._prefix = self._exchange.request, address.prefix
         if self._body.small:
             content = await self._body.whole()
             sent_at, self._upstream.sent_at = self._upstream.sent_at, None
@@ -323,7 +324,7 @@ class _Relaying:
         if head.status == 101:
             await self._converse(head)
             return
-        headers = downstream_fields(head)
+        headers = prefixed_fields(head, exchange.request, exchange.endpoints, self._prefix)
         first = self._next_piece()
         if first is Signal.NEED_DATA:
             await exchange.start(head.status, headers)
@@ -349,7 +350,15 @@ class _Relaying:
             elif self._is_sending:
                 await self._listen()
             else:
-                await self._fill(trio.current_time() + self._limits.idle_s)
+                await self._fill_stream()
+
+    async def _fill_stream(self) -> None:
+        try:
+            await self._fill(trio.current_time() + self._limits.idle_s)
+        except UpstreamFailed as error:
+            if error.fate is Fate.TIMED_OUT:
+                self._exchange.note_reached("http_stream_idle_s")
+            raise
 
     def _next_piece(self) -> bytes | Signal:
         try:

@@ -9,6 +9,7 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, nullcontext
+from dataclasses import replace
 
 import trio
 
@@ -19,6 +20,7 @@ from mesh.http.connection import Counts, HttpConnection, Shortcut
 from mesh.http.exchange import Exchange, Handler, Underway
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
 from mesh.http.messages import Endpoints, HttpRefused, RequestHead
+from mesh.http.proxies import is_within
 from mesh.http.reactor import Reactor, reacting
 from mesh.http.slow_lane import SlowLane
 from mesh.http.streams import ByteStream, SocketByteStream, TlsStream, endpoints_of
@@ -184,6 +186,9 @@ class HttpServer:
         except OSError:
             stream.socket.close()
             return
+        proxies = self._limits.trusted_proxies
+        if proxies and endpoints.client is not None and is_within(endpoints.client[0], proxies):
+            endpoints = replace(endpoints, is_proxy=True)
         visitor = self._admission.enter(_counted(endpoints), stream.socket.fileno())
         if visitor is None:
             stream.socket.close()
@@ -225,7 +230,7 @@ class HttpServer:
 
 def _counted(endpoints: Endpoints) -> str:
     """Whom a connection counts for; "" for nobody: from this machine come proxies, which speak for many."""
-    address = source_of(endpoints.client[0]) if endpoints.client is not None else ""
+    address = source_of(endpoints.client[0]) if endpoints.client is not None and not endpoints.is_proxy else ""
     return "" if address in LOOPBACK else address
 
 

@@ -1,0 +1,34 @@
+"""Trusted reverse proxies: which addresses they have, and what their X-Forwarded-* headers say."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterable
+
+from mesh.http.messages import Endpoints, RequestHead, tokens_of
+
+Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+
+
+def is_within(address: str, networks: Iterable[Network]) -> bool:
+    """Check whether the address of a connection's peer belongs to one of the networks."""
+    parsed = ipaddress.ip_address(address.partition("%")[0])
+    plain = getattr(parsed, "ipv4_mapped", None) or parsed  # a dual-stack listener reports ::ffff:10.0.0.1
+    return any(plain in network for network in networks)
+
+
+def client_scheme(request: RequestHead, endpoints: Endpoints) -> str:
+    """Return "http" or "https": what the client used, by a trusted proxy's word if the request came through one."""
+    if endpoints.is_proxy and (schemes := tokens_of(request.headers, b"x-forwarded-proto")):
+        return "https" if schemes[0] in (b"https", b"wss") else "http"
+    return endpoints.scheme
+
+
+def forwarded_fields(request: RequestHead) -> dict[bytes, bytes]:
+    """Return a request's X-Forwarded-* headers, with repeated ones joined by commas."""
+    found: dict[bytes, bytes] = {}
+    for name, value in request.headers:
+        # A proxy replaces X-Forwarded-For but passes on a client's X-Forwarded_For, which WSGI takes for the same.
+        if name.startswith(b"x-forwarded-") and b"_" not in name and value:
+            found[name] = found[name] + b", " + value if name in found else value
+    return found

@@ -69,6 +69,7 @@ from consensus.ledger.ledger_facts import (
     refused,
     to_snapshot,
 )
+from consensus.ledger.ledger_runs import Runs
 from consensus.ledger.records import (
     ApiToken,
     App,
@@ -143,7 +144,9 @@ class LedgerState:
         """Which nodes hold which part of the data; a part that every ledger has."""
         self.directory = Directory()
         """Which other groups there are; another such part."""
-        own: tuple[Part, ...] = self.layout, self.directory
+        self.runs = Runs(lambda: self._facts)
+        """Release commands, cron runs and restarts of apps."""
+        own: tuple[Part, ...] = self.runs, self.layout, self.directory
         self._parts = {part.name: part for part in (*own, *parts)}
         self._facts = Facts(limits)
         self._apply = dict(APPLY)  # who tells of changes puts its own in between
@@ -300,7 +303,10 @@ class LedgerState:
             self.news += 1
             return self._parts[entry.part].run(entry.payload, context)
         self.news += 1
-        return self._apply[kind](self._facts, entry, context)
+        result = self._apply[kind](self._facts, entry, context)
+        if isinstance(entry, RemoveApp) and is_done(result):
+            self.runs.remove_app(entry.name)
+        return result
 
     def snapshot(self) -> bytes:
         """The whole state as canonical bytes: equal states give equal bytes."""

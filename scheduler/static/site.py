@@ -1,0 +1,81 @@
+"""The files of a static site: which ones are public, and how long browsers may cache them."""
+
+# ruff: noqa: PTH118
+# The server avoids `pathlib`, which is slow for work that every request does.
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import stat
+
+INDEX = "index.html"
+NOT_FOUND_PAGE = "404.html"
+MANIFESTS = ("app.yaml", "app.yml")
+
+REVALIDATE = "no-cache"
+IMMUTABLE = "public, max-age=31536000, immutable"
+
+_MISSING = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EACCES)
+
+_HASHED_DIRECTORY = re.compile(r"(^|/)(_next/static|_app/immutable|_astro)/")
+_HEX_HASH = re.compile(r"[.-](?=[0-9]*[a-f])(?=[a-f]*[0-9])[0-9a-f]{8,64}(\.chunk|\.min)?\.(m?js|css|woff2?|wasm)$")
+_VITE_HASH = re.compile(r"(^|/)assets/.*-((?=[^.]*[A-Z])(?=[^.]*[a-z])[\w-]{8})\.(m?js|css)$")
+_WORDS = re.compile(r"([A-Z]?[a-z]{2,}[_-]?)+([A-Z]{2,}|[A-Z]?[0-9]*)")
+
+
+class File:
+    """An open regular file of the site. Whoever receives one closes it."""
+
+    def __init__(self, path: str, fd: int, status: os.stat_result) -> None:
+        self.path = path  # below the root, as requested
+        self.fd = fd
+        self.size = status.st_size
+        self.version = (status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+
+    def close(self) -> None:
+        os.close(self.fd)
+
+
+class Site:
+    """The public files below one directory."""
+
+    def __init__(self, root: str) -> None:
+        self._prefix = os.path.join(os.path.realpath(root), "")
+
+    def open(self, path: str) -> File | None:
+        """Open a file by its path below the root. Return None if it is missing, private or not a regular file."""
+        if is_private(path):
+            return None
+        try:
+            # Checked first, because most lookups are for files that do not exist and `realpath` costs more.
+            if not stat.S_ISREG(os.stat(self._prefix + path).st_mode):  # noqa: PTH116
+                return None
+            real = os.path.realpath(self._prefix + path)
+            if not real.startswith(self._prefix) or is_private(real[len(self._prefix) :]):
+                return None
+            fd = os.open(real, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        except OSError as error:
+            if error.errno in _MISSING:
+                return None
+            raise
+        return File(path, fd, os.fstat(fd))
+
+
+def is_private(path: str) -> bool:
+    """Return whether a path below the root must never be served. This also covers `.` and `..`."""
+    segments = path.split("/")
+    if segments[0] == ".well-known":
+        del segments[0]
+    return any(segment.startswith(".") or segment.lower() in MANIFESTS for segment in segments)
+
+
+def cache_control(path: str) -> str:
+    """Return the Cache-Control value of a file: a year if a bundler put a content hash in its name.
+
+    The patterns are narrow, because a file that is wrongly cached for a year cannot be updated.
+    """
+    vite = _VITE_HASH.search(path)
+    hashed = _HASHED_DIRECTORY.search(path) or _HEX_HASH.search(path) or (vite and not _WORDS.fullmatch(vite[2]))
+    return IMMUTABLE if hashed and not path.endswith(".html") else REVALIDATE

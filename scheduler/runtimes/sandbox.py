@@ -120,6 +120,7 @@ class Sandbox:
             "owner": self.owner_of(launch.replica_id),
             "port": port,
             "database": launch.database,
+            "local_ports": list(launch.local_ports),
             "supervised": self.supervised,
             "connect": numbers["connect"],
         }

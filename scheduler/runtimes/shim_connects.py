@@ -41,7 +41,7 @@ class Connects:
 
     Args:
         port: The app's own, to which it may connect here.
-        database: The SQL database's, likewise; 0: there is none.
+        local_ports: Further ports of this machine that it may connect to, such as the SQL database's.
         answer: Tells the kernel what a request came to: its id, an errno or 0.
         watch, unwatch: Add a descriptor to the loop (with what to wait for), and take it out.
     """
@@ -49,14 +49,14 @@ class Connects:
     def __init__(
         self,
         port: int,
-        database: int,
+        local_ports: tuple[int, ...],
         *,
         answer: Callable[[int, int], None],
         watch: Callable[[int, Callable[[], object], int], None],
         unwatch: Callable[[int], None],
     ) -> None:
         self._port = port
-        self._database = database
+        self._local_ports = local_ports
         self._answer = answer
         self._watch = watch
         self._unwatch = unwatch
@@ -106,7 +106,7 @@ class Connects:
         if int.from_bytes(address[:2], "little") == AF_UNSPEC:
             return 0  # takes a connection apart
         port, ours = port_of(address), _is_ours(address)
-        allowed = port in (self._port, 53) or (ours and port == self._database != 0)
+        allowed = port in (self._port, 53) or (ours and port in self._local_ports)
         return 0 if allowed or not (ours or is_near(address)) else ECONNREFUSED
 
     def _begin(self, made: _socket.socket, address: bytes) -> int:

@@ -41,7 +41,7 @@ from scheduler.runtimes.socket_rules import (
 
 TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from scheduler.runtimes.shim_connects import Connects
 
@@ -68,6 +68,8 @@ class SocketBroker:
         supervised: Where TCP sockets can have no filter: connections are made here as well (`shim_connects.py`).
         connect_number: Of the `connect` system call on this machine.
         watch, unwatch: Add a descriptor to the loop, and take it out.
+        local_ports: Further TCP ports of this machine that the app may connect to.
+        note: Writes a line to the app's log.
     """
 
     def __init__(
@@ -81,10 +83,14 @@ class SocketBroker:
         connect_number: int,
         watch: Callable[..., None],
         unwatch: Callable[[int], None],
+        local_ports: Iterable[int] = (),
+        note: Callable[[str], None] | None = None,
     ) -> None:
         self._channel = channel
         self._owner = owner
-        self._port, self._database = port, database
+        self._port = port
+        self._local_ports = tuple({database, *local_ports} - {0})
+        self._note = note
         self._connect_number = connect_number
         self._watch = watch
         self._unwatch = unwatch
@@ -93,12 +99,14 @@ class SocketBroker:
         self._flow = Flow(REQUESTS_PER_S, REQUESTS_BURST, refill_bytes=REQUESTS_PER_S // 20)
         self._answers_at_once = True  # whether ADD_FD can answer in the same step: Linux 5.14
         # Kept for ever: a socket option names them by their place in memory.
-        self._filters = {kind: array("B", packet_filter(kind, port, database)) for kind in (1, 2)}
+        self._filters = {kind: array("B", packet_filter(kind, port, 0, self._local_ports)) for kind in (1, 2)}
         self._connects: Connects | None = None
         if supervised:
             from scheduler.runtimes.shim_connects import Connects  # `ctypes` weighs a megabyte
 
-            self._connects = Connects(port, database, answer=self._answer_connect, watch=watch, unwatch=unwatch)
+            self._connects = Connects(
+                port, self._local_ports, answer=self._answer_connect, watch=watch, unwatch=unwatch
+            )
         watch(channel.fileno(), self._take_listener)
 
     def wait_s(self) -> float | None:
@@ -241,7 +249,7 @@ class SocketBroker:
             return False
         if int.from_bytes(address[:2], "little") not in (AF_INET, AF_INET6):
             return False
-        return is_near(address) and port_of(address) not in (self._port, self._database)
+        return is_near(address) and port_of(address) not in (self._port, *self._local_ports)
 
 
 def _words64(*words: int) -> bytes:

@@ -10,7 +10,8 @@ a link-local address (where clouds keep their metadata, 169.254.169.254).
 
     TCP   SYN        only for the app's own port: no other port of this app can be reached, so that a port that it
                      took from a neighbour brings it nothing
-          SYN-ACK    not from near, except of its own port, of a resolver (53), and of the node's SQL database
+          SYN-ACK    not from near, except of its own port, of a resolver (53), of the node's SQL database,
+                     and of the local ports that the run was given (a build's proxy or package index)
           others     yes
     UDP   from near  only of a resolver (53)
 
@@ -36,6 +37,9 @@ a stack of its own (SCTP, MPTCP, SMC) has ways to connect that the filter does n
 
 RESOLVER = 53
 
+WRONG_PORT = "the app tried to listen on port "
+"""Starts the log note about a `bind` that the sandbox refuses; the port follows."""
+
 LOAD_BYTE, LOAD_HALF, LOAD_WORD, AND, EQUAL, GIVE = 0x30, 0x28, 0x20, 0x54, 0x15, 0x06
 NETWORK_HEADER, DEVICE_TYPE = 0xFFF00000, 0xFFFFF000 + 28
 LOOPBACK_DEVICE = 772
@@ -57,14 +61,16 @@ def may_exist(family: int, kind: int, protocol: int) -> bool:
     return (family, kind & SOCK_KIND, protocol) in KINDS
 
 
-def packet_filter(kind: int, port: int, database: int = 0) -> bytes:
+def packet_filter(kind: int, port: int, database: int = 0, local_ports: tuple[int, ...] = ()) -> bytes:
     """The filter for a socket of this type, as the kernel takes it (sock_filter[]).
 
     Args:
         port: The app's own.
         database: The port of the SQL database here, which asks for a password; 0: there is none.
+        local_ports: Further TCP ports of this machine that the app may connect to.
     """
-    steps = _stream(port, database) if kind & SOCK_KIND == SOCK_STREAM else _datagram()
+    reachable = sorted({database, *local_ports} - {0})
+    steps = _stream(port, reachable) if kind & SOCK_KIND == SOCK_STREAM else _datagram()
     return b"".join(
         code.to_bytes(2, "little") + bytes((yes, no)) + operand.to_bytes(4, "little")
         for code, yes, no, operand in assemble([*steps, *_from_near(), "accept", (GIVE, 0, 0, 0xFFFFFFFF)])
@@ -129,17 +135,15 @@ def assemble(lines: list[Step | str]) -> list[tuple[int, int, int, int]]:
     ]
 
 
-def _stream(port: int, database: int) -> list[Step | str]:
-    # Of this machine alone: elsewhere the same port may be anything, a metadata service too.
-    from_database: list[Step | str] = [
-        (EQUAL, 0, "where from", database), (LOAD_HALF, 0, 0, DEVICE_TYPE),
-        (EQUAL, "accept", "where from", LOOPBACK_DEVICE),
-    ]  # fmt: skip
+def _stream(port: int, local_ports: list[int]) -> list[Step | str]:
+    # A local port is open on this machine only: elsewhere the same port may be a metadata service.
     return [
         (LOAD_BYTE, 0, 0, 13), (AND, 0, 0, SYN_ACK),
         (EQUAL, "asked for", 0, SYN), (EQUAL, 0, "accept", SYN_ACK),
         (LOAD_HALF, 0, 0, 0), (EQUAL, "accept", 0, port),
-        (EQUAL, "accept", 0 if database else "where from", RESOLVER), *(from_database if database else []),
+        *[(EQUAL, "local port", 0, local) for local in local_ports if local != RESOLVER],
+        (EQUAL, "accept", "where from", RESOLVER),
+        "local port", (LOAD_HALF, 0, 0, DEVICE_TYPE), (EQUAL, "accept", "where from", LOOPBACK_DEVICE),
         "asked for", (LOAD_HALF, 0, 0, 2), (EQUAL, "accept", "drop", port),
     ]  # fmt: skip
 

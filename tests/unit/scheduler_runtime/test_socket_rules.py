@@ -23,6 +23,7 @@ from scheduler.runtimes.socket_rules import (
 PORT = 20_123
 ETHERNET = 1
 DATABASE = 6754
+LOCAL_PORTS = (3128, 8081)
 STREAM, DGRAM = socket.SOCK_STREAM, socket.SOCK_DGRAM
 SYN, SYN_ACK, ACK, RST = 0x02, 0x12, 0x10, 0x04
 
@@ -35,7 +36,7 @@ FAR = ("198.51.100.7", "169.253.9.9", "169.255.0.1", "10.0.0.1", "fd00::2", "fec
 
 def passes(kind: int, network: bytes, transport: bytes, device: int, database: int = DATABASE) -> bool:
     """Run the filter as the kernel does, with jumps forward alone."""
-    steps = list(struct.iter_unpack("=HBBI", packet_filter(kind, PORT, database)))
+    steps = list(struct.iter_unpack("=HBBI", packet_filter(kind, PORT, database, LOCAL_PORTS)))
     register, place = 0, 0
     while True:
         code, yes, no, operand = steps[place]
@@ -105,6 +106,17 @@ def test_the_database_of_this_machine_answers_and_no_neighbour_at_its_port() -> 
         assert not tcp(source, SYN_ACK, source_port=DATABASE)
     segment = struct.pack("!HHIIBBHHH", 0, 40_000, 0, 0, 0x50, SYN_ACK, 0, 0, 0)
     assert not passes(STREAM, network_header("127.0.0.1"), segment, LOOPBACK_DEVICE, database=0)
+
+
+@pytest.mark.parametrize("port", LOCAL_PORTS)
+def test_a_local_port_is_open_for_tcp_on_this_machine_only(port: int) -> None:
+    assert tcp("127.0.0.1", SYN_ACK, source_port=port, device=LOOPBACK_DEVICE)
+    assert tcp("198.51.100.7", SYN_ACK, source_port=port)
+    assert not tcp("127.0.0.1", SYN_ACK, source_port=port + 1, device=LOOPBACK_DEVICE)
+    assert not tcp("127.0.0.1", SYN, port=port, device=LOOPBACK_DEVICE)
+    assert not udp("127.0.0.1", source_port=port, device=LOOPBACK_DEVICE)
+    for source in NEAR:
+        assert not tcp(source, SYN_ACK, source_port=port)
 
 
 @pytest.mark.parametrize("device", [LOOPBACK_DEVICE, ETHERNET])

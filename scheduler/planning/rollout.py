@@ -19,14 +19,22 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from consensus.ledger.ledger_entries import SetApp
-from consensus.ledger.records import App, ReleaseState
+from consensus.ledger.records import App, MemberStatus, ReleaseState
+from gossip.record import ReplicaHealth
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, Rollout
-from scheduler.planning.model import Condition, Progress, Replica
+from scheduler.planning.filters import NodeRoom, Wish, draining, heard, out, refusal
+from scheduler.planning.model import ClusterView, Condition, Progress, Replica
+from scheduler.planning.placement import Unplaced
 
 MOVES_AT_ONCE = 1
 """Replicas of one app that move at a time when nothing but their place is wrong."""
+
+CANNOT_START = "cannot start: "
+"""Begins the detail of a replica that fails because of its release, not its node. Other nodes match this text."""
+
+REASON_CHARACTERS_MAX = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,6 +166,7 @@ def verdict(
     can_return: bool,
     now: float,
     why_not: str,
+    early: str = "",
 ) -> SetApp | None:
     """What is to be said of the release now: stable, failed, rolled back, or nothing.
 
@@ -169,24 +178,69 @@ def verdict(
         can_return: The last stable release is another one and still there.
         now: The clock that `progress` was taken by.
         why_not: What keeps the replicas from being healthy, for the reason.
+        early: The result of `early_failure`.
     """
     if app.state is not ReleaseState.STABLE and is_complete(app, manifest, replicas):
         reason = app.reason
         if app.state is ReleaseState.FAILED and app.previous_stable != app.current:
             reason = f"became healthy after its deadline ({reason})"
         return SetApp(app.current, replace(app, state=ReleaseState.STABLE, reason=reason))
-    if app.state is not ReleaseState.ROLLING or progress is None or now < deadline(manifest, progress):
+    if app.state is not ReleaseState.ROLLING or progress is None:
         return None
-    healthy = _healthy_current(replicas)
-    want = wanted(app, manifest)
-    patience_s = manifest.rollout.deadline_s
-    reason = f"release {app.current} failed: {healthy} of {want} healthy, no progress for {patience_s:g} s"
-    if why_not:
-        reason += f"; {why_not}"
-    failed = replace(app, state=ReleaseState.FAILED, reason=reason[:1000])
+    if early:
+        return failed(app, manifest, early, can_return=can_return)
+    if now < deadline(manifest, progress):
+        return None
+    healthy, want = _healthy_current(replicas), wanted(app, manifest)
+    cause = f"{healthy} of {want} healthy, no progress for {manifest.rollout.deadline_s:g} s"
+    return failed(app, manifest, f"{cause}; {why_not}" if why_not else cause, can_return=can_return)
+
+
+def failed(app: App, manifest: Manifest, cause: str, *, can_return: bool) -> SetApp:
+    """Return the entry that marks the current release as failed, and rolls it back if that is wanted and possible."""
+    reason = f"release {app.current} failed: {cause}"
+    after = replace(app, state=ReleaseState.FAILED, reason=reason[:REASON_CHARACTERS_MAX])
     if manifest.rollout.rollback and can_return:
-        failed = replace(failed, current=app.previous_stable)
-    return SetApp(app.current, failed)
+        after = replace(after, current=app.previous_stable)
+    return SetApp(app.current, after)
+
+
+def early_failure(view: ClusterView, wish: Wish, replicas: Sequence[Replica]) -> str:
+    """Return why a rollout should fail without waiting for its deadline, or "".
+
+    It fails when most of its replicas report that they cannot start and none is healthy. A replica that fails while
+    the others start may only lack something on its node, and is moved instead.
+    """
+    app = view.apps[wish.app]
+    if app.state is not ReleaseState.ROLLING or not wish.manifest.fails_fast or not wanted(app, wish.manifest):
+        return ""
+    current = [replica for replica in replicas if replica.current]
+    if not current:
+        return _never_placeable(view, wish)
+    if _healthy_current(current):
+        return ""
+    seen = [each.assignment for each in current if each.condition not in (Condition.GONE, Condition.UNSEEN)]
+    causes = []
+    for assignment in seen:
+        report = view.report(assignment)
+        if report and report.health is not ReplicaHealth.STOPPING and report.detail.startswith(CANNOT_START):
+            cause = report.detail.removeprefix(CANNOT_START).partition("; restarting in ")[0]
+            causes.append(f"{cause} ({assignment.replica_id} on {view.name_of(assignment.node)})")
+    return causes[0] if 2 * len(causes) > len(seen) else ""
+
+
+def _never_placeable(view: ClusterView, wish: Wish) -> str:
+    """Return why no node could run the release even if it ran nothing else; "" if one could, or is not available."""
+    refusals = []
+    for node_id, member in sorted(view.members.items()):
+        if member.status is MemberStatus.REMOVED or not member.trusted:
+            continue
+        empty = NodeRoom(member, view.facts(node_id), view.outs.get(node_id))
+        reason = refusal(empty, replace(wish, troubled=frozenset()))
+        if reason is None or refusal(empty, wish, (out, draining, heard)) is not None:
+            return ""
+        refusals.append((member.name, reason))
+    return f"no node can run it: {Unplaced(tuple(refusals))}"
 
 
 def deadline(manifest: Manifest, progress: Progress) -> float:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from mesh.dataclass import dataclass
@@ -27,6 +28,12 @@ ENDED_LOGS_MAX = 20
 _BLOCK_BYTES = 64 * 1024
 
 STREAMS = {"o": "stdout", "e": "stderr", "s": "freecloud"}
+
+RUN_STARTED, RUN_ENDED = "started, pid ", "ended: "
+"""How the shim's notes around each run begin."""
+
+BUILD_DONE = "the build is ready"
+"""The note that separates the output of `install` and `build` from that of the app."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +57,21 @@ class LogPosition:
 def log_path(folder: Path, app: str, replica_id: str) -> Path:
     """Where this replica's log is."""
     return folder / app / f"{replica_id}.log"
+
+
+def first_note(release: int, assignment_index: int) -> str:
+    """Return the note that begins a replica's log. Earlier lines are from a removed app of the same name."""
+    return f"preparing release {release} (assignment {assignment_index})"
+
+
+def append_note(path: Path, text: str) -> None:
+    """Add a line from the node to a log. Like the shim, drop it if the disk refuses: logs never stop an app."""
+    line = b"%d s %s\n" % (wall_s() * 1000, text.replace("\n", " ").encode(errors="replace"))
+    with suppress(OSError):
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+        with os.fdopen(fd, "wb") as file:
+            file.write(line)
 
 
 def parse_record(line: bytes) -> LogRecord | None:
@@ -176,7 +198,7 @@ def prune_logs(folder: Path, living: frozenset[str], now_s: float) -> int:
 
 
 def wall_s() -> float:
-    """The wall clock, for the age of logs alone."""
+    """The wall clock, for the times and the age of logs."""
     return time.time()
 
 

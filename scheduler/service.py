@@ -22,12 +22,15 @@ from mesh.errors import ConflictError, MissingError, RefusedError, UsageError
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.transfer import BundleExchange
-from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.app_secrets import with_app_secrets
+from scheduler.manifest.manifest import DATABASE, Manifest, decode_manifest, encode_manifest, fit_to_level
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
 from scheduler.planning.model import ClusterView, Condition, condition_of
 from scheduler.planning.reconcile import reconcile
+from scheduler.planning.scaling import replicas_at_first, scale_notice
 from scheduler.planning.spread import crowded
+from scheduler.shared_databases import check_removable, check_shared_database
 
 COPIES = 2
 FIVE = 5
@@ -47,6 +50,7 @@ class Deployed:
     release: int
     holders: tuple[NodeId, ...]
     debts: tuple[str, ...]
+    notices: tuple[str, ...] = ()  # what else the user should know, one sentence each
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +108,8 @@ class Scheduler:
             NoQuorumError, OutcomeUnknown: As `Ledger.propose`.
         """
         manifest = parse_manifest(manifest_text)
+        await self._ledger.read_barrier(deadline=deadline)  # the scale or a secret may just have been set elsewhere
+        manifest = with_app_secrets(manifest, self._ledger.state.secrets)
         self._check(manifest)
         if not isinstance(bundle, str):
             bundle = (await self._store.put(bundle)).bundle
@@ -121,8 +127,8 @@ class Scheduler:
         )
         holders = (self._me, *others)
         debts = () if len(holders) >= COPIES else (self._debt_text(),)
-        number = await self._put_release(manifest, manifest_text, bundle, holders, deadline)
-        return Deployed(manifest.name, number, holders, debts)
+        number, notice = await self._put_release(manifest, manifest_text, bundle, holders, deadline)
+        return Deployed(manifest.name, number, holders, debts, (notice,) if notice else ())
 
     async def scale(self, app: str, replicas: int, *, deadline: float) -> None:
         """Want so many replicas from now on."""
@@ -133,7 +139,13 @@ class Scheduler:
         await self._ledger.propose(ScaleApp(app, replicas), deadline=deadline)
 
     async def remove(self, app: str, *, deadline: float) -> None:
-        """Stop it everywhere and forget it."""
+        """Stop it everywhere and forget it.
+
+        Raises:
+            RefusedError: Other apps use its database.
+        """
+        await self._ledger.read_barrier(deadline=deadline)
+        check_removable(self._ledger.state, app)
         try:
             await self._ledger.propose(RemoveApp(app), deadline=deadline)
         except MissingError as error:  # asked of the ledger: this node's copy may not know the app yet
@@ -151,6 +163,7 @@ class Scheduler:
             raise MissingError(
                 f"release {target} of app {app} not found", hint=f"run `freecloud apps show {app}` to see its releases"
             )
+        check_shared_database(self._ledger.state, decode_manifest(self._ledger.state.releases[app, target].manifest))
         stable = known.current if known.state is ReleaseState.STABLE else known.previous_stable
         wished = replace(
             known, current=target, previous_stable=stable, state=ReleaseState.ROLLING, reason="rolled back manually"
@@ -183,7 +196,7 @@ class Scheduler:
 
     async def plan(self, manifest_text: str, *, deadline: float) -> Forecast:
         """What a deploy of this manifest would do if all goes well, and why; nothing is proposed."""
-        manifest = parse_manifest(manifest_text)
+        manifest = with_app_secrets(parse_manifest(manifest_text), self._ledger.state.secrets)
         self._check(manifest)
         return forecast_deploy(look(trio.current_time(), self._ledger.state, self._sights()), manifest)
 
@@ -226,22 +239,24 @@ class Scheduler:
 
     async def _put_release(
         self, manifest: Manifest, text: str, bundle: str, holders: tuple[NodeId, ...], deadline: float
-    ) -> int:
-        """Propose it under the next number; a deploy from elsewhere at the same time makes this one the later."""
+    ) -> tuple[int, str]:
+        """Propose the release under the next free number; return that number and the notice about the scale."""
         size = self._store.size_of(bundle)
         encoded = encode_manifest(fit_to_level(manifest, self._level()))
         for attempt in range(RETRIES):
             number = self._next_number(manifest.name)
             release = Release(manifest.name, number, bundle, size, encoded, text, self._now_ms(), holders)
+            app = self._ledger.state.apps.get(manifest.name)
+            entry = PutRelease(release, replicas_at_first(app, manifest))
             try:
-                committed = await self._ledger.propose(PutRelease(release, manifest.replicas), deadline=deadline)
+                committed = await self._ledger.propose(entry, deadline=deadline)
             except ConflictError:
                 if attempt == RETRIES - 1:
                     raise
                 await self._ledger.read_barrier(deadline=deadline)
             else:
                 await self._ledger.wait_index(committed.index, deadline=deadline)
-                return number
+                return number, scale_notice(app, manifest)
         raise AssertionError("every attempt returns or raises")
 
     def _level(self) -> int:
@@ -250,7 +265,9 @@ class Scheduler:
 
     def _check(self, manifest: Manifest) -> None:
         fit_to_level(manifest, self._level())
-        unset = [name for name in manifest.secrets if name not in self._ledger.state.secrets]
+        check_shared_database(self._ledger.state, manifest)
+        own = DATABASE + manifest.name  # a deploy creates it
+        unset = [name for name in manifest.secrets if name != own and name not in self._ledger.state.secrets]
         if unset:
             raise MissingError(f"secret {unset[0]} is not set", hint=f"run `freecloud secrets set {unset[0]}`")
 

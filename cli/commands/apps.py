@@ -11,7 +11,7 @@ from cli.options import about, client_of, verb, verbs
 from daemon.client import segment
 
 if TYPE_CHECKING:
-    from daemon.documents.apps import App, AppReasons, AppRemoved, Apps, LogLine, RolledBack, Scaled
+    from daemon.documents.apps import App, AppReasons, AppRemoved, Apps, AppSummary, LogLine, RolledBack, Scaled
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -51,13 +51,17 @@ def list_apps(options: argparse.Namespace) -> int:
         output.result(answer)
         return 0
     rows = [
-        [app["name"], app["state"], str(app["release"]), f"{app['healthy']}/{app['replicas']}", app["urls"][0]]
+        [app["name"], app["state"], str(app["release"]), f"{app['healthy']}/{app['replicas']}", _url(app)]
         for app in answer["apps"]
     ]
     output.table(
         ["name", "state", "release", "healthy", "url"], rows, empty="no apps; deploy one with `freecloud deploy`"
     )
     return 0
+
+
+def _url(app: AppSummary) -> str:
+    return app["urls"][0] if app["urls"] else "-"
 
 
 def show_app(options: argparse.Namespace) -> int:
@@ -71,7 +75,7 @@ def show_app(options: argparse.Namespace) -> int:
             "state": app["state"] + (f" ({app['reason']})" if app["reason"] else ""),
             "release": str(app["release"]),
             "replicas": f"{app['healthy']} of {app['replicas']} healthy",
-            "url": app["urls"][0],
+            "url": _url(app),
         }
     )
     rows = [
@@ -127,7 +131,7 @@ def logs_app(options: argparse.Namespace) -> int:
         if options.json:
             output.result(entry)
         else:
-            output.line(entry["text"], mark=entry["replica"] or entry["node"])
+            output.line(entry["text"], mark=f"{entry['at']} {entry['replica'] or entry['node']}")
     return 0
 
 

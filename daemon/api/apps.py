@@ -18,6 +18,7 @@ from daemon.documents.apps import (
     RolledBack,
     Scaled,
 )
+from daemon.secrets.app_secrets import remove_app_secrets
 from scheduler.service import parse_manifest
 
 MANIFEST = schema(("manifest",), manifest="string")
@@ -78,7 +79,10 @@ async def rollback_app(call: Call) -> RolledBack:
 async def remove_app(call: Call) -> AppRemoved:
     name, deadline = call.path("name"), change_deadline(call.services)
     await call.services.scheduler.remove(name, deadline=deadline)
-    await call.services.app_databases.close(name, deadline=deadline)
+    try:
+        await call.services.app_databases.close(name, deadline=deadline)
+    finally:
+        await remove_app_secrets(call.services.ledger, name, deadline=deadline)
     return {"name": name}
 
 

@@ -21,6 +21,7 @@ from gossip.view import MemberView
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, MissingError, rebuild
 from mesh.names import NodeId
+from scheduler.manifest.manifest import AppKind, decode_manifest
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,7 +222,10 @@ def bundle_holders(services: Services, bundle: str) -> list[str]:
 
 
 def app_urls(services: Services, name: str) -> list[str]:
-    """Where a browser finds the app through this node."""
+    """Where a browser finds the app through this node; a worker has no URL."""
+    state = services.ledger.state
+    if decode_manifest(state.releases[name, state.apps[name].current].manifest).kind is AppKind.WORKER:
+        return []
     address = services.addresses["ingress"]
     port = address.rpartition(":")[2]
     return [f"http://{name}.localhost:{port}/", f"http://{address}/apps/{name}/"]

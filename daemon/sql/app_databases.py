@@ -16,6 +16,7 @@ import trio
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from daemon.documents.database import QueryResult
+from daemon.secrets.app_secrets import expand_app_secrets
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql.sql_access import OWNER
 from mesh.errors import DeadlineError, FailedError, FreecloudError, MissingError
@@ -55,7 +56,7 @@ class AppDatabases:
             if name.startswith(DATABASE):
                 role = role_of(name.removeprefix(DATABASE))
                 values[URL] = f"postgresql://{role}:{values.pop(name)}@{self._address}/{OWNER}"
-        return values
+        return expand_app_secrets(values)
 
     async def open(self, app: str, *, deadline: float) -> None:
         """See that its role and its schema are there, and that the role has the password that replicas are given.

@@ -18,6 +18,7 @@ from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, encode_manifest
 from scheduler.planning.model import ClusterView, NodeFacts
 from scheduler.planning.reconcile import reconcile
+from scheduler.planning.scaling import replicas_after, scale_notice
 
 ROUNDS_MAX = 200
 """A round moves as many replicas as the manifest allows at once, so this is enough for some hundred replicas."""
@@ -61,12 +62,13 @@ def forecast_deploy(view: ClusterView, manifest: Manifest) -> Forecast:
     number = 1 + max((known for app, known in view.releases if app == name), default=0)
     stable = 0 if old is None else old.current if old.state is ReleaseState.STABLE else old.previous_stable
     next_replica = 1 if old is None else old.next_replica
-    app = App(name, number, stable, manifest.replicas, ReleaseState.ROLLING, "", 0, next_replica)
+    app = App(name, number, stable, replicas_after(old, manifest), ReleaseState.ROLLING, "", 0, next_replica)
     release = Release(name, number, "", 0, encode_manifest(manifest), "", 0, ())
     wished = replace(view, apps={**view.apps, name: app}, releases={**view.releases, (name, number): release})
     told = forecast(wished, name)
     first = Step("~", f"release {number} of {name}" + (f" replaces {old.current}" if old else ""))
-    return Forecast((first, *told.steps), told.reasons)
+    notice = scale_notice(old, manifest)
+    return Forecast((first, *([Step("~", notice)] if notice else []), *told.steps), told.reasons)
 
 
 def _is_about(entry: Entry, view: ClusterView, app: str) -> bool:

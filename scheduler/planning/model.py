@@ -126,13 +126,14 @@ class ClusterView:
         return node_id[:8] if member is None else member.name
 
 
-FETCHING, INSTALLING = "fetching its source", "installing dependencies"
+FETCHING, INSTALLING, BUILDING = "fetching its source", "installing dependencies", "building"
 
 
 def is_preparing(report: ReplicaReport) -> bool:
     """Whether its node has not come to start it yet, for the first time: that takes what the network takes, and says
     nothing of the release. Each step has a limit of its own, after which it counts as a failed start."""
-    return report.health is ReplicaHealth.STARTING and not report.restarts and report.detail in (FETCHING, INSTALLING)
+    steps = (FETCHING, INSTALLING, BUILDING)
+    return report.health is ReplicaHealth.STARTING and not report.restarts and report.detail in steps
 
 
 class Condition(Enum):

@@ -13,4 +13,5 @@ Folders:
     agent/     The node agent, which runs and health-checks the replicas assigned to this node
     ingress/   HTTP routing and load balancing to replicas
     runtimes/  Sandboxed processes and the shim that supervises them
+    static/    The file server behind `runtime: static`, which runs inside the sandbox
 """

@@ -12,13 +12,15 @@ from typing import Protocol
 import trio
 
 from mesh.dataclass import dataclass
+from mesh.errors import FailedError
 from scheduler.agent import replica_files
 from scheduler.agent.dependencies import Dependencies
 from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
-from scheduler.manifest.manifest import DATABASE
+from scheduler.manifest.manifest import DATABASE, STATIC
+from scheduler.planning.model import FETCHING, INSTALLING
 from scheduler.runtimes.command import shell_command
 from scheduler.runtimes.logs import log_path
-from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
 from scheduler.runtimes.runtime import (
     EXCLUSIVE_LIMIT_S,
     RENEWAL_LIMIT_S,
@@ -27,6 +29,8 @@ from scheduler.runtimes.runtime import (
     Runtime,
 )
 from scheduler.runtimes.sandbox import Sandbox
+
+FETCH_S_MAX = 300.0
 
 
 class Bundles(Protocol):
@@ -57,6 +61,56 @@ class Surroundings:
     reached: Counter[str] = field(default_factory=Counter)  # how often replicas ran into a limit, by its name
 
 
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """The result of `prepare`, for `make_launch`."""
+
+    venv: Path | None
+    command: tuple[str, ...]
+    readable: tuple[Path, ...]
+
+
+async def prepare(
+    plan: ReplicaPlan,
+    around: Surroundings,
+    folder: ReplicaFolder,
+    *,
+    on_stage: Callable[[str], None] = lambda stage: None,
+) -> Prepared:
+    """Make a folder ready to launch: fetch the source, install and build as far as that is not done yet.
+
+    Call it before every start. Output goes to the log of `plan.replica_id`.
+
+    Args:
+        on_stage: Called with FETCHING or INSTALLING before a step that takes time.
+
+    Raises:
+        FailedError: With the code BUILD_FAILED if the release is at fault.
+    """
+    await trio.to_thread.run_sync(replica_files.make_folder, folder, around.sandbox, plan.replica_id)
+    if await trio.to_thread.run_sync(replica_files.clear_unfinished, folder):
+        on_stage(FETCHING)
+        await around.bundles.unpack(plan.bundle, folder.unpacking, deadline=trio.current_time() + FETCH_S_MAX)
+        await trio.to_thread.run_sync(replica_files.finish_unpacking, folder, around.sandbox, plan)
+    if plan.install:
+        on_stage(INSTALLING)
+    venv = await dependencies_of(plan, around, folder)
+    if plan.runtime != STATIC:
+        return Prepared(venv, shell_command(plan.command), ())
+    return Prepared(venv, *await trio.to_thread.run_sync(_static_server, plan, folder, around.sandbox))
+
+
+def _static_server(
+    plan: ReplicaPlan, folder: ReplicaFolder, sandbox: Sandbox
+) -> tuple[tuple[str, ...], tuple[Path, ...]]:
+    from scheduler.static.launch import prepare_static_server
+
+    try:
+        return prepare_static_server(folder.path, folder.work, sandbox.interpreter.path, root=plan.root, spa=plan.spa)
+    except FailedError as error:
+        raise FailedError(error.what, why=error.why, hint=error.hint, code=BUILD_FAILED) from error
+
+
 async def dependencies_of(plan: ReplicaPlan, around: Surroundings, folder: ReplicaFolder) -> Path | None:
     """The replica's environment of packages, made if need be; None when it asks for none."""
     if not plan.install:
@@ -71,11 +125,14 @@ async def make_launch(
     *,
     run_id: str,
     port: int,
-    venv: Path | None,
+    prepared: Prepared | None = None,
+    venv: Path | None = None,
     secret_values: Mapping[str, str],
     entitled: float,
 ) -> Launch:
     """The launch of this replica's own command. Its secrets are written here, and removed by the run at its end."""
+    prepared = prepared or Prepared(venv, shell_command(plan.command), ())
+    venv = prepared.venv
     owner = around.sandbox.owner_of(plan.replica_id)
     secrets_folder = await trio.to_thread.run_sync(replica_files.write_secrets, secret_values, owner)
     private_tmp = around.sandbox.private_tmp()
@@ -83,7 +140,7 @@ async def make_launch(
         replica_id=plan.replica_id,
         run_id=run_id,
         group=plan.replica_id,
-        command=shell_command(plan.command),
+        command=prepared.command,
         environment=replica_files.environment_of(
             plan,
             folder,
@@ -97,12 +154,12 @@ async def make_launch(
         work=folder.work,
         run_folder=folder.run,
         log=log_path(around.folders.logs, plan.app, plan.replica_id),
-        readable=(folder.programs, *([venv] if venv is not None else [])),
+        readable=(folder.programs, *prepared.readable, *([venv] if venv is not None else [])),
         writable=() if private_tmp else (folder.tmp,),
         secrets_folder=secrets_folder,
         limits=around.allowance.limits(plan.cpu, plan.memory_bytes, plan.disk_bytes),
         exclusive=plan.exclusive,
         renewal_limit_s=EXCLUSIVE_LIMIT_S if plan.exclusive else RENEWAL_LIMIT_S,
         entitled=entitled,
-        database=around.database if DATABASE + plan.app in plan.secrets else 0,
+        database=around.database if any(name.startswith(DATABASE) for name in plan.secrets) else 0,
     )

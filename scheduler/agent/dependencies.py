@@ -25,7 +25,7 @@ from mesh.errors import FailedError
 from mesh.text_files import decode_text
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.replica_files import ReplicaFolder
-from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
+from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import (
     RENEW_EVERY_S,
@@ -142,7 +142,10 @@ class Dependencies:
         ended = await _see_through(run)
         if ended.code != 0:
             raise FailedError(
-                "dependencies could not be installed", why=str(ended), hint="see the app's logs for pip's output"
+                "dependencies could not be installed",
+                why=str(ended),
+                hint="see the app's logs for pip's output",
+                code=BUILD_FAILED,
             )
         await trio.to_thread.run_sync(_finish, venv)
 

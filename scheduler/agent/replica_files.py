@@ -21,7 +21,7 @@ from pathlib import Path
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.runtimes.messages import RUNTIME, ReplicaPlan, ReplicaRecord
+from scheduler.runtimes.messages import BUILD_FAILED, RUNTIME, ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.sandbox import Sandbox
 
 MEMORY_FOLDERS = ("/dev/shm", "/run")  # noqa: S108 - checked to be memory before use
@@ -114,7 +114,9 @@ def finish_unpacking(folder: ReplicaFolder, sandbox: Sandbox, plan: ReplicaPlan)
         source = folder.unpacking / plan.install
         if not source.resolve().is_relative_to(folder.unpacking.resolve()) or not source.is_file():
             raise FailedError(
-                f"install file {plan.install} not found in the source of {plan.app}", hint="check `install` in app.yaml"
+                f"install file {plan.install} not found in the source of {plan.app}",
+                hint="check `install` in app.yaml",
+                code=BUILD_FAILED,
             )
         if source.stat().st_size > REQUIREMENTS_BYTES_MAX:
             raise FailedError(f"{plan.install} is larger than {REQUIREMENTS_BYTES_MAX} bytes")
@@ -219,11 +221,13 @@ def environment_of(
         "LANG": "C.UTF-8",
         "HOME": str(folder.work),
         "TMPDIR": "/tmp" if private_tmp else str(folder.tmp),  # noqa: S108 - the sandbox's own
+        "USER": "app",
+        "LOGNAME": "app",
         "PYTHONUNBUFFERED": "1",
         **dict(plan.environment),
         **{name: value for name, value in secret_values.items() if "\0" not in value},  # that one has its file
         **node,
-        "PORT": str(port),
+        **({} if plan.worker else {"PORT": str(port)}),
         "FREECLOUD_APP": plan.app,
         "FREECLOUD_RELEASE": str(plan.release),
         "FREECLOUD_REPLICA": plan.replica_id,

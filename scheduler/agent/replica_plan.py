@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.ledger.records import Assignment, Release
 from mesh.errors import FreecloudError
 from scheduler.agent.health_gate import START_S_MAX
-from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.manifest import AppKind, decode_manifest
 from scheduler.runtimes.messages import HealthCheck, ReplicaPlan, RestartPolicy
 
 
@@ -43,6 +43,12 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         ),
         exclusive=manifest.exclusive,
         start_s_max=max(START_S_MAX, manifest.rollout.deadline_s),
+        worker=manifest.kind is AppKind.WORKER,
+        build=manifest.build,
+        root=manifest.root,
+        spa=manifest.spa,
+        domains=manifest.domains,
+        fails_fast=manifest.fails_fast,
     )
 
 

@@ -11,6 +11,12 @@ from mesh.versioned import Codec
 RUNTIME = Codec()
 """The codec of everything below."""
 
+BUILD_FAILED = "build.failed"
+"""The code of an error that a release's own install or build caused, so that trying again is unlikely to help."""
+
+STEP_BEGIN, STEP_END = "==> ", "<== "
+"""Prefixes of the log lines (stream "freecloud") before and after the output of an install or build."""
+
 
 @dataclass(frozen=True, slots=True)
 class HealthCheck:
@@ -32,7 +38,11 @@ class RestartPolicy:
     give_up_after: int  # restarts; 0: never
 
 
-@RUNTIME.message("runner.plan", version=2)
+def _with_app_kinds(plan: list[Any]) -> list[Any]:
+    return [*plan, False, "", ".", False, [], False]
+
+
+@RUNTIME.message("runner.plan", version=3, upgrades={2: _with_app_kinds})
 @dataclass(frozen=True, slots=True)
 class ReplicaPlan:
     """All that is needed to run one replica, taken from its assignment, release and manifest; secrets by name only."""
@@ -44,7 +54,7 @@ class ReplicaPlan:
     bundle: str  # BLAKE3 of the source archive, hex
     runtime: str
     command: str
-    install: str  # path of a requirements file inside the source; "": nothing to install
+    install: str  # a requirements file, pyproject.toml or package.json in the source; "": nothing to install
     environment: tuple[tuple[str, str], ...]
     secrets: tuple[str, ...]
     cpu: float
@@ -54,6 +64,12 @@ class ReplicaPlan:
     restart: RestartPolicy
     exclusive: bool
     start_s_max: float  # how long it may take to become healthy
+    worker: bool = False  # has no port
+    build: str = ""  # shell command that runs after the install
+    root: str = "."  # directory that a static site serves
+    spa: bool = False
+    domains: tuple[str, ...] = ()
+    fails_fast: bool = False  # see `Manifest.fails_fast`
 
 
 def _with_start_s_max(fields: list[Any]) -> list[Any]:
@@ -61,7 +77,12 @@ def _with_start_s_max(fields: list[Any]) -> list[Any]:
     return [[*plan, 60.0], *rest]
 
 
-@RUNTIME.message("runner.record", version=2, upgrades={1: _with_start_s_max})
+def _record_with_app_kinds(fields: list[Any]) -> list[Any]:
+    plan, *rest = fields
+    return [_with_app_kinds(plan), *rest]
+
+
+@RUNTIME.message("runner.record", version=3, upgrades={1: _with_start_s_max, 2: _record_with_app_kinds})
 @dataclass(frozen=True, slots=True)
 class ReplicaRecord:
     """A replica's own file in its folder: what a restarted daemon needs to find it again."""

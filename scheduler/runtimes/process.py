@@ -73,7 +73,9 @@ class ProcessRuntime:
 
     async def _start(self, launch: Launch, deadline: float) -> ProcessRun:
         spec = await trio.to_thread.run_sync(self._prepare, launch)
-        stages = [self._python, "-I", "-S", confine.__file__, json.dumps({"daemonise": True, "umask": 0o077})]
+        inherited = launch.stdio.descriptors if launch.stdio else ()
+        options = {"daemonise": True, "umask": 0o077, "close_from": max(inherited, default=2) + 1}
+        stages = [self._python, "-I", "-S", confine.__file__, json.dumps(options)]
         command = [*stages, self._python, "-I", "-S", SHIM, str(launch.run_folder)]
         try:
             with trio.fail_at(deadline):
@@ -86,6 +88,7 @@ class ProcessRuntime:
                     start_new_session=True,
                     env={"PATH": os.defpath, "LANG": "C.UTF-8"},
                     cwd="/",
+                    pass_fds=inherited,
                 )
         except (OSError, trio.TooSlowError) as error:
             raise FailedError(f"the supervisor process of {launch.replica_id} did not start", why=str(error)) from error
@@ -131,11 +134,15 @@ class ProcessRuntime:
 
     def _spec(self, launch: Launch, groups: tuple[str, ...]) -> dict[str, Any]:
         memory_bytes = max(launch.limits.memory_bytes, MEMORY_BYTES_MIN)
+        terminal = {"TERM": launch.stdio.terminal} if launch.stdio and launch.stdio.terminal else {}
         return {
             "run": launch.run_id,
             "argv": self._sandbox.wrap(launch, groups),
             "path": os.environ.get("PATH", os.defpath),
-            "env": {**launch.environment, "FREECLOUD_RUN": launch.run_id},
+            "env": {**launch.environment, **terminal, "FREECLOUD_RUN": launch.run_id},
+            "stdio": launch.stdio.descriptors if launch.stdio else None,
+            "terminal": bool(terminal),
+            "owner": self._sandbox.owner_of(launch.replica_id),
             "exclusive": launch.exclusive,
             "renewal_limit_s": launch.renewal_limit_s,
             "entitled": launch.entitled,

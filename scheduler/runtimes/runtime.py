@@ -69,6 +69,14 @@ class Allowance:
 
 
 @dataclass(frozen=True, slots=True)
+class Stdio:
+    """Standard streams for a run that a user is attached to, in place of /dev/null and the log."""
+
+    descriptors: tuple[int, int, int]  # three different numbers; the caller closes them after the start
+    terminal: str = ""  # the value of TERM if they are a pseudo-terminal, which becomes the controlling terminal
+
+
+@dataclass(frozen=True, slots=True)
 class Launch:
     """Everything that a runtime needs for one run."""
 
@@ -90,6 +98,7 @@ class Launch:
     database: int = 0  # port of the SQL database on this machine, for an app that has a role there; 0: it has none
     local_ports: tuple[int, ...] = ()  # other loopback ports that it may connect to, such as a build's proxy
     memory_advice: str = MEMORY_ADVICE  # what the user can do if the run is killed for lack of memory
+    stdio: Stdio | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -84,7 +84,10 @@ class ControlSocket:
     def close(self, last_word: dict[str, Any]) -> None:
         """Stop listening, tell those who watch, and hang up."""
         self._listener.close()
-        os.unlink(self._name)  # noqa: PTH108 - `pathlib` would double what a shim weighs
+        try:  # noqa: SIM105 - `contextlib` and `pathlib` would double what a shim weighs
+            os.unlink(self._name)  # noqa: PTH108
+        except FileNotFoundError:
+            pass  # the run's folder was removed with its replica
         for client in list(self._clients.values()):
             if client.watching:
                 self._answer(client, last_word)

@@ -1,4 +1,4 @@
-# ruff: noqa: PTH105, PTH106, PTH108, PTH123, PTH208
+# ruff: noqa: PTH105, PTH123
 # `pathlib` would double what a shim weighs.
 """The shim at work: one app from its start to its end. What a shim is, and its protocol: `shim.py`."""
 
@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import _signal  # type: ignore[import-not-found]
 import _socket
-import fcntl
 import os
 import select
 import time
@@ -14,6 +13,7 @@ import time
 from mesh.loop.linux_calls import memory_file
 from scheduler.runtimes.procfs import boot_id, boottime, kill, kill_group, numbers_in, start_time_of
 from scheduler.runtimes.shim_control import Client, ControlSocket
+from scheduler.runtimes.shim_files import drain, give_streams, move_up, remove_folder
 from scheduler.runtimes.shim_limits import LimitWatch
 from scheduler.runtimes.shim_log import Flow, RotatedLog
 from scheduler.runtimes.shim_memory import MemoryWatch, OomKills
@@ -32,6 +32,9 @@ REAP_S_MAX = 5.0
 """How long the dead are waited for after SIGKILL: a process in an uninterruptible wait must not keep the shim."""
 
 SIGTERM, SIGKILL = 15, 9
+
+DEFAULT_SIGNALS = ("PIPE", "XFSZ", "HUP", "CHLD", "TERM", "INT", "QUIT", "TSTP", "TTIN", "TTOU")
+"""Reset for the app: the shim, or a daemon that was started in the background, may be ignoring them."""
 
 
 class Shim:
@@ -90,30 +93,31 @@ class Shim:
         _signal.signal(_signal.SIGTERM, lambda number, frame: self.end("its supervisor process received SIGTERM", 10.0))
         _signal.signal(_signal.SIGHUP, _signal.SIG_IGN)
         self.signals = reader
-        self._watch(reader, lambda: _drain(reader))
+        self._watch(reader, lambda: drain(reader))
 
     def spawn(self) -> None:
         """Start the app. Its environment goes by a descriptor: the stages before the sandbox must not obey it."""
-        out_reader, out_writer = os.pipe2(os.O_CLOEXEC)
-        err_reader, err_writer = os.pipe2(os.O_CLOEXEC)
+        stdio = self.spec.get("stdio") or [os.open("/dev/null", os.O_RDWR), self._log_pipe("o"), self._log_pipe("e")]
+        give_streams(stdio if self.spec.get("stdio") else stdio[1:], self.spec.get("owner"), self.log)
         info_reader, info_writer = os.pipe2(os.O_CLOEXEC)
         sockets_writer = self._open_broker()
         env_fd = memory_file("environment")
         os.write(env_fd, encode(self.spec["env"]).encode())
         os.lseek(env_fd, 0, os.SEEK_SET)
-        null = os.open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
         # Moved far up first: a descriptor that is 3 or 4 already must not be overwritten by its neighbour.
-        sources = [_move_up(fd) for fd in (null, out_writer, err_writer, info_writer, env_fd, sockets_writer)]
+        sources = [move_up(fd) for fd in (*stdio, info_writer, env_fd, sockets_writer)]
         argv = [str(part) for part in self.spec["argv"]]
         environment = {"PATH": str(self.spec["path"]), "SHIM_PID": str(os.getpid()), "LANG": "C.UTF-8"}
+        # Only the leader of a session can take a controlling terminal. Either way the app leads a process group.
+        group: dict[str, Any] = {"setsid": True} if self.spec.get("terminal") else {"setpgroup": 0}
         self.pid = os.posix_spawn(
             argv[0],
             argv,
             environment,
             file_actions=[(os.POSIX_SPAWN_DUP2, fd, place) for place, fd in enumerate(sources)],
-            setpgroup=0,
             setsigmask=[],
-            setsigdef=[_signal.SIGPIPE, _signal.SIGXFSZ, _signal.SIGHUP, _signal.SIGCHLD, _signal.SIGTERM],
+            setsigdef=[getattr(_signal, f"SIG{name}") for name in DEFAULT_SIGNALS],
+            **group,
         )
         for fd in sources:
             os.close(fd)
@@ -121,15 +125,18 @@ class Shim:
         self.group = self.pid
         self.start_time = start_time_of(self.pid)
         self.started_ms = int(time.time() * 1000)
-        for fd, stream in ((out_reader, "o"), (err_reader, "e")):
-            os.set_blocking(fd, False)
-            self.output[fd] = stream
-        self._watch(out_reader, lambda: self.read_output(out_reader))
-        self._watch(err_reader, lambda: self.read_output(err_reader))
         os.set_blocking(info_reader, False)
         self._watch(info_reader, lambda: self.read_info(info_reader))
         self.write_status()
         self.log.note(f"started, pid {self.pid}")
+
+    def _log_pipe(self, stream: str) -> int:
+        """Return the writing end of a new pipe into the log."""
+        reader, writer = os.pipe2(os.O_CLOEXEC)
+        os.set_blocking(reader, False)
+        self.output[reader] = stream
+        self._watch(reader, lambda: self.read_output(reader))
+        return writer
 
     def _open_broker(self) -> int:
         """The app's end of the channel to the maker of its sockets."""
@@ -145,6 +152,8 @@ class Shim:
                 connect_number=int(wanted["connect"]),
                 watch=self._watch,
                 unwatch=self._unwatch,
+                local_ports=wanted.get("local_ports", ()),
+                note=self.log.note,
             )
         return int(theirs.detach())
 
@@ -279,7 +288,7 @@ class Shim:
                 self.leftovers += 1
                 continue
             self.kill_all()
-            _drain(self.signals)
+            drain(self.signals)
             select.select([self.signals], [], [], 0.01)
         self.log.note("some of the app's processes could not be killed")
 
@@ -295,12 +304,12 @@ class Shim:
             self.log.note(self.oom_message)
         self.log.note(f"ended: {_describe(self.exit or {})}")
         self.write_status()
-        _remove_folder(self.secrets_folder)
+        remove_folder(self.secrets_folder)
         for path in self.cgroups:
-            _remove_folder(path)
+            remove_folder(path)
             parent = os.path.dirname(path)  # noqa: PTH120
             if self.forsaken and os.path.basename(parent).startswith("freecloud-"):  # noqa: PTH119
-                _remove_folder(parent)  # the node's own, when the last of its runs goes
+                remove_folder(parent)  # the node's own, when the last of its runs goes
         self.control.close(self.status())
 
     # --- output and information ----------------------------------------------------------------------------------
@@ -402,34 +411,6 @@ class Shim:
     def _unwatch(self, fd: int) -> None:
         if self.handlers.pop(fd, None) is not None and not (self.output_paused and fd in self.output):
             self.poll.unregister(fd)
-
-
-def _drain(fd: int) -> None:
-    try:
-        while os.read(fd, 512):
-            pass
-    except BlockingIOError:
-        return
-
-
-def _move_up(fd: int) -> int:
-    """The same file under a number of 64 or more; the old number is closed."""
-    moved = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 64)
-    os.close(fd)
-    return moved
-
-
-def _remove_folder(path: str) -> None:
-    """Remove a flat folder of small files (secrets), or a control group, whose files cannot and need not be removed."""
-    if not path:
-        return
-    try:
-        names = [] if path.startswith("/sys/fs/cgroup/") else os.listdir(path)
-        for name in names:
-            os.unlink(f"{path}/{name}")
-        os.rmdir(path)
-    except OSError:
-        return  # gone already, or still busy: the daemon sweeps what is left when it forgets the replica
 
 
 def _describe(facts: dict[str, Any]) -> str:

@@ -28,7 +28,8 @@ class Ignores:
         self._folder, self._prefix = top, b""
         self._rules: list[Rule] = []  # lowest precedence first
         self._tracked: set[bytes] = set()  # files, and the folders that lead to them
-        self._own: Ignores | None = None  # only the .gitignore files at or below the folder given to `of`
+        # Only the .gitignore files at or below the folder given to `of`; one set for each path that leads here.
+        self._own: tuple[Ignores, ...] = ()
         self.folder_is_ignored = False
         named = settings.get("core.excludesfile")
         self._add(git.user_folder() / "ignore" if named is None else top / git.expanded(named))
@@ -45,14 +46,15 @@ class Ignores:
     def of(cls, folder: Path, project: Path) -> Ignores:
         """Collect the rules for a folder. Outside a repository, `project` stands in for the top of the work tree."""
         folder, project = folder.resolve(), project.resolve()
-        repository = next(filter(None, map(git.repository_at, (folder, *folder.parents))), None)
+        repository = git.repository_around(folder)
         top = repository.top if repository else project if folder.is_relative_to(project) else folder
         ignores = cls(top, repository)
         for name in folder.relative_to(top).parts:
             ignores = ignores.enter(name)
-        ignores._own = own = copy(ignores)
-        own._rules, own._own, own._outer, own.folder_is_ignored = [], None, None, False
+        own = copy(ignores)
+        own._rules, own._outer, own.folder_is_ignored = [], None, False
         own._add_gitignore()
+        ignores._own = (own,)
         return ignores
 
     def enter(self, name: str) -> Ignores:
@@ -60,7 +62,16 @@ class Ignores:
         folder = self._folder / name
         repository = git.repository_at(folder)
         below = Ignores(folder, repository, self) if repository else self._enter_plain(folder)
-        below._own = self._own and self._own._enter_plain(folder)
+        below._own = tuple(own._enter_plain(folder) for own in self._own)
+        return below
+
+    def follow(self, link: str, target: Ignores) -> Ignores:
+        """Return the rules of a linked folder: those at its real place, and the source's rules for the link's path."""
+        entered = [own._below(self._folder / link) for own in self._own]
+        for own in entered:
+            own._add_gitignore()
+        below = copy(target)
+        below._own = (*target._own, *entered)
         return below
 
     def as_source(self) -> Ignores:
@@ -85,7 +96,7 @@ class Ignores:
 
     def matches_in_source(self, name: str, is_folder: bool) -> bool:
         """Return whether a .gitignore within the source folder excludes an entry, in whichever repository it lies."""
-        return self._own is not None and self._own.matches(name, is_folder)
+        return any(own.matches(name, is_folder) for own in self._own)
 
     def ignores(self, name: str, is_folder: bool) -> bool:
         """Return whether git ignores an entry of this folder. It never ignores what it tracks."""

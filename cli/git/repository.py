@@ -66,6 +66,11 @@ def repository_at(folder: Path) -> Repository | None:
     return Repository(folder, git_dir, (git_dir / _line(git_dir / "commondir")).resolve())
 
 
+def repository_around(folder: Path) -> Repository | None:
+    """Return the innermost repository that contains a folder, given without symbolic links."""
+    return next(filter(None, map(repository_at, (folder, *folder.parents))), None)
+
+
 def _line(path: Path) -> str:
     return os.fsdecode(read(path)).rstrip("\r\n")
 

@@ -1,9 +1,10 @@
-"""`freecloud secrets`: the value comes from stdin and is sealed by the daemon; it is never shown again."""
+"""`freecloud secrets`: set, list and remove secrets. The daemon encrypts each value and never shows it again."""
 
 from __future__ import annotations
 
 import argparse
 import getpass
+import re
 import sys
 from typing import TYPE_CHECKING
 
@@ -18,30 +19,84 @@ if TYPE_CHECKING:
 INPUT_BYTES_MAX = 1024 * 1024
 """Bounds what is read into memory. The daemon has a lower limit and reports it."""
 
+NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}")
+
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud secrets list")
     put = verb(place, "set", "set a secret from stdin or a prompt", set_secret, "freecloud secrets set KEY < file")
-    about(put, "name", "secret", help="secret name, as used in app.yaml")
-    verb(place, "list", "list secrets without their values", list_secrets, "freecloud secrets list")
+    about(put, "name", "secret", nargs="+", help="secret name, as used in app.yaml; or one or more NAME=VALUE")
+    about(put, "--app", "app", help="give it to this app only; app.yaml does not need to list it")
+    show = verb(place, "list", "list secrets without their values", list_secrets, "freecloud secrets list")
+    about(show, "--app", "app", help="list only the secrets that this app gets")
     remove = verb(place, "rm", "remove a secret", remove_secret, "freecloud secrets rm KEY")
     about(remove, "name", "secret", help="secret name, as used in app.yaml")
+    about(remove, "--app", "app", help="remove one of this app's own secrets, such as one from --env-file")
 
 
 def set_secret(options: argparse.Namespace) -> int:
-    if sys.stdin.isatty():
-        value = getpass.getpass(f"Value for {output.one_line(options.name)}: ")
+    words: list[str] = options.name
+    app = _app_of(options)
+    if len(words) == 1 and "=" not in words[0]:
+        values = {words[0]: _asked_value(words[0])}
     else:
-        value = _piped_value()
+        values = _assignments(words)
+        output.warn(
+            "values on the command line stay in your shell's history and show in process lists; "
+            "`freecloud secrets set NAME` asks for the value instead"
+        )
+    client = client_of(options)
+    if app:
+        from cli.project.app_secrets import set_app_secrets
+
+        for warning in set_app_secrets(client, app, values)["warnings"]:
+            output.warn(warning)
+    for name, value in values.items():
+        answer: SecretChanged = {"name": name}
+        if not app:
+            answer = client.call("PUT", f"/v1/secrets/{segment(name)}", body={"value": value})
+        if options.json:
+            output.result(answer)
+        elif app:
+            output.note(f"{name} is set for {app}; apply it with `freecloud apps restart {app}` or a deploy")
+        else:
+            output.note(f"{name} is set; apps get the new value the next time they start")
+    return 0
+
+
+def _app_of(options: argparse.Namespace) -> str | None:
+    if options.app == "":  # an unset variable in a script must not change the mesh-wide secret
+        raise UsageError("--app is empty", hint="give an app's name, or omit the flag")
+    app: str | None = options.app
+    return app
+
+
+def _assignments(words: list[str]) -> dict[str, str]:
+    """Check every NAME=VALUE before any is stored. Errors quote no argument, because it may be a misplaced value."""
+    values: dict[str, str] = {}
+    for number, word in enumerate(words, 1):
+        name, equals, value = word.partition("=")
+        if not equals:
+            hint = "write NAME=VALUE without spaces around the =, and put a value that has spaces in quotes"
+            raise UsageError(f"argument {number} is not NAME=VALUE", hint=hint)
+        if not NAME.fullmatch(name):
+            why = "a name has 1 to 63 letters, digits or underscores and does not start with a digit"
+            raise UsageError(f"invalid secret name in argument {number}", why=why)
+        if not value:
+            raise UsageError(f"the value in argument {number} is empty", hint="`freecloud secrets rm` removes a secret")
+        if name in values:
+            raise UsageError(f"secret {name} is given twice")
+        if re.search("[\ud800-\udfff]", value):
+            raise UsageError(f"the value of {name} is not valid UTF-8")
+        values[name] = value
+    return values
+
+
+def _asked_value(name: str) -> str:
+    value = getpass.getpass(f"Value for {output.one_line(name)}: ") if sys.stdin.isatty() else _piped_value()
     if not value:
         raise UsageError("the secret's value is empty", hint="pipe it to stdin, or type it at the prompt")
-    path = f"/v1/secrets/{segment(options.name)}"
-    answer: SecretChanged = client_of(options).call("PUT", path, body={"value": value})
-    if options.json:
-        output.result(answer)
-    else:
-        output.note(f"{options.name} is set; apps get the new value the next time they start")
-    return 0
+    return value
 
 
 def _piped_value() -> str:
@@ -54,17 +109,23 @@ def _piped_value() -> str:
 
 
 def list_secrets(options: argparse.Namespace) -> int:
+    app = _app_of(options)
     answer: Secrets = client_of(options).get("/v1/secrets")
+    shared = [secret for secret in answer["secrets"] if not app or app in secret["apps"]]
+    own = [secret for secret in answer.get("app_secrets", []) if not app or secret["app"] == app]
     if options.json:
-        output.result(answer)
+        output.result({**answer, "secrets": shared, "app_secrets": own})
         return 0
-    rows = [[secret["name"], secret["updated_at"], ", ".join(secret["apps"]) or "-"] for secret in answer["secrets"]]
-    output.table(["name", "updated", "apps"], rows, empty="no secrets")
+    rows = [[secret["name"], secret["updated_at"], ", ".join(secret["apps"]) or "-"] for secret in shared]
+    rows += [[secret["name"], secret["updated_at"], f"{secret['app']} only"] for secret in own]
+    output.table(["name", "updated", "apps"], rows, empty=f"no secrets for {app}" if app else "no secrets")
     return 0
 
 
 def remove_secret(options: argparse.Namespace) -> int:
-    answer: SecretChanged = client_of(options).delete(f"/v1/secrets/{segment(options.name)}")
+    app = _app_of(options)
+    folder = f"/v1/apps/{segment(app)}/secrets" if app else "/v1/secrets"
+    answer: SecretChanged = client_of(options).delete(f"{folder}/{segment(options.name)}")
     if options.json:
         output.result(answer)
     else:

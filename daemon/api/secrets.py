@@ -11,13 +11,24 @@ from daemon.api.body import json_of
 from daemon.api.clock import wall_ms
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
-from daemon.documents.credentials import SecretChanged, Secrets
+from daemon.api.string_maps import strings_of
+from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secrets
+from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.keys import DATA, seal_secret
-from mesh.errors import MissingError, UsageError
-from scheduler.manifest.manifest import decode_manifest
+from daemon.secrets.sealed_secrets import SealedSecrets
+from mesh.errors import MissingError, UpgradeNeeded, UsageError
+from scheduler.manifest.manifest import APPS_LEVEL, Manifest, decode_manifest
+from scheduler.service import parse_manifest
 
 SET = schema(("value",), value="string")
+SET_FOR_APP = schema(("values",), values="object", manifest="string", dry_run="boolean")
 NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}")
+VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
+APP = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
+RESERVED = re.compile(r"PORT|SECRETS_DIR|FREECLOUD_.*|PATH|HOME|TMPDIR|VIRTUAL_ENV")
+"""Set by the node. A developer's own PATH or HOME would keep the replica from starting."""
+
+LOCAL_URL = re.compile(r"[\w+]+://(?:[^/]*@)?(?:localhost|127\.0\.0\.1|\[::1\])(?:[:/]|$)")
 
 
 async def list_secrets(call: Call) -> Secrets:
@@ -27,12 +38,18 @@ async def list_secrets(call: Call) -> Secrets:
         release = state.releases[app.name, app.current]
         for name in decode_manifest(release.manifest).secrets:
             users.setdefault(name, []).append(app.name)
+    store = _app_secrets(call)
     return {
         "secrets": [
             {"name": secret.name, "updated_at": when(secret.updated_ms), "apps": users.get(secret.name, [])}
             for secret in sorted(state.secrets.values(), key=lambda secret: secret.name)
             if NAME.fullmatch(secret.name)  # others are the mesh's own
-        ]
+        ],
+        "app_secrets": [
+            {"app": app, "name": name, "updated_at": when(variable.updated_ms)}
+            for app in store.apps()
+            for name, variable in sorted(store.read(app).items())
+        ],
     }
 
 
@@ -57,12 +74,111 @@ async def remove_secret(call: Call) -> SecretChanged:
     try:
         await call.services.ledger.propose(RemoveSecret(name), deadline=change_deadline(call.services))
     except MissingError as error:
-        raise MissingError(error.what, hint="see `freecloud secrets list`") from error
+        store = _app_secrets(call)
+        owner = next((app for app in store.apps() if name in store.read(app)), "")
+        hint = f"add `--app {owner}` to remove that app's own secret" if owner else "see `freecloud secrets list`"
+        raise MissingError(error.what, hint=hint) from error
     return {"name": name}
+
+
+async def set_app_secrets(call: Call) -> AppSecretsChanged:
+    """Store secrets of one app. With the manifest that is about to be deployed, skip those that it cannot use."""
+    app, request = _app_of(call), await json_of(call, SET_FOR_APP)
+    values, state = strings_of(request, "values"), call.services.ledger.state
+    if not all(VARIABLE.fullmatch(name) for name in values):
+        why = "a name has 1 to 128 letters, digits or underscores and does not start with a digit"
+        raise UsageError("invalid secret name", why=why)
+    manifest, is_deploy = None, request.get("manifest") is not None
+    if is_deploy:
+        manifest = parse_manifest(request["manifest"])
+    elif app in state.apps:
+        manifest = decode_manifest(state.releases[app, state.apps[app].current].manifest)
+    if values:
+        _check_supported(call, app, manifest)
+    unusable = {name: why for name, value in values.items() if (why := _why_unusable(name, value, manifest))}
+    if unusable and not is_deploy:
+        name = min(unusable)
+        raise UsageError(f"cannot set {name} for {app}", why=unusable[name])
+    values = {name: value for name, value in values.items() if name not in unusable}
+    store, deadline = _app_secrets(call), change_deadline(call.services)
+    if request.get("dry_run"):
+        await call.services.ledger.read_barrier(deadline=deadline)
+        variables = store.preview(app, values)
+    else:
+        variables = await store.update(app, values, deadline=deadline)
+    warnings = [f"{name} is skipped, because {why}" for name, why in unusable.items()]
+    if manifest is None:
+        warnings.append(f"app {app} is not deployed yet")
+    else:
+        warnings += [
+            f"the secret {name} overrides `env` in the manifest" for name, _ in manifest.env if name in variables
+        ]
+    return {"app": app, "stored": sorted(values), "names": sorted(variables), "warnings": warnings}
+
+
+def _check_supported(call: Call, app: str, manifest: Manifest | None) -> None:
+    mesh = call.services.ledger.state.mesh
+    if mesh is not None and mesh.feature_level < APPS_LEVEL:
+        raise UpgradeNeeded(
+            "secrets of a single app need a newer version on every trusted node",
+            why=f"the mesh is at feature level {mesh.feature_level}, and this needs {APPS_LEVEL}",
+            hint="upgrade the remaining nodes",
+        )
+    if manifest is not None and manifest.name != app:
+        raise UsageError(f"the manifest describes app {manifest.name}, not {app}")
+    if manifest is not None and manifest.untrusted:
+        raise UsageError("an app that can run on untrusted nodes cannot use secrets", hint="remove `untrusted: true`")
+
+
+def _why_unusable(name: str, value: str, manifest: Manifest | None) -> str:
+    if RESERVED.fullmatch(name):
+        return "freecloud sets it"
+    if manifest is not None and name in manifest.secrets:
+        return "the manifest lists the mesh-wide secret of that name"
+    if name == "DATABASE_URL" and manifest is not None and manifest.database_app:
+        return "`database` in the manifest sets it"
+    if name == "DATABASE_URL" and LOCAL_URL.match(value):
+        return "it points to localhost, which an app cannot reach"
+    return ""
+
+
+async def remove_app_secret(call: Call) -> SecretChanged:
+    name = call.path("secret")
+    await _app_secrets(call).remove(_app_of(call), name, deadline=change_deadline(call.services))
+    return {"name": name}
+
+
+def _app_of(call: Call) -> str:
+    app = call.path("name")
+    if not APP.fullmatch(app):
+        raise UsageError(f"invalid app name {app!r}", hint="see `freecloud apps list`")
+    return app
+
+
+def _app_secrets(call: Call) -> AppSecrets:
+    return AppSecrets(call.services.ledger, SealedSecrets(call.services.ledger, call.services.keys))
 
 
 OPERATIONS = (
     Operation("GET", "/v1/secrets", "read", "List secrets and the apps that use them", list_secrets, Secrets),
     Operation("PUT", "/v1/secrets/{name}", "deploy", "Set a secret", set_secret, SecretChanged, SET, adds=True),
     Operation("DELETE", "/v1/secrets/{name}", "deploy", "Remove a secret", remove_secret, SecretChanged),
+    Operation(
+        "POST",
+        "/v1/apps/{name}/secrets",
+        "deploy",
+        "Set secrets of one app",
+        set_app_secrets,
+        AppSecretsChanged,
+        SET_FOR_APP,
+        adds=True,
+    ),
+    Operation(
+        "DELETE",
+        "/v1/apps/{name}/secrets/{secret}",
+        "deploy",
+        "Remove a secret of one app",
+        remove_app_secret,
+        SecretChanged,
+    ),
 )

@@ -15,10 +15,28 @@ class Secret(TypedDict):
     apps: list[str]  # Names of the apps whose current release uses it
 
 
+class AppSecret(TypedDict):
+    """A secret that belongs to one app. The API never returns its value."""
+
+    app: str  # Name of the app
+    name: str  # Name of the environment variable
+    updated_at: str  # Time its value last changed (ISO 8601, UTC)
+
+
 class Secrets(TypedDict):
     """A list of all secrets."""
 
-    secrets: list[Secret]  # Sorted by name
+    secrets: list[Secret]  # Those that any app can name in its manifest, sorted by name
+    app_secrets: list[AppSecret]  # Those that belong to one app, sorted by app and name
+
+
+class AppSecretsChanged(TypedDict):
+    """The result of setting secrets of one app."""
+
+    app: str  # Name of the app
+    stored: list[str]  # Names of the given secrets that were stored, or would be in a dry run
+    names: list[str]  # Names of all of the app's secrets afterwards
+    warnings: list[str]  # Secrets that were skipped or that override the manifest, one sentence each
 
 
 class SecretChanged(TypedDict):

@@ -1,4 +1,4 @@
-"""`freecloud deploy`: check the manifest, pack the source, hand both over, and wait until it is healthy."""
+"""`freecloud deploy`: find or detect the manifest, pack the source, send both, and wait until the app is healthy."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import client_of, common, read_text
+from cli.project.app_secrets import set_app_secrets
+from cli.project.manifest_file import find_manifest, renamed, uninstalled_packages
 from daemon.client import Client
-from mesh.errors import FailedError, FreecloudError, UsageError
+from mesh.errors import FailedError, FreecloudError, UpgradeNeeded, UsageError
 
 if TYPE_CHECKING:
     from daemon.documents.apps import Bundle, CheckedManifest, DeployLine, Plan
@@ -20,23 +22,123 @@ MANIFEST_BYTES_MAX = 256 * 1024
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("--manifest", required=True, metavar="FILE", help="path to the app's app.yaml")
+    parser.add_argument("folder", nargs="?", metavar="DIR", help="the app's folder (default: this one)")
+    parser.add_argument("--manifest", metavar="FILE", help="the manifest (default: app.yaml, or else detect the app)")
+    parser.add_argument("--name", help="the app's name (default: the manifest's, or else the folder's)")
+    parser.add_argument("--process", metavar="TYPE", help="deploy this process type of the Procfile instead of web")
+    parser.add_argument(
+        "--env-file",
+        action="append",
+        metavar="FILE",
+        help="store the variables of a .env file as secrets of the app; later deploys keep them",
+    )
     parser.add_argument("--plan", action="store_true", help="show the planned changes without deploying")
-    common(parser, run, "freecloud deploy --manifest app.yaml")
+    common(parser, run, "freecloud deploy --env-file .env")
 
 
 def run(options: argparse.Namespace) -> int:
+    folder, path = _locate(options)
+    env_files = [Path(name) for name in options.env_file or ()]
+    values = _read_env_files(env_files)
     client = client_of(options)
-    path = Path(options.manifest)
-    text = read_text(path, MANIFEST_BYTES_MAX)
+    text = _detected(options, client, folder, values) if path is None else read_text(path, MANIFEST_BYTES_MAX)
     try:
         checked: CheckedManifest = client.post("/v1/apps/check", {"manifest": text})
     except FreecloudError as error:
-        raise _placed(text, error, path) from error
+        raise _placed(text, error, path or Path("detected app.yaml")) from error
+    app, source = options.name or checked["name"], folder / checked["source"]
+    if app != checked["name"]:
+        text = renamed(text, app)
+    if path is not None and (packages := uninstalled_packages(text, source)):
+        output.warn(f"the packages of {packages} will not be installed; add `install: {packages}` to {path}")
     if options.plan:
-        return _plan(options, client, text)
-    bundle = _upload(client, path.parent / checked["source"], path.parent)
+        return _plan(options, client, app, text, values)
+    if values:  # both refuse what the deploy would refuse, before any secret changes
+        client.post("/v1/apps/plan", {"manifest": text})
+        set_app_secrets(client, app, values, manifest=text, dry_run=True)
+    bundle = _upload(client, source, folder, env_files)
+    if values:
+        _store_secrets(client, app, text, values, dry_run=False)
     return _follow(options, client, {"manifest": text, "bundle": bundle["bundle"]})
+
+
+def _locate(options: argparse.Namespace) -> tuple[Path, Path | None]:
+    """Check the arguments. Return the project's folder and its manifest, if it has one."""
+    given = {"DIR": options.folder, "--manifest": options.manifest, "--process": options.process}
+    if empty := [name for name, value in given.items() if value == ""]:
+        raise UsageError(f"{empty[0]} is empty", hint="give a value, or omit it")
+    if options.name is not None:
+        from daemon.detection.detect import check_name
+
+        check_name(options.name)
+    if options.folder is not None and options.manifest is not None:
+        raise UsageError("give a folder or --manifest, not both", hint="`source:` in the manifest names the folder")
+    folder = Path(options.folder or ".")
+    path: Path | None
+    if options.manifest is not None:
+        path = Path(options.manifest)
+    elif folder.is_dir():
+        path = find_manifest(folder)
+    elif folder.suffix in (".yaml", ".yml"):
+        path = folder
+    else:
+        raise UsageError(
+            f"cannot deploy {folder}", why="it is not a folder" if folder.exists() else "it does not exist"
+        )
+    if path is not None and options.process is not None:
+        raise UsageError(
+            f"--process cannot be used with {path}",
+            why="a manifest takes the place of the Procfile",
+            hint="copy it, change `name` and `command`, add `kind: worker`, and deploy the copy with --manifest",
+        )
+    return (folder, None) if path is None else (path.parent, path)
+
+
+def _read_env_files(paths: list[Path]) -> dict[str, str]:
+    """Merge the files; later ones win."""
+    if not paths:
+        return {}
+    from cli.project.env_file import read_env_file
+
+    values: dict[str, str] = {}
+    for path, file in [(path, read_env_file(path)) for path in paths]:
+        values |= file.values
+        for warning in file.warnings if file.values else [f"{path} sets no variables"]:
+            output.warn(warning)
+    return values
+
+
+def _detected(options: argparse.Namespace, client: Client, folder: Path, values: dict[str, str]) -> str:
+    """Choose a manifest for the folder and report the choice."""
+    from cli.project.detection import detect_folder, report
+
+    name, process = options.name or "", options.process or ""
+    found = detect_folder(folder, name=name, process=process)
+    if any(choice["key"] == "database" for choice in found["choices"]):
+        without = detect_folder(folder, name=name, process=process, database=False)
+        if _has_own_database(client, without["name"], without["manifest"], values):
+            found = without
+    if not options.json:
+        report(found, f"found {found['summary']} without an app.yaml; `freecloud init` saves these settings:")
+    else:
+        for warning in found["warnings"]:
+            output.warn(warning)
+    if not options.env_file and (folder / ".env").is_file() and not options.json:
+        output.note(f"to set or update the app's variables from {folder / '.env'}, add `--env-file {folder / '.env'}`")
+    assert found["manifest"] is not None
+    return found["manifest"]
+
+
+def _has_own_database(client: Client, app: str, text: str | None, values: dict[str, str]) -> bool:
+    """Return whether the app has, or is about to get, the DATABASE_URL of a database elsewhere."""
+    given = {name: url for name, url in values.items() if name == "DATABASE_URL" and "://" in url}
+    given = {name: url for name, url in given.items() if not url.startswith("sqlite")}
+    try:
+        return "DATABASE_URL" in set_app_secrets(client, app, given, manifest=text, dry_run=True)["names"]
+    except UpgradeNeeded:
+        if given:
+            raise
+        return False  # an older node stores no secrets of single apps
 
 
 def _placed(text: str, error: FreecloudError, path: Path) -> FreecloudError:
@@ -52,8 +154,21 @@ def _placed(text: str, error: FreecloudError, path: Path) -> FreecloudError:
     return error
 
 
-def _plan(options: argparse.Namespace, client: Client, text: str) -> int:
+def _store_secrets(client: Client, app: str, text: str, values: dict[str, str], *, dry_run: bool) -> None:
+    answer = set_app_secrets(client, app, values, manifest=text, dry_run=dry_run)
+    for warning in answer["warnings"]:
+        output.warn(warning)
+    if stored := answer["stored"]:
+        count = output.count(len(stored), "secret")
+        output.note(f"{app}: {'would store' if dry_run else 'stored'} {count}: {', '.join(stored)}")
+    if kept := [name for name in answer["names"] if name not in stored]:
+        output.note(f"{app}: keeping {', '.join(kept)}; remove one with `freecloud secrets rm NAME --app {app}`")
+
+
+def _plan(options: argparse.Namespace, client: Client, app: str, text: str, values: dict[str, str]) -> int:
     plan: Plan = client.post("/v1/apps/plan", {"manifest": text})
+    if values:
+        _store_secrets(client, app, text, values, dry_run=True)
     if options.json:
         output.result(plan)
         return 0
@@ -66,7 +181,7 @@ def _plan(options: argparse.Namespace, client: Client, text: str) -> int:
     return 0
 
 
-def _upload(client: Client, source: Path, project: Path) -> Bundle:
+def _upload(client: Client, source: Path, project: Path, env_files: list[Path]) -> Bundle:
     bundle: Bundle
     if source.is_file():
         with source.open("rb") as content:
@@ -75,7 +190,7 @@ def _upload(client: Client, source: Path, project: Path) -> Bundle:
     from cli.commands.pack import pack
 
     with tempfile.TemporaryFile() as content:
-        pack(source, content, project)
+        pack(source, content, project, without=[path for path in env_files if path.is_file()])
         content.seek(0)
         bundle = client.send_file("POST", "/v1/bundles", content)
     return bundle
@@ -85,25 +200,47 @@ def _follow(options: argparse.Namespace, client: Client, request: dict[str, Any]
     progress = output.Progress()
     event: DeployLine
     final: DeployLine | None = None
+    warnings: dict[str, None] = {}
+    shown = ""
     try:
         for event in client.lines("POST", "/v1/apps", body=request):
             final = event
+            warnings |= dict.fromkeys(event.get("warnings", ()))
             if options.json:
                 output.result(event)
-            else:
-                progress.show(event["text"])
+                continue
+            is_news = event["outcome"] is None and event["text"] != shown
+            if is_news:
+                shown = event["text"]
+                progress.show(shown)
+            if lines := event.get("output"):
+                progress.end()
+                output.note("\n".join(f"  {output.one_line(line)}" for line in lines), as_is=True)
+                if event["outcome"] is None:
+                    progress.show(shown)
     finally:
         progress.end()
     if final is None:
         raise FailedError("the daemon did not report the result of the deploy", hint="see `freecloud apps list`")
-    if final["outcome"] == "healthy":
-        if not options.json:
-            output.line(f"{final['app']} release {final['release']} is healthy")
-            for url in final["urls"]:
-                output.line(f"  {url}")
-        return 0
     if not options.json:
+        _report(final)
+        for warning in warnings:
+            output.warn(warning)
+    return 0 if final["outcome"] == "healthy" else 1
+
+
+def _report(final: DeployLine) -> None:
+    """Print the outcome: the app's URLs, or the cause of the failure and then the log."""
+    if final["outcome"] != "healthy":
         output.note(f"freecloud: {final['text']}")
-        for log_line in final["log"]:
-            output.note(f"  | {log_line}", as_is=True)
-    return 1
+        times = final.get("log_at") or [""] * len(final["log"])
+        for at, log_line in zip(times, final["log"], strict=True):
+            output.note(f"  | {at[11:19]}{' ' * bool(at)}{log_line}", as_is=True)
+        return
+    output.line(f"{final['app']} release {final['release']} is healthy")
+    for url in final["urls"]:
+        output.line(f"  {url}")
+    if not final["urls"]:
+        output.note(f"it has no URL; see its output with `freecloud apps logs {final['app']}`")
+    elif any(url.endswith(f"/apps/{final['app']}/") for url in final["urls"]):
+        output.note(f"under /apps/{final['app']}/, links that start with / break; prefer the first URL")

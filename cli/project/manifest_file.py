@@ -1,0 +1,53 @@
+"""The manifest on the user's disk: finding it, renaming its app, and noticing a missing `install:`."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from pathlib import Path
+
+from mesh.errors import UsageError
+
+NAMES = ("app.yaml", "app.yml")
+PACKAGE_FILES = {
+    "requirements.txt": rb"(?m)^(\xef\xbb\xbf)?[ \t]*[^\s#\xef]",
+    "pyproject.toml": rb"(?m)^dependencies\s*=\s*\[\s*[^\s\]]|^\[tool\.poetry\.dependencies\]",
+    "package.json": rb'"dependencies"\s*:\s*\{\s*"',
+}
+"""Files that `install:` takes, each with a sign that it lists a package."""
+
+
+def find_manifest(folder: Path) -> Path | None:
+    """Return the folder's manifest, if it has one."""
+    found = [folder / name for name in NAMES if os.path.lexists(folder / name)]
+    if len(found) > 1:
+        raise UsageError(f"both {found[0]} and {found[1]} exist", hint="remove one, or choose one with --manifest")
+    return found[0] if found else None
+
+
+def renamed(text: str, name: str) -> str:
+    """Replace the value of the top-level `name`, leaving every other line where it is.
+
+    The text must be a valid manifest, so PyYAML is given nothing that the node's parser would refuse.
+    """
+    import yaml
+
+    text = text.removeprefix("\ufeff")
+    value = next(value for key, value in yaml.compose(text, yaml.BaseLoader).value if key.value == "name")
+    start, end = value.start_mark.index, value.end_mark.index
+    return text[:start] + json.dumps(name) + "\n" * text.count("\n", start, end) + text[end:]
+
+
+def uninstalled_packages(text: str, source: Path) -> str:
+    """Return the name of a file in the source whose packages a valid manifest does not install, if there is one."""
+    for name, sign in PACKAGE_FILES.items():
+        if (source / name).is_file():
+            with (source / name).open("rb") as file:
+                if re.search(sign, file.read(256 * 1024)):
+                    break
+    else:
+        return ""
+    if re.search(r"""(?m)(^|[{,])\s*["']?(install|build)["']?\s*:|\bruntime["']?\s*:\s*["']?static""", text):
+        return ""
+    return "" if re.search(r"\b(pip3?|npm|yarn|pnpm|uv) (install|ci|sync|run)\b", text) else name

@@ -1,0 +1,24 @@
+"""The detection of how to run a project that has no manifest."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+
+class DetectedKey(TypedDict):
+    """One key of a detected manifest."""
+
+    key: str  # Manifest key
+    value: str  # Its value, as YAML
+    reason: str  # Why this value was chosen
+
+
+class Detection(TypedDict):
+    """A manifest for a project, or the files that are needed to choose one."""
+
+    manifest: str | None  # Text of an app.yaml; null while `wanted` is not empty
+    name: str  # App name
+    summary: str  # What was found, such as "a Flask app"
+    choices: list[DetectedKey]  # The manifest's keys, with reasons
+    warnings: list[str]  # Things to know before deploying, one sentence each
+    wanted: list[str]  # Paths to add to `texts` before repeating the request

@@ -5,5 +5,6 @@ Folders:
     storage/   The `freecloud storage` commands
     db/        The `freecloud db` commands
     demo/      The `freecloud demo` command
+    project/   The local project: its manifest, the files to deploy, and `.env` files
     git/       The ignore rules that `freecloud deploy` follows
 """

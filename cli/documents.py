@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Literal, TypedDict
 
-from daemon.documents import apps, credentials, database, files, nodes, recovery, status, system
+from daemon.documents import apps, credentials, database, detection, files, nodes, recovery, status, system
 from daemon.documents.nodes import Node
 
 
@@ -125,6 +125,7 @@ PRINTED: dict[str, Any] = {
     "nodes drain --wait": nodes.NodeLeaving,
     "nodes label": nodes.NodeLabels,
     "nodes reach": nodes.NodeReached,
+    "init": detection.Detection,
     "deploy": apps.DeployLine,
     "deploy --plan": apps.Plan,
     "apps list": apps.Apps,

@@ -17,7 +17,6 @@ ELSEWHERE = {
     "rm": ("remove",),
     "delete": ("remove", "rm"),
     "start": ("up",),
-    "init": ("up",),
     "stop": ("down",),
     "leave": ("down",),
     "run": ("deploy",),

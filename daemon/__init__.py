@@ -8,6 +8,7 @@ It decides nothing that a package below could decide.
 Folders:
     api/        The HTTP API
     documents/  The API's response schemas
+    detection/  The choice of a manifest for a project that has none
     config/     Settings, limits, listeners and the state directory
     cluster/    This node's membership: founding, joining, fencing, recovery and shutdown
     untrusted/  Untrusted nodes and the trusted peers that serve them

@@ -79,7 +79,6 @@ def detect_node(project: Project, draft: Draft) -> None:
         _find_command(project, draft, package)
     if "runtime" in draft.choices:
         return
-    draft.choose("env", {"NODE_ENV": "production"}, "Node.js frameworks then turn off their debugging aids")
     if server in ("Next.js", "Nuxt"):
         draft.reserve("1Gi", f"{server} renders pages on the server", cpu="0.5", disk="2Gi")
     else:

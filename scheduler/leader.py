@@ -6,6 +6,7 @@ the middle does no harm, for each entry names what it expects.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable, Mapping
 
 import trio
@@ -32,6 +33,7 @@ class SchedulerLeader:
         sights: What gossip sees now.
         wait: Returns when the ledger or gossip changed since the last call, or at the given time.
         note: Told of what was refused, as (kind, text).
+        now_ms: The wall clock, for cron.
     """
 
     def __init__(
@@ -41,11 +43,13 @@ class SchedulerLeader:
         sights: Callable[[], Mapping[NodeId, MemberView]],
         wait: Callable[[float], Awaitable[None]],
         note: Callable[[str, str], None],
+        now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
         self._ledger = ledger
         self._sights = sights
         self._wait = wait
         self._note = note
+        self._now_ms = now_ms
 
     async def run(self) -> None:
         """Wait to lead; while leading, reconcile."""
@@ -56,7 +60,7 @@ class SchedulerLeader:
                 await self._wait(float("inf"))
                 continue
             now = trio.current_time()
-            plan = reign.plan(now, self._ledger.term, self._ledger.state, self._sights())
+            plan = reign.plan(now, self._ledger.term, self._ledger.state, self._sights(), self._now_ms())
             if await self._propose(plan):
                 await self._wait(now + min(plan.next_check_s, CHECK_S_MAX))
             else:

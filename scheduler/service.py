@@ -14,19 +14,21 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import PutRelease, RemoveApp, ScaleApp, SetApp
+from consensus.ledger.ledger_runs import RestartApp, for_runs
 from consensus.ledger.records import App, Assignment, Release, ReleaseState
 from gossip.members import MemberState
 from gossip.view import MemberView
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, MissingError, RefusedError, UsageError
+from mesh.errors import ConflictError, MissingError, RefusedError, UpgradeNeeded, UsageError
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.manifest.app_secrets import with_app_secrets
-from scheduler.manifest.manifest import DATABASE, Manifest, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import APPS_LEVEL, DATABASE, Manifest, decode_manifest, encode_manifest, fit_to_level
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
 from scheduler.planning.model import ClusterView, Condition, condition_of
+from scheduler.planning.one_offs import is_held, release_status
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.scaling import replicas_at_first, scale_notice
 from scheduler.planning.spread import crowded
@@ -163,13 +165,40 @@ class Scheduler:
             raise MissingError(
                 f"release {target} of app {app} not found", hint=f"run `freecloud apps show {app}` to see its releases"
             )
-        check_shared_database(self._ledger.state, decode_manifest(self._ledger.state.releases[app, target].manifest))
+        manifest = decode_manifest(self._ledger.state.releases[app, target].manifest)
+        if manifest.release_command and target not in self._ledger.state.runs.of(app).released:
+            raise RefusedError(
+                f"cannot roll back {app} to release {target}",
+                why="its release command did not succeed",
+                hint="deploy that version again",
+                code="app.unreleased",
+            )
+        check_shared_database(self._ledger.state, manifest)
         stable = known.current if known.state is ReleaseState.STABLE else known.previous_stable
         wished = replace(
             known, current=target, previous_stable=stable, state=ReleaseState.ROLLING, reason="rolled back manually"
         )
         await self._ledger.propose(SetApp(known.current, wished), deadline=deadline)
         return target
+
+    async def restart(self, app: str, *, deadline: float) -> int:
+        """Have every replica replaced, without a new release. Return the index after which the new ones are assigned.
+
+        Raises:
+            MissingError: No such app.
+            UpgradeNeeded: Some node cannot restart apps yet.
+        """
+        await self._ledger.read_barrier(deadline=deadline)
+        self._app(app)
+        if self._level() < APPS_LEVEL:
+            raise UpgradeNeeded(
+                "`apps restart` needs a newer version on every trusted node",
+                why=f"the mesh is at feature level {self._level()}, and this needs {APPS_LEVEL}",
+                hint="upgrade the remaining nodes",
+            )
+        committed = await self._ledger.propose(for_runs(RestartApp(app)), deadline=deadline)
+        await self._ledger.wait_index(committed.index, deadline=deadline)
+        return int(committed.detail)
 
     async def settle_debts(self, wait: Callable[[float], Awaitable[None]]) -> None:
         """For ever: hand sources that too few nodes have to another one, and drop those that no release names.
@@ -219,6 +248,14 @@ class Scheduler:
         lines += [f"warning: {debt}" for debt in self.debts(app)]
         troubled = [one.replica_id for one in placed if condition_of(view, one) in (Condition.BAD, Condition.FAILED)]
         return Explanation(app, tuple(lines), tuple(troubled))
+
+    def release_progress(self, app: str, release: int) -> str:
+        """Describe the release command that holds back this rollout; return "" if there is none."""
+        known = self._ledger.state.apps.get(app)
+        if known is None or known.current != release or known.state is not ReleaseState.ROLLING:
+            return ""
+        view = look(trio.current_time(), self._ledger.state, self._sights())
+        return release_status(view, known) if is_held(view, known, self._manifest(known)) else ""
 
     def debts(self, app: str) -> tuple[str, ...]:
         """What should exist and does not yet."""

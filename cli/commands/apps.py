@@ -9,9 +9,22 @@ from cli import output
 from cli.commands import app_exec
 from cli.options import about, client_of, verb, verbs
 from daemon.client import segment
+from mesh.errors import FailedError
 
 if TYPE_CHECKING:
-    from daemon.documents.apps import App, AppReasons, AppRemoved, Apps, AppSummary, LogLine, RolledBack, Scaled
+    from daemon.documents.apps import (
+        App,
+        AppReasons,
+        AppRemoved,
+        Apps,
+        AppSummary,
+        LogLine,
+        RestartLine,
+        RolledBack,
+        Run,
+        Runs,
+        Scaled,
+    )
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -31,6 +44,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         place, "rollback", "roll back to an earlier release", rollback_app, "freecloud apps rollback web --to 3"
     )
     back.add_argument("--to", type=int, metavar="RELEASE", help="release number (default: the last stable release)")
+    _named(place, "restart", "replace an app's replicas one by one", restart_app, "freecloud apps restart web")
+    _named(place, "runs", "list recent release commands and cron runs", list_runs, "freecloud apps runs web")
     _named(place, "remove", "stop and remove an app", remove_app, "freecloud apps remove web")
     app_exec.configure(
         _named(
@@ -92,9 +107,65 @@ def show_app(options: argparse.Namespace) -> int:
         for replica in app["placed"]
     ]
     output.table(["replica", "health", "release", "node", "zone", "restarts", "updated", "detail"], rows)
+    if jobs := app.get("cron"):  # an older daemon sends neither field
+        output.line("")
+        rows = [[job["name"], job["schedule"], job["next_at"] or "-", job["command"]] for job in jobs]
+        output.table(["cron job", "schedule (UTC)", "next run", "command"], rows)
+    if runs := app.get("runs"):
+        output.line("")
+        _print_runs(runs)
     for debt in app["debts"]:
         output.warn(debt)
     return 0
+
+
+def list_runs(options: argparse.Namespace) -> int:
+    answer: Runs = client_of(options).get(f"/v1/apps/{segment(options.app)}/runs")
+    if options.json:
+        output.result(answer)
+    else:
+        _print_runs(answer["runs"])
+    return 0
+
+
+def _print_runs(runs: list[Run]) -> None:
+    rows = [
+        [
+            run["id"],
+            run["state"],
+            str(run["release"]),
+            run["node"] or "-",
+            run["scheduled_at"] or run["created_at"],
+            output.age(run["duration_s"]),
+            run["detail"] or "-",
+        ]
+        for run in runs
+    ]
+    headings = ["run", "state", "release", "node", "time", "took", "detail"]
+    output.table(headings, rows, empty="no runs; they come from `release_command` and `cron` in app.yaml")
+
+
+def restart_app(options: argparse.Namespace) -> int:
+    progress = output.Progress()
+    last: RestartLine | None = None
+    event: RestartLine
+    try:
+        for event in client_of(options).lines("POST", f"/v1/apps/{segment(options.app)}/restart"):
+            last = event
+            if options.json:
+                output.result(event)
+            elif event["outcome"] is None:
+                progress.show(event["text"])
+    finally:
+        progress.end()
+    if last is None or last["outcome"] is None:
+        raise FailedError("the daemon did not report the result of the restart", hint="see `freecloud apps list`")
+    if last["outcome"] == "stalled" and not options.json:
+        hint = f"it continues in the background; see `freecloud apps why {options.app}`"
+        raise FailedError(last["text"], hint=hint)
+    if not options.json:
+        output.line(last["text"])
+    return 0 if last["outcome"] == "restarted" else 1
 
 
 def why_app(options: argparse.Namespace) -> int:

@@ -83,8 +83,10 @@ class RunRecord:
         return self.state in ACTIVE
 
     @property
-    def title(self) -> str:
-        return f"cron job {self.job}" if self.job else "the release command"
+    def summary(self) -> str:
+        """A sentence about a run that failed or was skipped."""
+        subject = f"cron job {self.job}" if self.job else "the release command"
+        return f"{subject} was skipped: {self.detail}" if self.state is RunState.SKIPPED else f"{subject} {self.detail}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,11 +144,11 @@ class ClaimRun:
 @RUNS.message("runs.end")
 @dataclass(frozen=True, slots=True)
 class EndRun:
-    """Record the result of a run that is still in the state `expected`."""
+    """Record the result of an unfinished run."""
 
     app: str
     number: int
-    expected: RunState
+    expected: RunState | None  # the state that the leader saw; None from the run's own node
     state: RunState
     detail: str = ""
     exit_code: int | None = None
@@ -251,7 +253,7 @@ class Runs:
         )  # fmt: skip
         if not entry.node:
             run = replace(run, state=RunState.SKIPPED, ended_ms=now_ms, detail=entry.detail[:DETAIL_CHARACTERS_MAX])
-            self.on_event(context, "run.skipped", f"{run.app}: {run.title} was skipped: {run.detail}")
+            self.on_event(context, "run.skipped", f"{run.app}: {run.summary}")
         if entry.job:
             slots = dict(known.slots)
             slots[entry.job] = (*slots.pop(entry.job, ()), entry.slot_ms)[-SLOTS_KEPT:]
@@ -299,15 +301,18 @@ class Runs:
 
     def _end(self, entry: EndRun, context: Context) -> Result:
         run = self.find(entry.app, entry.number)
-        if run is None or not run.is_active or run.state is not entry.expected or entry.state in ACTIVE:
-            return conflict(f"cannot end run {entry.number} of {entry.app}", f"it is not {entry.expected.value}")
+        what = f"cannot end run {entry.number} of {entry.app}"
+        if run is None or not run.is_active or entry.state in ACTIVE:
+            return conflict(what, "it has ended already")
+        if run.state is not entry.expected and (entry.expected is not None or context.proposer != run.node):
+            return conflict(what, f"it is {run.state.value} now")
         detail = entry.detail[:DETAIL_CHARACTERS_MAX]
         run = replace(run, state=entry.state, ended_ms=context.time_ms, exit_code=entry.exit_code, detail=detail)
         self._update(run)
         if run.orphaned:
             return done()
         if run.state is RunState.FAILED:
-            self.on_event(context, "run.failed", f"{run.app}: {run.title} {run.detail} (run {run.run_id})")
+            self.on_event(context, "run.failed", f"{run.app}: {run.summary} (run {run.run_id})")
         elif run.state is RunState.SUCCEEDED and not run.job:
             self._release(run)
         return done()

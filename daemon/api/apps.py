@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from daemon.api.answers import LINES, Lines
 from daemon.api.app_logs import last_words
 from daemon.api.body import json_of
 from daemon.api.operations import ARCHIVE, Call, Operation, schema
 from daemon.api.patience import change_deadline
+from daemon.api.restarts import follow_restart
+from daemon.api.run_views import run_documents
 from daemon.api.views import app_document, app_summary
 from daemon.documents.apps import App as AppDocument
 from daemon.documents.apps import (
@@ -15,7 +18,9 @@ from daemon.documents.apps import (
     Bundle,
     CheckedManifest,
     Plan,
+    RestartLine,
     RolledBack,
+    Runs,
     Scaled,
 )
 from daemon.secrets.app_secrets import remove_app_secrets
@@ -32,6 +37,11 @@ async def list_apps(call: Call) -> Apps:
 
 async def show_app(call: Call) -> AppDocument:
     return app_document(call.services, call.path("name"))
+
+
+async def list_runs(call: Call) -> Runs:
+    name = app_summary(call.services, call.path("name"))["name"]
+    return {"runs": run_documents(call.services.ledger.state, name)}
 
 
 async def why_app(call: Call) -> AppReasons:
@@ -76,6 +86,12 @@ async def rollback_app(call: Call) -> RolledBack:
     return {"name": call.path("name"), "release": release}
 
 
+async def restart_app(call: Call) -> Lines[RestartLine]:
+    name = call.path("name")
+    index = await call.services.scheduler.restart(name, deadline=change_deadline(call.services))
+    return Lines(lambda emit: follow_restart(call.services, name, index, emit))
+
+
 async def remove_app(call: Call) -> AppRemoved:
     name, deadline = call.path("name"), change_deadline(call.services)
     await call.services.scheduler.remove(name, deadline=deadline)
@@ -103,5 +119,16 @@ OPERATIONS = (
         RolledBack,
         ROLLBACK,
     ),
+    Operation(
+        "POST",
+        "/v1/apps/{name}/restart",
+        "deploy",
+        "Replace an app's replicas one by one and stream the progress",
+        restart_app,
+        RestartLine,
+        None,
+        LINES,
+    ),
+    Operation("GET", "/v1/apps/{name}/runs", "read", "List recent release commands and cron runs", list_runs, Runs),
     Operation("DELETE", "/v1/apps/{name}", "deploy", "Stop and remove an app", remove_app, AppRemoved),
 )

@@ -12,6 +12,7 @@ import trio
 
 from consensus.ledger.records import Assignment, Member, MemberStatus
 from daemon.api.answers import when
+from daemon.api.run_views import cron_documents, latest_runs
 from daemon.cluster.views import with_names
 from daemon.documents.apps import App, AppSummary, Health, Release, Replica
 from daemon.documents.nodes import Node, NodeState
@@ -203,7 +204,13 @@ def app_document(services: Services, name: str) -> App:
         for (owner, _), release in sorted(services.ledger.state.releases.items())
         if owner == name
     ]
-    return {**app_summary(services, name), "placed": _placed(services, name), "releases": releases}
+    return {
+        **app_summary(services, name),
+        "placed": _placed(services, name),
+        "releases": releases,
+        "cron": cron_documents(services.ledger.state, name),
+        "runs": latest_runs(services.ledger.state, name),
+    }
 
 
 def _placed(services: Services, name: str) -> list[Replica]:

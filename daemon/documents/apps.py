@@ -7,6 +7,7 @@ from typing import Literal, TypedDict
 AppState = Literal["rolling", "stable", "failed"]
 Health = Literal["assigned", "starting", "healthy", "unhealthy", "backing-off", "stopping", "failed", "unreachable"]
 Outcome = Literal["healthy", "rolled-back", "failed", "unknown"]
+RunState = Literal["pending", "running", "succeeded", "failed", "skipped"]
 
 
 class AppSummary(TypedDict):
@@ -54,11 +55,46 @@ class Release(TypedDict):
     created_at: str  # Time of the deploy (ISO 8601, UTC)
 
 
+class Run(TypedDict):
+    """One run of a release command or a cron job."""
+
+    id: str  # Run id, such as web.release.7; also the name of its log
+    job: str | None  # Name of the cron job; null for a release command
+    release: int  # Release whose source and command it uses
+    state: RunState  # pending while its node fetches and builds the release
+    node: str | None  # Name of its node; null if it was skipped without one
+    scheduled_at: str | None  # Time of the cron slot (ISO 8601, UTC); null for a release command
+    created_at: str  # Time when it was placed or skipped (ISO 8601, UTC)
+    started_at: str | None  # Time when the command started; null if it did not
+    ended_at: str | None  # Time when it ended; null while it is pending or running
+    duration_s: float | None  # Seconds that the command ran; null unless it started and ended
+    exit_code: int | None  # Exit status; null if the command did not exit by itself
+    detail: str  # Why it failed or was skipped; otherwise empty
+
+
+class Runs(TypedDict):
+    """The recent runs of an app's release commands and cron jobs."""
+
+    runs: list[Run]  # Newest first; the last 10 of each job, and as many skipped ones
+
+
+class CronJob(TypedDict):
+    """A cron job of the release that is serving."""
+
+    name: str  # Job name
+    schedule: str  # Five fields, in UTC
+    command: str  # Shell command
+    timeout_s: float  # Seconds after which a run is stopped
+    next_at: str | None  # Time of the next run (ISO 8601, UTC); null if the schedule names none
+
+
 class App(AppSummary):
     """One app with its replicas and releases."""
 
     placed: list[Replica]  # Its replicas, including those that are starting or stopping
     releases: list[Release]  # The current release and those available for rollback
+    cron: list[CronJob]  # Cron jobs of the release that is serving
+    runs: list[Run]  # The latest run of the release command and of each cron job, newest first
 
 
 class AppReasons(TypedDict):
@@ -122,6 +158,14 @@ class RolledBack(TypedDict):
 
     name: str  # App name
     release: int  # Release that the app rolls back to
+
+
+class RestartLine(TypedDict):
+    """One progress line of a restart. The last line has the outcome."""
+
+    app: str  # App name
+    text: str  # Progress message
+    outcome: Literal["restarted", "stalled"] | None  # Null except in the last line; stalled if it made no progress
 
 
 class AppRemoved(TypedDict):

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Mapping
 
+from consensus.ledger.ledger_runs import RunRecord
+from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment, Memory
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
@@ -77,3 +79,26 @@ def decide(assignments: Mapping[str, Assignment], running: Mapping[str, Running]
         and (replica_id not in assignments or assignments[replica_id].index != here.assignment_index)
     ]
     return LocalPlan(tuple(start), tuple(stop))
+
+
+def runs_on(node_id: NodeId, state: LedgerState) -> list[RunRecord]:
+    """Return the unfinished one-off runs that are placed on this node."""
+    return [run for known in state.runs.apps.values() for run in known.runs if run.is_active and run.node == node_id]
+
+
+def stop_reason(state: LedgerState, run: RunRecord) -> str:
+    """Return why a one-off run on this node must stop, or "". A ledger older than the run does not stop it."""
+    if state.applied < run.index:
+        return ""
+    latest = state.runs.find(run.app, run.number)
+    if latest is None or latest.index != run.index or not latest.is_active:
+        return "was cancelled by the leader"
+    return "was stopped, because the app was removed" if latest.orphaned else ""
+
+
+def may_renew(state: LedgerState, run: RunRecord) -> bool:
+    """Return whether an up-to-date ledger allows extending the lease of a one-off run.
+
+    The leader counts the time until a run is lost from when its node is marked out, so such a node renews nothing.
+    """
+    return run.node not in state.outs and not stop_reason(state, run)

@@ -13,13 +13,14 @@ import random
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
-from dataclasses import field
+from dataclasses import field, replace
 from math import inf
 from pathlib import Path
 from typing import Any, Protocol
 
 import trio
 
+from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment
 from gossip.record import ReplicaReport
@@ -32,9 +33,12 @@ from scheduler.agent.context import Bundles, Surroundings
 from scheduler.agent.dependencies import Dependencies, prune_venvs, venvs_in_use
 from scheduler.agent.lease import Entitlement
 from scheduler.agent.local_plan import Running, assigned_to, belongs, decide
+from scheduler.agent.one_off_runner import OneOffRunner
 from scheduler.agent.replica import Replica
 from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
 from scheduler.agent.replica_plan import is_exclusive, plan_of
+from scheduler.manifest.app_secrets import with_app_secrets
+from scheduler.manifest.manifest import decode_manifest
 from scheduler.runtimes.logs import prune_logs
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
@@ -57,6 +61,8 @@ class Ledger(Protocol):
     def age(self) -> float: ...
 
     async def read_barrier(self, *, deadline: float) -> int: ...
+
+    async def propose(self, entry: Entry, *, deadline: float) -> object: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,13 +135,14 @@ class Runner:
             open_secrets=open_secrets,
             entitled=self._entitlement.since,
             confirm=self._confirm,
-            ports_given=lambda: {replica.port_given for replica in self._replicas.values()},
+            ports_given=lambda: {replica.port_given for replica in self._replicas.values()} | self._runs.ports(),
             wait_idle=wait_idle or _at_once,
             node={"FREECLOUD_NODE": config.node_name, "FREECLOUD_ZONE": config.zone},
             database=config.database,
             allowance=config.allowance,
             rng=rng,
         )
+        self._runs: OneOffRunner = OneOffRunner(config.node_id, ledger, self._around, self._plan_for)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Adopt, then follow the ledger until cancelled."""
@@ -146,6 +153,7 @@ class Runner:
                     self._begin(nursery, record.plan, record)
                 else:
                     await self._forget(replica_id)
+            await self._runs.adopt(nursery)
             nursery.start_soon(self._follow_leader)
             nursery.start_soon(self._ask_for_exclusive)
             nursery.start_soon(self._prune)
@@ -153,6 +161,7 @@ class Runner:
             while True:
                 gone = self._gone  # of any end from here on, though it come before the wait has begun
                 self._compare(nursery)
+                self._runs.compare(nursery)
                 await self._wait(changes, gone)
 
     def reports(self) -> tuple[ReplicaReport, ...]:
@@ -186,9 +195,11 @@ class Runner:
         for replica in self._replicas.values():
             # Whoever drains a node has done so before; what is still in flight is short, or is not waited for.
             replica.retire(self._stopping, leave_s=0.0, idle_s=STOP_IDLE_S)
+        self._runs.stop_all()
         with trio.move_on_at(deadline):
             while self._replicas:
                 await self._gone.wait()
+            await self._runs.wait_ended()
 
     def _compare(self, nursery: trio.Nursery) -> None:
         """One round: what should be against what is."""
@@ -209,9 +220,16 @@ class Runner:
                         f"release {assignment.release} is missing from the cluster state"
                     )
                 else:
-                    self._begin(nursery, plan_of(assignment, release), None)
+                    self._begin(nursery, self._plan_for(assignment), None)
             except FreecloudError as error:
                 self._refused[assignment.replica_id] = str(error)
+
+    def _plan_for(self, assignment: Assignment) -> ReplicaPlan:
+        """Plan a replica. It also gets secrets of its app that were first set after the release was deployed."""
+        state = self._ledger.state
+        release = state.releases[assignment.app, assignment.release]
+        manifest = with_app_secrets(decode_manifest(release.manifest), state.secrets)
+        return replace(plan_of(assignment, release), secrets=manifest.secrets)
 
     def _assigned(self) -> Mapping[str, Assignment]:
         me, state = self._config.node_id, self._ledger.state
@@ -286,7 +304,7 @@ class Runner:
 
     async def _prune(self) -> None:
         while True:
-            living = frozenset(self._replicas)
+            living = self._runs.kept_logs().union(self._replicas)
             await trio.to_thread.run_sync(prune_logs, self._folders.logs, living, time.time())
             await trio.sleep(PRUNE_EVERY_S)
 

@@ -24,4 +24,5 @@ def look(
         members=dict(state.members),
         gossip={node_id: NodeFacts(view.state, view.record) for node_id, view in seen_by_gossip.items()},
         seen=seen,
+        runs=dict(state.runs.apps),
     )

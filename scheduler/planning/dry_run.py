@@ -11,11 +11,12 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from consensus.ledger.ledger_entries import Assign, Entry, SetApp, Unassign
+from consensus.ledger.ledger_runs import PlaceRun, run_change
 from consensus.ledger.records import App, Assignment, Release, ReleaseState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
-from scheduler.manifest.manifest import Manifest, encode_manifest
+from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
 from scheduler.planning.model import ClusterView, NodeFacts
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.scaling import replicas_after, scale_notice
@@ -42,6 +43,10 @@ def forecast(view: ClusterView, app: str) -> Forecast:
     """Everything that would be done for one app from this view on."""
     steps: list[Step] = []
     reasons: list[str] = []
+    runs = view.runs_of(app)
+    if (unfinished := runs.active("")) is not None:
+        reasons.append(f"the release command of an earlier deploy is still running ({unfinished.run_id})")
+        view = replace(view, runs={**view.runs, app: replace(runs, runs=())})
     for _ in range(ROUNDS_MAX):
         plan = reconcile(view)
         reasons += [reason.text for reason in plan.reasons if reason.app == app and reason.text not in reasons]
@@ -68,7 +73,9 @@ def forecast_deploy(view: ClusterView, manifest: Manifest) -> Forecast:
     told = forecast(wished, name)
     first = Step("~", f"release {number} of {name}" + (f" replaces {old.current}" if old else ""))
     notice = scale_notice(old, manifest)
-    return Forecast((first, *([Step("~", notice)] if notice else []), *told.steps), told.reasons)
+    scale = [Step("~", notice)] if notice else []
+    jobs = [Step("~", f"cron job {job.name} runs at `{job.schedule}` (UTC): {job.command}") for job in manifest.cron]
+    return Forecast((first, *scale, *told.steps, *jobs), told.reasons)
 
 
 def _is_about(entry: Entry, view: ClusterView, app: str) -> bool:
@@ -79,7 +86,8 @@ def _is_about(entry: Entry, view: ClusterView, app: str) -> bool:
             return view.assignments[replica_id].app == app
         case SetApp(app=changed):
             return changed.name == app
-    return False
+    placed = run_change(entry)
+    return isinstance(placed, PlaceRun) and placed.app == app
 
 
 def _step_of(entry: Entry, view: ClusterView) -> Step | None:
@@ -89,6 +97,9 @@ def _step_of(entry: Entry, view: ClusterView) -> Step | None:
         case Unassign(replica_id=replica_id):
             known = view.assignments[replica_id]
             return Step("-", f"{replica_id} (release {known.release}) on {view.name_of(known.node)}")
+    if isinstance(placed := run_change(entry), PlaceRun):
+        command = decode_manifest(view.releases[placed.app, placed.release].manifest).release_command
+        return Step("+", f"the release command on {view.name_of(placed.node)}: {command}")
     return None
 
 
@@ -97,7 +108,7 @@ def _after(view: ClusterView, entry: Entry) -> ClusterView:
     match entry:
         case Assign(app=name, release=release, node=node, reason=reason, number=number):
             taken = [one.index for one in view.assignments.values()] + [one.index for one in view.memories.values()]
-            index = 1 + max(taken, default=0)
+            index = 1 + max([*taken, view.runs_of(name).restart_index])
             made = Assignment(f"{name}-{number}", name, release, node, index, 0, reason)
             return replace(
                 view,
@@ -110,6 +121,9 @@ def _after(view: ClusterView, entry: Entry) -> ClusterView:
         case SetApp(app=changed):
             settled = replace(changed, next_replica=view.apps[changed.name].next_replica)
             return replace(view, apps={**view.apps, changed.name: settled})
+    if isinstance(placed := run_change(entry), PlaceRun):
+        runs = replace(view.runs_of(placed.app), released=(placed.release,))
+        return replace(view, runs={**view.runs, placed.app: runs})
     return view
 
 

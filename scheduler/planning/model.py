@@ -12,11 +12,14 @@ from enum import Enum
 from math import inf
 
 from consensus.ledger.ledger_entries import Entry
+from consensus.ledger.ledger_runs import NO_RUNS, AppRuns, RunRecord
 from consensus.ledger.records import App, Assignment, Member, MemberStatus, Memory, Out, Release
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError
 from mesh.names import NodeId
+from scheduler.manifest.manifest import Manifest, decode_manifest
 
 EXCLUSIVE_WAIT_S = 15.0
 """How long an exclusive replica may still run after its assignment ended: its shim kills it 8 s after the daemon's
@@ -73,6 +76,7 @@ class Sightings:
     progress: Mapping[str, Progress] = field(default_factory=dict)
     trouble: Mapping[tuple[str, int, NodeId], Trouble] = field(default_factory=dict)  # by app, release, node
     assignments: Mapping[str, Assignment] = field(default_factory=dict)  # at the last look
+    run_nodes_gone: Mapping[NodeId, Gone] = field(default_factory=dict)  # as `gone`, for nodes with one-off runs
 
 
 LONG_SEEN = Sightings(led_since=-inf)
@@ -92,6 +96,21 @@ class ClusterView:
     members: Mapping[NodeId, Member]
     gossip: Mapping[NodeId, NodeFacts]
     seen: Sightings = LONG_SEEN
+    runs: Mapping[str, AppRuns] = field(default_factory=dict)
+    wall_ms: int = 0  # the wall clock, used only for cron; 0: plan no cron runs
+
+    def runs_of(self, app: str) -> AppRuns:
+        return self.runs.get(app, NO_RUNS)
+
+    def active_runs(self) -> list[RunRecord]:
+        return [run for _, known in sorted(self.runs.items()) for run in known.runs if run.is_active]
+
+    def manifest_of(self, app: str, release: int) -> Manifest | None:
+        """Return the manifest of a release; None if this version cannot read it, which `reconcile` reports."""
+        try:
+            return decode_manifest(self.releases[app, release].manifest)
+        except FreecloudError:
+            return None
 
     def facts(self, node_id: NodeId) -> NodeFacts:
         return self.gossip.get(node_id, NOT_HEARD)

@@ -6,7 +6,7 @@ Source: the two steps of Nomad's scheduler (feasible, then rank); spread as a ru
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 
 from consensus.ledger.records import Assignment
 from mesh.dataclass import dataclass
@@ -57,6 +57,8 @@ class Landscape:
         self.zones = {node_id: zone_of(room) for node_id, room in self._rooms.items()}
         for assignment in view.assignments.values():
             self.add(assignment.node, assignment.app, assignment.release)
+        for run in view.active_runs():
+            self.add(run.node, run.app, run.release)
 
     def room(self, node_id: NodeId) -> NodeRoom | None:
         return self._rooms.get(node_id)
@@ -87,8 +89,8 @@ class Landscape:
         room.of_app[wish.app] = room.of_app.get(wish.app, 0) + sign
 
 
-def place(landscape: Landscape, wish: Wish) -> Placed | Unplaced:
-    """The best node for one more replica, or every node's reason against it."""
+def place(landscape: Landscape, wish: Wish, prefer: Container[NodeId] = ()) -> Placed | Unplaced:
+    """The best node for one more replica, or every node's reason against it. Eligible nodes in `prefer` win."""
     refusals = []
     able = []
     for room in landscape.rooms():
@@ -100,7 +102,8 @@ def place(landscape: Landscape, wish: Wish) -> Placed | Unplaced:
     if not able:
         return Unplaced(tuple(refusals))
     zones = by_zone(landscape, wish)
-    best = max(able, key=lambda room: (_spread_rank(room, wish, zones), score(room, wish), room.member.node_id))
+    preferred = [room for room in able if room.member.node_id in prefer] or able
+    best = max(preferred, key=lambda room: (_spread_rank(room, wish, zones), score(room, wish), room.member.node_id))
     return Placed(best.member.node_id, _why(best, wish, zones, len(able)))
 
 

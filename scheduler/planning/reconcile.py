@@ -11,7 +11,7 @@ replica while another may run, take away a healthy replica that is needed.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
 
 from consensus.ledger.ledger_entries import Assign, Entry, Unassign
@@ -30,6 +30,7 @@ from scheduler.planning.model import (
     condition_of,
     is_of_another_memory,
 )
+from scheduler.planning.one_offs import RunPlanner, is_held
 from scheduler.planning.placement import Landscape, Placed, place
 from scheduler.planning.rollout import Removal, Step, deadline, is_good, next_step, verdict, wanted
 from scheduler.planning.timers import TROUBLE_RESTARTS
@@ -52,10 +53,21 @@ def reconcile(view: ClusterView) -> Plan:
         if name not in view.apps:
             for assignment in assignments:
                 draft.unassign(assignment, "the app was removed")
+    runs = RunPlanner(view, draft.landscape, manifests).plan()
+    draft.entries += runs.entries
+    draft.reasons += runs.reasons
+    draft.look_again_in(runs.next_check_s)
     for name, app in sorted(view.apps.items()):
-        manifest = manifests.get((name, app.current))
-        if manifest is not None and len(draft.entries) < ENTRIES_MAX:
-            _AppPlan(draft, app, manifest, by_app.get(name, [])).make()
+        manifest, assignments = manifests.get((name, app.current)), by_app.get(name, [])
+        if manifest is None or len(draft.entries) >= ENTRIES_MAX:
+            continue
+        if not is_held(view, app, manifest):
+            _AppPlan(draft, app, manifest, assignments).make()
+            continue
+        # Until the release command has succeeded, the release that ran before the deploy is kept running.
+        before = max((assignment.release for assignment in assignments), default=app.previous_stable)
+        if before != app.current and (name, before) in manifests:
+            _AppPlan(draft, replace(app, current=before), manifests[name, before], assignments).move_replicas()
     if len(draft.entries) >= ENTRIES_MAX:
         draft.look_again_in(0)
     return Plan(tuple(draft.entries[:ENTRIES_MAX]), tuple(draft.reasons), draft.next_check_s)
@@ -112,6 +124,10 @@ class _AppPlan:
         self._why_not = ""
 
     def make(self) -> None:
+        self.move_replicas()
+        self._say_verdict()
+
+    def move_replicas(self) -> None:
         good = [replica for replica in self._replicas if is_good(replica)]
         self._landscape.set_staying(self._app.name, [replica.assignment for replica in good])
         step = next_step(self._app, self._manifest, self._replicas, self._landscape.zones)
@@ -121,7 +137,6 @@ class _AppPlan:
             self._place_missing(step, removed)
         if not waits:
             self._give_up_gone(step)
-        self._say_verdict()
 
     def _judged(self, assignment: Assignment) -> Replica:
         current = assignment.release == self._app.current
@@ -137,6 +152,8 @@ class _AppPlan:
         reason = refusal(room, self._wish, STAYING)
         if reason is not None:
             return f"{room.member.name} {reason}"
+        if assignment.index < self._view.runs_of(assignment.app).restart_index:
+            return "the app was restarted"
         # By its restarts, not by how it is at this moment: one that comes up and crashes again would else be taken
         # for good and for bad in turns, and its replacement with it.
         report = self._view.report(assignment)

@@ -8,8 +8,20 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 
-from consensus.ledger.ledger_entries import Assign, ChangeMember, Done, Entry, MarkBack, MarkOut, PutRelease, Unassign
+from consensus.ledger.ledger_entries import (
+    Assign,
+    ChangeMember,
+    Done,
+    Entry,
+    ForPart,
+    MarkBack,
+    MarkOut,
+    PutRelease,
+    RemoveApp,
+    Unassign,
+)
 from consensus.ledger.ledger_facts import Context, Facts
+from consensus.ledger.ledger_runs import Runs
 from consensus.ledger.ledger_state import APPLY
 from consensus.ledger.records import Assignment, BootMark, Member, MemberStatus, Release, ReleaseState
 from gossip.members import MemberState
@@ -17,6 +29,7 @@ from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.names import NodeId, node_id_of
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
 from scheduler.planning.model import ClusterView, NodeFacts, Plan, Sightings
+from scheduler.planning.one_offs import observe_runs
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.timers import observe
 
@@ -73,16 +86,26 @@ class Cluster:
     index: int = 0
     now: float = 1000.0
     seen: Sightings = field(default_factory=lambda: Sightings(led_since=0.0))
+    wall_ms: int = WALL_MS
+    runs: Runs = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.runs = Runs(lambda: self.facts)
 
     def join(self, new: Member, machine: Machine | None = None) -> NodeId:
         self.facts.members[new.node_id] = new
         self.machines[new.node_id] = machine or Machine()
         return new.node_id
 
-    def say(self, entry: Entry) -> bool:
+    def say(self, entry: Entry, proposer: str = "leader") -> bool:
         """Apply one entry; False when the ledger refused it."""
         self.index += 1
-        result = APPLY[type(entry)](self.facts, entry, Context(self.index, 1, WALL_MS + self.index, NodeId("leader")))
+        context = Context(self.index, 1, self.wall_ms + self.index, NodeId(proposer))
+        if isinstance(entry, ForPart):
+            return isinstance(self.runs.run(entry.payload, context), Done)
+        result = APPLY[type(entry)](self.facts, entry, context)
+        if isinstance(entry, RemoveApp):
+            self.runs.remove_app(entry.name)
         return isinstance(result, Done)
 
     def deploy(self, manifest: Manifest) -> int:
@@ -123,6 +146,8 @@ class Cluster:
             members=dict(facts.members),
             gossip={node: self.heard(node) for node in facts.members},
             seen=self.seen,
+            runs=dict(self.runs.apps),
+            wall_ms=self.wall_ms,
         )
 
     def heard(self, node: NodeId) -> NodeFacts:
@@ -151,7 +176,8 @@ class Cluster:
         )  # fmt: skip
 
     def plan(self) -> Plan:
-        self.seen = observe(self.seen, self.view())
+        view = self.view()
+        self.seen = observe_runs(self.seen, observe(self.seen, view), view)
         return reconcile(self.view())
 
     def act(self, plan: Plan | None = None) -> Plan:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import fields
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
@@ -27,12 +29,18 @@ class FakeLedger:
     """The facts of a small cluster, one replica of the log, and a switch for who leads."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self.state = cluster.facts
         self.is_leader = False
         self.term = 1
         self.refuse = 0
         self.proposed: list[Entry] = []
         self._cluster = cluster
+
+    @property
+    def state(self) -> SimpleNamespace:
+        facts = self._cluster.facts
+        return SimpleNamespace(
+            **{each.name: getattr(facts, each.name) for each in fields(facts)}, runs=self._cluster.runs
+        )
 
     async def propose(self, entry: Entry, *, deadline: float) -> Committed:
         await trio.lowlevel.checkpoint()

@@ -10,11 +10,11 @@ from typing import Any
 
 import trio
 
-from consensus.ledger.ledger_entries import Assign, Done, PutRelease, RemoveApp, Unassign
+from consensus.ledger.ledger_entries import Assign, Done, PutRelease, Refused, RemoveApp, Unassign
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Release
 from gossip.record import ReplicaHealth, ReplicaReport
-from mesh.errors import MissingError, NoQuorumError
+from mesh.errors import Kind, MissingError, NoQuorumError, rebuild
 from scheduler.agent.runner import Runner, RunnerConfig, folders_under
 from scheduler.manifest.manifest import encode_manifest
 from scheduler.manifest.manifest_reader import parse
@@ -83,12 +83,15 @@ class LocalLedger:
     def say(self, entry: Any) -> str:
         result = self.script.say(entry)
         assert isinstance(result, Done), result
+        self._tell_watchers()
+        return result.detail
+
+    def _tell_watchers(self) -> None:
         for watcher in self._watchers:
             try:
                 watcher.send_nowait(self.state.applied)
             except trio.WouldBlock:
                 continue
-        return result.detail
 
     def deploy(self, manifest: str, bundle: str) -> int:
         parsed = parse(manifest)
@@ -114,6 +117,13 @@ class LocalLedger:
             raise NoQuorumError("no quorum")
         self.catch_up()
         return self.state.applied
+
+    async def propose(self, entry: Any, *, deadline: float) -> None:
+        await self.read_barrier(deadline=deadline)
+        result = self.script.say(entry)
+        if isinstance(result, Refused):
+            raise rebuild(result.code, Kind(result.kind), result.what, result.why, result.hint)
+        self._tell_watchers()
 
     @asynccontextmanager
     async def watch(self) -> AsyncIterator[trio.MemoryReceiveChannel[Any]]:

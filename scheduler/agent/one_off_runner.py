@@ -1,0 +1,123 @@
+"""The one-off runs of this node: begins those that the ledger places here, and adopts those of an earlier daemon."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import trio
+
+from consensus.ledger.ledger_runs import RunRecord
+from consensus.ledger.records import Assignment
+from mesh.names import NodeId
+from scheduler.agent import replica_files
+from scheduler.agent.context import Surroundings
+from scheduler.agent.local_plan import runs_on, stop_reason
+from scheduler.agent.replica_files import ReplicaFolder
+from scheduler.runtimes.logs import LOG_FILES, log_path, logged_replicas
+from scheduler.runtimes.messages import ReplicaPlan
+
+if TYPE_CHECKING:
+    from scheduler.agent.one_off import OneOff, Started
+    from scheduler.agent.runner import Ledger
+
+FOLDER = ".runs"
+"""Holds a folder for each run, beside those of replicas. The dot keeps it from being taken for a replica's."""
+
+SHUTDOWN_GRACE_S = 3.0
+
+
+class OneOffRunner:
+    """Keeps the runs on this node equal to those that the ledger places here. It has no task of its own.
+
+    Args:
+        plan_for: Returns the plan of a replica with this assignment.
+    """
+
+    def __init__(
+        self, me: NodeId, ledger: Ledger, around: Surroundings, plan_for: Callable[[Assignment], ReplicaPlan]
+    ) -> None:
+        self._me = me
+        self._ledger = ledger
+        self._around = around
+        self._plan_for = plan_for
+        self._folder = around.folders.apps / FOLDER
+        self._runs: dict[str, OneOff] = {}
+        self._reported: set[str] = set()  # ended here, though this node's ledger does not show that yet
+        self._ended = trio.Event()
+        self._stopping = False
+
+    def ports(self) -> set[int]:
+        return {run.started.port for run in self._runs.values() if run.started is not None}
+
+    def kept_logs(self) -> frozenset[str]:
+        """Return the ids of the runs that the ledger lists. Their logs are kept, however old they are."""
+        return frozenset(run.run_id for known in self._ledger.state.runs.apps.values() for run in known.runs)
+
+    async def adopt(self, nursery: trio.Nursery) -> None:
+        """Take over the commands that an earlier daemon started, and remove what it had only prepared."""
+        for path in await trio.to_thread.run_sync(lambda: sorted(self._folder.glob("*"))):
+            from scheduler.agent.one_off import read_started
+
+            started = await trio.to_thread.run_sync(read_started, ReplicaFolder(path))
+            if started is None:
+                await self._remove(ReplicaFolder(path))
+            else:
+                self._begin(nursery, started.run, started)
+
+    def compare(self, nursery: trio.Nursery) -> None:
+        """Begin and stop runs after a change of the ledger."""
+        state = self._ledger.state
+        for run in self._runs.values():
+            if reason := stop_reason(state, run.record):
+                run.stop(reason)
+        placed = {record.run_id: record for record in runs_on(self._me, state)}
+        self._reported &= placed.keys()
+        for run_id, record in placed.items():
+            if not self._stopping and run_id not in self._runs and run_id not in self._reported:
+                self._begin(nursery, record, None)
+
+    def stop_all(self) -> None:
+        """Stop every run and begin no more, because the node is shutting down."""
+        self._stopping = True
+        for run in self._runs.values():
+            run.stop("was stopped, because its node shut down", SHUTDOWN_GRACE_S)
+
+    async def wait_ended(self) -> None:
+        while self._runs:
+            await self._ended.wait()
+
+    def _begin(self, nursery: trio.Nursery, record: RunRecord, started: Started | None) -> None:
+        from scheduler.agent.one_off import OneOff  # most nodes never run one
+
+        folder = ReplicaFolder(self._folder / record.run_id)
+        run = OneOff(record, folder, ledger=self._ledger, around=self._around, plan_for=self._plan_for, started=started)
+        self._runs[record.run_id] = run
+        nursery.start_soon(self._live, run, folder)
+
+    async def _live(self, run: OneOff, folder: ReplicaFolder) -> None:
+        await run.run()
+        await self._remove(folder)
+        if run.record.app in self._ledger.state.apps:
+            logs = self._around.folders.logs
+            await trio.to_thread.run_sync(_prune_run_logs, logs, run.record, self.kept_logs() | self._runs.keys())
+        self._reported.add(run.record.run_id)
+        del self._runs[run.record.run_id]
+        self._ended.set()
+        self._ended = trio.Event()
+
+    async def _remove(self, folder: ReplicaFolder) -> None:
+        await self._around.runtime.abandon(folder.run)
+        await self._around.runtime.abandon(folder.installation)
+        await trio.to_thread.run_sync(replica_files.remove_folder, folder)
+
+
+def _prune_run_logs(logs: Path, ended: RunRecord, kept: frozenset[str]) -> None:
+    """Remove the logs of this app's earlier runs that have left the ledger's history."""
+    for name, _ in logged_replicas(logs, ended.app):
+        _, dot, number = name.rpartition(".")
+        if dot and number.isdecimal() and int(number) < ended.number and name not in kept:
+            path = log_path(logs, ended.app, name)
+            for suffix in ("", *(f".{older}" for older in range(1, LOG_FILES))):
+                path.with_name(path.name + suffix).unlink(missing_ok=True)

@@ -1,0 +1,212 @@
+"""The leader's decisions about release commands and cron jobs: when and where they run, and when a run is lost.
+
+Nothing here guarantees that a command runs at most once; the ledger does (`consensus.ledger.ledger_runs`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import lru_cache
+from math import inf
+
+from consensus.ledger.ledger_entries import Entry, SetApp
+from consensus.ledger.ledger_runs import CLOCK_ERROR_MS, LATE_MS, EndRun, PlaceRun, RunRecord, RunState, for_runs
+from consensus.ledger.records import App, ReleaseState
+from mesh.names import NodeId
+from scheduler.manifest.manifest import CronJob, Manifest, Spread
+from scheduler.manifest.schedule import next_slot
+from scheduler.planning.filters import Wish
+from scheduler.planning.model import ClusterView, Gone, Plan, Reason, Sightings
+from scheduler.planning.placement import Landscape, Placed, Unplaced, place
+from scheduler.planning.rollout import deadline, early_failure, failed
+
+LOST_AFTER_S = 75.0
+"""How long a started command may still run after its node was marked out. Its supervisor stops it 60 s after the
+leader last confirmed it, with 10 s of grace. The rest allows for clock drift."""
+
+GIVE_UP_MS = 5_000
+"""A slot that no node can run is recorded as skipped this long before it expires."""
+
+Manifests = Mapping[tuple[str, int], Manifest]
+
+
+def is_held(view: ClusterView, app: App, manifest: Manifest) -> bool:
+    """Return whether the current release must not start, because its release command has not succeeded."""
+    return bool(manifest.release_command) and app.current not in view.runs_of(app.name).released
+
+
+def serving_release(app: App) -> int:
+    """Return the release whose cron jobs run: the last one that became stable, or 0."""
+    return app.current if app.state is ReleaseState.STABLE else app.previous_stable
+
+
+def observe_runs(before: Sightings, seen: Sightings, view: ClusterView) -> Sightings:
+    """Add to `seen` since when the nodes of runs are gone, and suspend the deadline of rollouts that wait for one."""
+    gone = {}
+    for run in view.active_runs():
+        if view.is_gone(run.node):
+            known, mark = before.run_nodes_gone.get(run.node), view.gone_mark(run.node)
+            gone[run.node] = known if known is not None and known.mark == mark else Gone(mark, view.now)
+    progress = {name: last for name, last in seen.progress.items() if not _awaits_run(view, view.apps[name])}
+    return replace(seen, progress=progress, run_nodes_gone=gone)
+
+
+def _awaits_run(view: ClusterView, app: App) -> bool:
+    runs = view.runs_of(app.name)
+    if runs.active("") is None or app.current in runs.released:
+        return False
+    manifest = view.manifest_of(app.name, app.current)
+    return manifest is not None and bool(manifest.release_command)
+
+
+def release_status(view: ClusterView, app: App) -> str:
+    """Describe what a held release is waiting for."""
+    runs = view.runs_of(app.name)
+    run = runs.active("")
+    if run is None and app.current <= runs.attempted:
+        return "the release command failed"
+    if run is None:
+        return "waiting for a node to run the release command"
+    where = view.name_of(run.node)
+    if view.is_gone(run.node):
+        return f"waiting up to {LOST_AFTER_S:g} s for {where}, which went down while it ran a release command"
+    if run.orphaned or run.release != app.current:
+        return f"waiting for the release command of an earlier deploy to finish on {where}"
+    if run.state is RunState.PENDING:
+        return f"preparing the release command on {where}"
+    return f"running the release command on {where}"
+
+
+@lru_cache(maxsize=4096)
+def slots_around(schedule: str, minute: int) -> tuple[int | None, int | None]:
+    """Return the latest slot that is not too late during this Unix minute, and the next slot, in milliseconds."""
+    due, slot = None, next_slot(schedule, minute * 60 - LATE_MS // 1000)
+    while slot is not None and slot <= minute * 60:
+        due, slot = slot * 1000, next_slot(schedule, slot)
+    return due, None if slot is None else slot * 1000
+
+
+class RunPlanner:
+    """Collects the entries about runs for one call of `reconcile`."""
+
+    def __init__(self, view: ClusterView, landscape: Landscape, manifests: Manifests) -> None:
+        self._view = view
+        self._landscape = landscape
+        self._manifests = manifests
+        self._entries: list[Entry] = []
+        self._reasons: list[Reason] = []
+        self._next_check_s = inf
+
+    def plan(self) -> Plan:
+        for run in self._view.active_runs():
+            self._watch(run)
+        for name, app in sorted(self._view.apps.items()):
+            manifest = self._manifests.get((name, app.current))
+            if manifest is not None and app.state is ReleaseState.ROLLING and is_held(self._view, app, manifest):
+                self._plan_release(app, manifest)
+            serving = self._manifests.get((name, serving_release(app)))
+            for job in serving.cron if serving is not None else ():
+                self._plan_job(app, job)
+        return Plan(tuple(self._entries), tuple(self._reasons), self._next_check_s)
+
+    def _watch(self, run: RunRecord) -> None:
+        """End a run that is lost with its node, or that has not started and is not wanted any more."""
+        view = self._view
+        replaced = run.orphaned or (not run.job and view.apps[run.app].current != run.release)
+        if replaced and run.state is RunState.PENDING:
+            self._end(run, RunState.SKIPPED, "its release was replaced before it started")
+        elif view.is_gone(run.node):
+            gone = view.seen.run_nodes_gone.get(run.node)
+            left_s = LOST_AFTER_S - (0.0 if gone is None else view.now - gone.at)
+            if run.state is RunState.PENDING:
+                self._end(run, RunState.FAILED, f"did not start, because {view.name_of(run.node)} went down")
+            elif left_s <= 0:
+                self._end(run, RunState.FAILED, f"was lost with {view.name_of(run.node)}, and its result is unknown")
+            else:
+                self._check_in(left_s)
+
+    def _end(self, run: RunRecord, state: RunState, detail: str) -> None:
+        self._entries.append(for_runs(EndRun(run.app, run.number, run.state, state, detail)))
+
+    def _plan_release(self, app: App, manifest: Manifest) -> None:
+        view, runs = self._view, self._view.runs_of(app.name)
+        if runs.active("") is not None:
+            self._note(app, release_status(view, app))
+        elif app.current <= runs.attempted:
+            run = runs.release_run(app.current)
+            self._fail(app, manifest, "the release command did not run" if run is None else run.summary)
+        elif isinstance(answer := self._place(app, app.current), Placed):
+            replicas = manifest.replicas if manifest.replicas_set else None
+            self._entries.append(for_runs(replace(self._entry(app, app.current, answer.node), replicas=replicas)))
+            self._note(app, f"run the release command of release {app.current} on {view.name_of(answer.node)}")
+        else:
+            cause = f"no node can run the release command: {answer}"
+            self._note(app, cause)
+            if (progress := view.seen.progress.get(app.name)) is None:
+                return
+            left_s = deadline(manifest, progress) - view.now
+            if left_s <= 0 or early_failure(view, self._wish(app, app.current), ()):
+                self._fail(app, manifest, cause)
+            else:
+                self._check_in(left_s)
+
+    def _fail(self, app: App, manifest: Manifest, cause: str) -> None:
+        """Fail the release. It has no replicas, so the last stable one stays current even with `rollback: false`."""
+        after = failed(app, manifest, cause, can_return=False).app
+        if (app.name, app.previous_stable) in self._view.releases:
+            after = replace(after, current=app.previous_stable)
+        self._entries.append(SetApp(app.current, after))
+        self._note(app, after.reason)
+
+    def _plan_job(self, app: App, job: CronJob) -> None:
+        now_ms, runs, release = self._view.wall_ms, self._view.runs_of(app.name), serving_release(app)
+        if not now_ms:
+            return
+        due, following = slots_around(job.schedule, now_ms // 60_000)
+        if following is not None:
+            self._check_in((following - now_ms) / 1000)
+        if due is None or runs.is_used(job.name, due) or due < self._added_ms(app, job) < now_ms + CLOCK_ERROR_MS:
+            return
+        entry = replace(self._entry(app, release, NodeId("")), job=job.name, slot_ms=due)
+        give_up_ms = min(due + LATE_MS, following or inf) - GIVE_UP_MS
+        if (other := runs.active(job.name)) is not None:
+            self._entries.append(for_runs(replace(entry, detail=f"run {other.run_id} had not finished")))
+        elif isinstance(answer := self._place(app, release), Placed):
+            self._entries.append(for_runs(replace(entry, node=answer.node)))
+        elif now_ms >= give_up_ms:
+            self._entries.append(for_runs(replace(entry, detail=f"no node could run it: {answer}")))
+        else:
+            self._note(app, f"no node can run cron job {job.name}: {answer}")
+            self._check_in((give_up_ms - now_ms) / 1000)
+
+    def _added_ms(self, app: App, job: CronJob) -> int:
+        """Return when the job was deployed with this schedule. Slots before that time are not run."""
+        number = serving_release(app)
+        while (earlier := self._manifests.get((app.name, number - 1))) is not None and any(
+            (each.name, each.schedule) == (job.name, job.schedule) for each in earlier.cron
+        ):
+            number -= 1
+        return self._view.releases[app.name, number].created_ms
+
+    def _place(self, app: App, release: int) -> Placed | Unplaced:
+        """Choose a node and reserve room on it. Nodes that ran the app are preferred, because they have its build."""
+        used = {each.node for each in self._view.assignments.values() if each.app == app.name}
+        used |= {run.node for run in self._view.runs_of(app.name).runs if run.state is RunState.SUCCEEDED}
+        answer = place(self._landscape, self._wish(app, release), prefer=used)
+        if isinstance(answer, Placed):
+            self._landscape.add(answer.node, app.name, release)
+        return answer
+
+    def _wish(self, app: App, release: int) -> Wish:
+        manifest = replace(self._manifests[app.name, release], spread=Spread.NONE)
+        return Wish(app.name, release, self._view.releases[app.name, release].bundle, manifest)
+
+    def _entry(self, app: App, release: int, node: NodeId) -> PlaceRun:
+        return PlaceRun(app.name, release, self._view.releases[app.name, release].created_ms, node)
+
+    def _note(self, app: App, text: str) -> None:
+        self._reasons.append(Reason(app.name, text))
+
+    def _check_in(self, seconds: float) -> None:
+        self._next_check_s = min(self._next_check_s, seconds)

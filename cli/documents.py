@@ -134,6 +134,8 @@ PRINTED: dict[str, Any] = {
     "apps scale": apps.Scaled,
     "apps logs": apps.LogLine,
     "apps rollback": apps.RolledBack,
+    "apps restart": apps.RestartLine,
+    "apps runs": apps.Runs,
     "apps remove": apps.AppRemoved,
     "apps exec": apps.ExecLine,
     "storage upload": files.StoredObject,

@@ -1,0 +1,166 @@
+"""`freecloud deploy` in a project as people have it: no flags, a Procfile, a `.env` file, links to shared code."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import tempfile
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.errors import UsageError
+from tests.e2e.cluster import Daemon, Done, cluster, freecloud, wait_until
+from tests.unit.cli.test_pack import write
+
+APP = """\
+import http.server, json, os
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        files = [os.path.join(folder, name)[2:] for folder, _, names in os.walk(".") for name in names]
+        self.wfile.write(json.dumps({"env": dict(os.environ), "files": sorted(files)}).encode())
+
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+"""
+QUICK = "health: {interval: 100ms, unhealthy_after: 100}\n"
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[Daemon]:
+    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
+    try:
+        with cluster(folder) as made:
+            yield made.start(1)[0]
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def run_in(folder: Path, node: Daemon, *words: str, status: int = 0) -> Done:
+    done = replace(node, prefix=("env", "--chdir", str(folder))).run(*words)
+    assert done.status == status, done.err
+    return done
+
+
+def seen_by(node: Daemon, app: str) -> dict[str, Any]:
+    answer: dict[str, Any] = json.loads(node.get(app)[2])
+    return answer
+
+
+def own_secrets(node: Daemon, app: str) -> list[str]:
+    return [secret["name"] for secret in node.client.get("/v1/secrets")["app_secrets"] if secret["app"] == app]
+
+
+def test_an_env_file_becomes_secrets_of_one_app_and_later_deploys_keep_them(node: Daemon, tmp_path: Path) -> None:
+    shop, blog = tmp_path / "My Shop", tmp_path / "blog"
+    env = '\ufeffexport SECRET_KEY="hunter2\\nshop" # comment\r\nPORT=3000\r\nDEBUG=1\r\n'
+    write(shop, {"Procfile": "web: python app.py\nclock: python clock.py\n", "app.py": APP, ".env": env})
+    write(blog, {"app.yml": f"name: x\ncommand: python app.py\n{QUICK}", "app.py": APP, ".env": "SECRET_KEY=hunter2"})
+    planned = run_in(shop, node, "deploy", "--env-file", ".env", "--plan")
+    assert "would store 2 secrets: DEBUG, SECRET_KEY" in planned.err
+    assert own_secrets(node, "my-shop") == []
+
+    done = run_in(shop, node, "deploy", "--env-file", ".env")
+    assert done.out.startswith("my-shop release 1 is healthy\n")
+    for said in ("command: python app.py  # web in Procfile", "PORT is skipped", "--process clock", "/apps/my-shop/"):
+        assert said in done.err
+    run_in(tmp_path, node, "deploy", "blog", "--name", "blog", "--env-file", "blog/.env")
+    seen = seen_by(node, "my-shop")
+    assert (seen["env"]["SECRET_KEY"], seen["env"]["DEBUG"]) == ("hunter2\nshop", "1")
+    assert seen["files"] == ["Procfile", "app.py"]
+    assert seen_by(node, "blog")["env"]["SECRET_KEY"] == "hunter2"
+
+    assert "--app my-shop" in run_in(shop, node, "secrets", "rm", "DEBUG", status=3).err
+    run_in(shop, node, "secrets", "rm", "DEBUG", "--app", "my-shop")
+    changed = run_in(shop, node, "secrets", "set", "--app", "my-shop", "A=hunter2=a", "B=b")
+    assert "shell's history" in changed.err
+    run_in(shop, node, "deploy")
+    env_now = wait_until("release 2 answers", lambda: ("A" in (now := seen_by(node, "my-shop")["env"]) and now) or None)
+    assert (env_now["SECRET_KEY"], env_now["A"], env_now.get("DEBUG")) == ("hunter2\nshop", "hunter2=a", None)
+    listed = run_in(shop, node, "secrets", "list", "--app", "my-shop")
+    assert [line.split()[0] for line in listed.out.splitlines()] == ["NAME", "A", "B", "SECRET_KEY"]
+    assert not any("hunter2" in each.out + each.err for each in (planned, done, changed, listed))
+    assert b"hunter2" not in b"".join(path.read_bytes() for path in node.home.rglob("*.log"))
+
+    for app in ("my-shop", "blog"):
+        node.client.delete(f"/v1/apps/{app}")
+    assert node.client.get("/v1/secrets")["app_secrets"] == []
+
+
+@pytest.mark.parametrize(
+    ("files", "status", "message"),
+    [
+        ({".env": "A=1\nhunter2\n"}, 2, ".env:2: expected NAME=VALUE"),
+        ({"Procfile": "# web\npython app.py\n"}, 2, "Procfile:2: expected TYPE: COMMAND"),
+        ({"app.yaml": "name: bad\ncommand: x\nsecrets: [UNSET]"}, 3, "secret UNSET is not set"),
+        ({".env": "A=" + "hunter2" * 10_000}, 1, "the secrets of bad are too large"),
+    ],
+)
+def test_a_mistake_changes_nothing(
+    files: dict[str, str], status: int, message: str, node: Daemon, tmp_path: Path
+) -> None:
+    write(tmp_path, {"Procfile": "web: python app.py", ".env": "A=1", **files})
+    done = run_in(tmp_path, node, "deploy", "--name", "bad", "--env-file", ".env", status=status)
+    assert done.err.splitlines()[-1].startswith(f"freecloud: {message}")
+    assert "hunter2" not in done.err
+    assert own_secrets(node, "bad") == []
+    assert "bad" not in [app["name"] for app in node.client.get("/v1/apps")["apps"]]
+
+
+def test_several_secrets_are_set_together_or_not_at_all(node: Daemon) -> None:
+    for wrong in (["ONE=1", "hunter2"], ["ONE=1", "2=hunter2"], ["ONE", "hunter2"], ["ONE=1", "TWO="]):
+        done = node.run("secrets", "set", *wrong)
+        assert (done.status, "hunter2" in done.err) == (2, False)
+    assert node.client.get("/v1/secrets")["secrets"] == []
+    done = node.run("secrets", "set", "ONE=1", "TWO=2", "--json")
+    assert [json.loads(line) for line in done.out.splitlines()] == [{"name": "ONE"}, {"name": "TWO"}]
+    assert [secret["name"] for secret in node.client.get("/v1/secrets")["secrets"]] == ["ONE", "TWO"]
+
+
+def test_a_database_is_added_unless_the_app_has_its_own(node: Daemon, tmp_path: Path) -> None:
+    write(tmp_path, {"Procfile": "web: python app.py", "requirements.txt": "psycopg"})
+    for host, is_added in (("db.example.test", False), ("localhost:5432", True)):
+        write(tmp_path, {".env": f"DATABASE_URL=postgres://me:hunter2@{host}/shop"})
+        said = run_in(tmp_path, node, "deploy", "--name", "data", "--env-file", ".env", "--plan").err
+        assert ("database: true" in said, "DATABASE_URL is skipped" in said) == (is_added, is_added)
+
+
+def test_a_manifest_without_install_gets_a_hint_before_anything_starts(node: Daemon, tmp_path: Path) -> None:
+    manifest = "name: flask\ncommand: gunicorn app:app\n"
+    write(tmp_path, {"app.yaml": manifest, "Procfile": "web: gunicorn app:app", "requirements.txt": "flask\ngunicorn"})
+    first = run_in(tmp_path, node, "deploy", "--plan").err.splitlines()[0]
+    assert first.endswith("add `install: requirements.txt` to app.yaml")
+    write(tmp_path, {"app.yaml": manifest + "install: requirements.txt\n"})
+    assert "warning" not in run_in(tmp_path, node, "deploy", "--plan").err
+
+
+def test_shared_code_is_deployed_through_a_link_and_an_env_file_gets_a_warning(node: Daemon, tmp_path: Path) -> None:
+    write(tmp_path, {"web/app.yaml": f"name: linked\ncommand: python -B app.py\n{QUICK}"}, "web/.env")
+    write(tmp_path, {"web/app.py": "import shared.words\n" + APP}, "shared/words.py", "web/venv/pyvenv.cfg")
+    (tmp_path / "web/shared").symlink_to("../shared")
+    (tmp_path / "web/venv/lib64").symlink_to("lib")
+    done = run_in(tmp_path, node, "deploy", "--manifest", "web/app.yaml")
+    assert done.err.startswith("warning: web/.env is included in the deploy")
+    assert seen_by(node, "linked")["files"] == [".env", "app.py", "app.yaml", "shared/words.py"]
+
+
+def test_init_needs_no_node_and_writes_what_the_api_detects(node: Daemon, tmp_path: Path) -> None:
+    site, texts = tmp_path / "site", {"requirements.txt": "flask\ngunicorn", "app.py": "app = Flask(__name__)"}
+    write(site, texts)
+    assert freecloud("init", str(site), home=tmp_path / "no-node").status == 0
+    request = {"folder": "site", "files": list(texts)}
+    assert node.client.post("/v1/apps/detect", request)["wanted"] == ["requirements.txt"]
+    assert (
+        node.client.post("/v1/apps/detect", {**request, "texts": texts})["manifest"] == (site / "app.yaml").read_text()
+    )
+    with pytest.raises(UsageError, match="only values of type string"):
+        node.client.post("/v1/apps/detect", {**request, "texts": {"app.py": 1}})
+    assert "--force" in freecloud("init", str(site), "--name", "other").err
+    assert "\nname: site\n" in (site / "app.yaml").read_text()
+    assert freecloud("init", str(site), "--name", "other", "--force").status == 0
+    assert "\nname: other\n" in (site / "app.yaml").read_text()

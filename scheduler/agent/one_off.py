@@ -23,8 +23,7 @@ from mesh.errors import ConflictError, FreecloudError, MissingError
 from mesh.loop.sleep import beat
 from mesh.versioned import Codec
 from scheduler import ports
-from scheduler.agent import replica_files
-from scheduler.agent.context import Surroundings, dependencies_of, make_launch
+from scheduler.agent.context import Surroundings, make_launch, prepare
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.local_plan import may_renew
 from scheduler.agent.replica import START_S_MAX, STOP_GRACE_S
@@ -157,10 +156,7 @@ class OneOff:
         around, folder = self._around, self._folder
         plan, timeout_s = self._plan()
         await trio.to_thread.run_sync(_make_parent, folder)
-        await trio.to_thread.run_sync(replica_files.make_folder, folder, around.sandbox, plan.replica_id)
-        await around.bundles.unpack(plan.bundle, folder.unpacking, deadline=trio.current_time() + 300)
-        await trio.to_thread.run_sync(replica_files.finish_unpacking, folder, around.sandbox, plan)
-        venv = await dependencies_of(plan, around, folder)
+        prepared = await prepare(plan, around, folder)
         values = await around.open_secrets(plan.secrets) if plan.secrets else {}
         token = secrets.token_hex(8)
         entitled = await _retry(lambda: self._propose(ClaimRun(self.record.app, self.record.number, token)))
@@ -169,7 +165,14 @@ class OneOff:
             self.started = Started(self.record, token, port, plan.disk_bytes, timeout_s, boottime())
             await trio.to_thread.run_sync(_write_started, folder, self.started)
             launch = await make_launch(
-                plan, around, folder, run_id=token, port=port, venv=venv, secret_values=values, entitled=entitled
+                plan,
+                around,
+                folder,
+                run_id=token,
+                port=port,
+                prepared=prepared,
+                secret_values=values,
+                entitled=entitled,
             )
             return await around.runtime.start(launch, deadline=trio.current_time() + START_S_MAX)
 

@@ -103,4 +103,5 @@ def _hash(file: File) -> str:
 
 def _compress(file: File) -> bytes:
     compressor = zlib.compressobj(6, zlib.DEFLATED, 16 + zlib.MAX_WBITS)  # 16 selects the gzip format
-    return b"".join([*map(compressor.compress, _blocks(file)), compressor.flush()])
+    parts = [compressor.compress(block) for block in _blocks(file)]
+    return b"".join([*parts, compressor.flush()])

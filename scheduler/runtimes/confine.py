@@ -8,6 +8,9 @@ uid, its limits, its environment). One file without neighbours, because it is mo
                   first process ends at once
     death_signal  die when the shim dies; asked for after the change of user, which would clear it
     cgroups       control groups to enter
+    mounts        {"tmpfs": {path: options}, "read": [paths], "write": [paths], "files": {path: source}}: new mount and
+                  IPC namespaces with these empty directories, these paths restored in them, and these files replaced
+    sticky        directories to make writable by every user, like /tmp
     cwd, umask    where to start, what new files are denied
     rlimits       {"nproc": 512, "nofile": 1024, …}
     oom_score     who goes first when memory runs out: never the daemon
@@ -16,10 +19,13 @@ uid, its limits, its environment). One file without neighbours, because it is mo
     landlock      {"read": [paths], "write": [paths]}: nothing else of the file system, no signals to outsiders
     scoped        no abstract unix sockets and no signals of outsiders, by Landlock alone
     seccomp       "base", or "no-unix": also no unix sockets, where the daemon's own could be reached by its path
+    no_sysv_shm   no System V shared memory, where the app shares its user and IPC namespace with others
     listen_at     no TCP port but this one and what the kernel chooses, and no connection without `connect`
     sockets_fd    internet sockets are made by the shim (`shim_sockets.py`), which is told of each by what is sent here
+    attached      "pipes" or "terminal": a user's command; with "terminal", stdin becomes the controlling terminal
     close_from    the lowest descriptor to close (3): nothing of the daemon's stays open in an app
     env_fd        take the environment from this descriptor (JSON) instead of inheriting one
+    env_defaults  variables to set unless that environment has them
 
 Source: man pages of prctl(2), landlock(7), seccomp(2), bpf in `linux/filter.h`; constants are the kernel's ABI.
 """
@@ -63,10 +69,14 @@ EPERM, ENOSYS, EAFNOSUPPORT = 1, 38, 97
 
 AF_UNIX, AF_INET, AF_INET6, AF_NETLINK = 1, 2, 10, 16
 TIOCSTI, TIOCLINUX = 0x5412, 0x541C
-CLONE_NEWUSER = 0x10000000
+CLONE_NEWNS, CLONE_NEWIPC, CLONE_NEWUSER = 0x20000, 0x8000000, 0x10000000
+MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8
+MS_REMOUNT, MS_BIND, MS_REC, MS_SLAVE = 0x20, 0x1000, 0x4000, 0x80000
 MSG_FASTOPEN = 0x20000000
 FLAGS_AT = {"sendto": 3, "sendmsg": 2, "sendmmsg": 3}
 """Which argument holds the flags."""
+
+SYSV_SHM = ("shmget", "shmat", "shmctl")
 
 MACHINES: dict[str, tuple[int, dict[str, int]]] = {
     "x86_64": (
@@ -77,7 +87,8 @@ MACHINES: dict[str, tuple[int, dict[str, int]]] = {
             "reboot": 169, "init_module": 175, "add_key": 248, "request_key": 249, "keyctl": 250, "unshare": 272,
             "kexec_load": 246, "perf_event_open": 298, "setns": 308, "process_vm_readv": 310,
             "process_vm_writev": 311, "finit_module": 313, "bpf": 321, "userfaultfd": 323, "open_by_handle_at": 304,
-            "acct": 163, "pivot_root": 155, "chroot": 161, "quotactl": 179,
+            "acct": 163, "pivot_root": 155, "chroot": 161, "quotactl": 179, "bind": 49, "shmget": 29, "shmat": 30,
+            "shmctl": 31,
         },
     ),
     "aarch64": (
@@ -88,7 +99,8 @@ MACHINES: dict[str, tuple[int, dict[str, int]]] = {
             "reboot": 142, "init_module": 105, "add_key": 217, "request_key": 218, "keyctl": 219, "unshare": 97,
             "kexec_load": 104, "perf_event_open": 241, "setns": 268, "process_vm_readv": 270,
             "process_vm_writev": 271, "finit_module": 273, "bpf": 280, "userfaultfd": 282, "open_by_handle_at": 265,
-            "acct": 89, "pivot_root": 41, "chroot": 51, "quotactl": 60,
+            "acct": 89, "pivot_root": 41, "chroot": 51, "quotactl": 60, "bind": 200, "shmget": 194, "shmat": 196,
+            "shmctl": 195,
         },
     ),
 }  # fmt: skip
@@ -109,11 +121,18 @@ def main() -> None:
         daemonise()
     enter_cgroups(options.get("cgroups", []))
     environment = read_environment(options["env_fd"]) if "env_fd" in options else dict(os.environ)
+    environment = {**options.get("env_defaults", {}), **environment}
+    if "mounts" in options:
+        mount_privately(options["mounts"])
+    for folder in options.get("sticky", []):
+        os.chmod(folder, 0o1777)  # noqa: S103, PTH101 - a private tmpfs
     limit(options.get("rlimits", {}))
     if "oom_score" in options:
         write_file("/proc/self/oom_score_adj", str(options["oom_score"]))
     if "umask" in options:
         os.umask(options["umask"])
+    if "attached" in options:
+        attach(terminal=options["attached"] == "terminal")
     if "uid" in options:
         become(options["uid"], options["gid"])
     if "cwd" in options:
@@ -134,7 +153,8 @@ def main() -> None:
         restrict_calls(
             no_unix=options["seccomp"] == "no-unix",
             sockets_fd=options.get("sockets_fd"),
-            no_fastopen="listen_at" in options,
+            supervised="listen_at" in options,
+            no_sysv_shm=options.get("no_sysv_shm", False),
         )
     close_descriptors(options.get("close_from", 3))
     exec_command(command, environment)
@@ -152,6 +172,20 @@ def exec_command(command: list[str], environment: dict[str, str]) -> None:
     except OSError as error:
         fail(f"cannot start {command[0]}: {error.strerror}")
     fail(f"cannot start {command[0]}: command not found")
+
+
+def attach(*, terminal: bool) -> None:
+    """Start a user's command as a login would: with the signals that Python ignores, and with job control."""
+    import fcntl
+    import signal
+    import termios
+
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):
+        signal.signal(number, signal.SIG_DFL)
+    if terminal:
+        if os.getsid(0) != os.getpid():
+            os.setsid()
+        fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 
 
 def daemonise() -> None:
@@ -173,6 +207,46 @@ def be_scheduled_like_others() -> None:
 def enter_cgroups(paths: list[str]) -> None:
     for path in paths:
         write_file(f"{path}/cgroup.procs", "0")
+
+
+def mount_privately(mounts: dict[str, Any]) -> None:
+    """Enter new mount and IPC namespaces and apply the `mounts` option. The host sees none of these mounts."""
+    uid, gid = os.getuid(), os.getgid()
+    check(_libc.unshare(CLONE_NEWNS | CLONE_NEWIPC | (CLONE_NEWUSER if uid else 0)), "cannot create a mount namespace")
+    if uid:
+        write_file("/proc/self/setgroups", "deny")
+        write_file("/proc/self/uid_map", f"{uid} {uid} 1")
+        write_file("/proc/self/gid_map", f"{gid} {gid} 1")
+    mount("none", "/", MS_REC | MS_SLAVE)
+    for path, source in mounts["files"].items():
+        if os.access(path, os.F_OK):
+            bind(source, path, writable=False)
+    paths = sorted({*mounts["read"], *mounts["write"]})
+    kept = [(path, os.path.realpath(path), os.open(path, os.O_PATH)) for path in paths]
+    umask = os.umask(0o022)
+    for path, settings in mounts["tmpfs"].items():
+        mount("tmpfs", path, MS_NOSUID | MS_NODEV, settings)
+    for path, real, fd in kept:
+        source = f"/proc/self/fd/{fd}"
+        for target in dict.fromkeys((real, path)):  # a link on the way may or may not be covered
+            if not os.access(target, os.F_OK):
+                os.makedirs(os.path.dirname(target), exist_ok=True)  # noqa: PTH103, PTH120 - as small as can be
+                (os.mkdir if os.path.isdir(source) else os.mknod)(target)  # noqa: PTH112
+            bind(source, target, writable=path in mounts["write"])
+        os.close(fd)
+    os.umask(umask)
+
+
+def bind(source: str, path: str, *, writable: bool) -> None:
+    mount(source, path, MS_BIND | MS_REC)
+    if not writable:
+        locked = os.statvfs(path).f_flag & (MS_NOSUID | MS_NODEV | MS_NOEXEC)  # a user namespace may not clear these
+        mount("none", path, MS_BIND | MS_REMOUNT | MS_RDONLY | locked)
+
+
+def mount(source: str, path: str, flags: int, settings: str = "") -> None:
+    result = _libc.mount(os.fsencode(source), os.fsencode(path), b"tmpfs", ctypes.c_ulong(flags), settings.encode())
+    check(result, f"cannot mount {path}")
 
 
 def limit(limits: dict[str, int]) -> None:
@@ -280,14 +354,16 @@ def landlock_abi() -> int:
     return max(0, int(_libc.syscall(LANDLOCK_CREATE_RULESET, None, 0, 1)))
 
 
-def restrict_calls(*, no_unix: bool, sockets_fd: int | None, no_fastopen: bool = False) -> None:
+def restrict_calls(*, no_unix: bool, sockets_fd: int | None, supervised: bool, no_sysv_shm: bool) -> None:
     """A seccomp filter that refuses what no app needs and escapes are made of (attack 34)."""
     machine = os.uname().machine
     if machine not in MACHINES:
         if no_unix or sockets_fd is not None:
             fail(f"seccomp filtering is not supported on {machine}")
         return
-    program = filter_program(machine, no_unix=no_unix, brokered=sockets_fd is not None, no_fastopen=no_fastopen)
+    program = filter_program(
+        machine, no_unix=no_unix, brokered=sockets_fd is not None, supervised=supervised, no_sysv_shm=no_sysv_shm
+    )
     buffer = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in program))
     pointer = struct.pack("@HP", len(program), ctypes.addressof(buffer))
     seccomp = MACHINES[machine][1]["seccomp"]
@@ -305,7 +381,7 @@ def restrict_calls(*, no_unix: bool, sockets_fd: int | None, no_fastopen: bool =
 
 
 def filter_program(
-    machine: str, *, no_unix: bool, brokered: bool, no_fastopen: bool
+    machine: str, *, no_unix: bool, brokered: bool, supervised: bool, no_sysv_shm: bool
 ) -> list[tuple[int, int, int, int]]:
     """The BPF steps (code, jump if true, jump if false, operand)."""
     architecture, numbers = MACHINES[machine]
@@ -315,7 +391,8 @@ def filter_program(
     steps = [(load, 0, 0, 4), (equal, 1, 0, architecture), (give, 0, 0, kill), (load, 0, 0, 0)]
     if machine == "x86_64":
         steps += [(at_least, 0, 1, 0x40000000), (give, 0, 0, deny)]  # the x32 table has numbers of its own
-    conditional = {"ioctl", "socket", "connect", "clone", "seccomp", *FLAGS_AT}
+    conditional = {"ioctl", "socket", "connect", "bind", "clone", "seccomp", *FLAGS_AT}
+    conditional.update(() if no_sysv_shm else SYSV_SHM)
     for name, number in {**numbers, **SAME_EVERYWHERE}.items():
         if name not in conditional:
             steps += [(equal, 0, 1, number), (give, 0, 0, absent if name == "clone3" else deny)]
@@ -325,7 +402,7 @@ def filter_program(
         steps += [(load, 0, 0, 0)]
     steps += [(equal, 0, 4, numbers["clone"]), (load, 0, 0, 16), (any_bit, 0, 1, CLONE_NEWUSER), (give, 0, 0, deny)]
     steps += [(load, 0, 0, 0)]
-    for name, argument in FLAGS_AT.items() if no_fastopen else ():
+    for name, argument in FLAGS_AT.items() if supervised else ():
         steps += [(equal, 0, 4, numbers[name]), (load, 0, 0, 16 + 8 * argument)]
         steps += [(any_bit, 0, 1, MSG_FASTOPEN), (give, 0, 0, deny), (load, 0, 0, 0)]
     families = {AF_UNIX: deny if no_unix else allow}
@@ -336,6 +413,8 @@ def filter_program(
     steps += [(give, 0, 0, unknown)]
     if brokered:
         steps += [(equal, 0, 1, numbers["connect"]), (give, 0, 0, tell)]
+    if brokered and supervised:  # only for the log: Landlock decides
+        steps += [(equal, 0, 1, numbers["bind"]), (give, 0, 0, tell)]
     return [*steps, (give, 0, 0, allow)]
 
 

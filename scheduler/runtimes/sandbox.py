@@ -5,6 +5,9 @@
     landlock     the daemon's uid, but only named paths, no signals to outsiders, no unix sockets
     none         nothing; only for a node whose owner started it with --unsandboxed
 
+Where the kernel allows a mount namespace, the uid and landlock levels use one to give the app its own /dev/shm, passwd,
+group and hosts, as bubblewrap does.
+
 A rung only turns a `Launch` into a command line: the work is done by `bwrap` and `confine.py` after the shim has
 spawned them. No rung is believed in: `sandbox_probe.py` runs each before it is used.
 
@@ -19,12 +22,13 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import stat
 from enum import Enum
 from pathlib import Path
 from typing import Any
 
 from mesh.dataclass import dataclass
-from scheduler.runtimes import confine
+from scheduler.runtimes import confine, etc_files
 from scheduler.runtimes.procfs import threads_of_user
 from scheduler.runtimes.runtime import Launch
 from scheduler.runtimes.shim_wire import ENV_FD, INFO_FD, SOCKETS_FD
@@ -39,22 +43,17 @@ CONFINE_INSIDE = "/run/freecloud/confine.py"
 
 SYSTEM_FOLDERS = ("/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32")
 
-ETC = (
-    "alternatives", "ca-certificates", "ca-certificates.conf", "debian_version", "fonts", "gai.conf", "group",
-    "host.conf", "hosts", "ld.so.cache", "ld.so.conf", "ld.so.conf.d", "localtime", "lsb-release", "mime.types",
-    "nsswitch.conf", "os-release", "passwd", "perl", "php", "pki", "protocols", "redhat-release", "resolv.conf",
-    "services", "ssl", "terminfo", "timezone",
-)  # fmt: skip
-"""What programs need of /etc; named one by one, because a daemon that is root could read the rest for its app."""
-
 LANDLOCK_READABLE = (
-    "/usr", *SYSTEM_FOLDERS, *[f"/etc/{name}" for name in ETC], "/proc", "/dev/urandom", "/dev/random", "/dev/zero",
-    "/sys/devices/system/cpu",
+    "/usr", *SYSTEM_FOLDERS, "/proc", "/dev/urandom", "/dev/random", "/dev/zero", "/sys/devices/system/cpu",
 )  # fmt: skip
 LANDLOCK_WRITABLE = ("/dev/null", "/dev/full", "/dev/tty")
 
+LANDLOCK_ENVIRONMENT = {"GIT_CONFIG_NOSYSTEM": "1"}
+"""git fails if /etc/gitconfig exists but cannot be read, and that file can hold credentials."""
+
+TMP, SHM = "/tmp", "/dev/shm"  # noqa: S108 - the sandbox's own
 PRIVATE_TMP_BYTES = 64 * 1024 * 1024
-"""A sandbox's /tmp is memory; without a bound it would be everybody's."""
+"""The size of a private /tmp, and of a private /dev/shm. Both are memory."""
 
 UID_FIRST, UID_COUNT = 1_000_000_000, 1_000_000_000
 """Far above any account; so many that two replicas of one machine never share one by chance (one in 10^7)."""
@@ -90,6 +89,7 @@ class Sandbox:
         scoped: Whether this kernel's Landlock can close abstract unix sockets.
         supervised: Whether the shim makes the app's connections as well, for want of a filter on TCP sockets.
         own_network: Whether bubblewrap gives an empty network namespace, which closes them, too.
+        own_mounts: Whether the uid or landlock level can create a mount namespace.
     """
 
     rung: Rung
@@ -102,6 +102,7 @@ class Sandbox:
     scoped: bool = False
     own_network: bool = False
     supervised: bool = False
+    own_mounts: bool = False
 
     @property
     def name(self) -> str:
@@ -135,7 +136,7 @@ class Sandbox:
         return self.rung is Rung.BUBBLEWRAP
 
     def wrap(self, launch: Launch, groups: tuple[str, ...] = ()) -> list[str]:
-        """The command line that ends in the launch's command, confined.
+        """The command line that ends in the launch's command, confined. Writes files to the launch's run directory.
 
         Args:
             launch: What to run.
@@ -148,7 +149,7 @@ class Sandbox:
                 outer: dict[str, Any] = {"death_signal": 9, "oom_score": OOM_SCORE, "umask": 0o022}
                 outer |= {"close_from": SOCKETS_FD + 1, "cgroups": groups}
                 python = str(self.interpreter.path)
-                inner["scoped"] = self.scoped
+                inner |= {"scoped": self.scoped, "sticky": [TMP, SHM]}
                 inner["seccomp"] = "base" if closed or not self.brokered else "no-unix"
                 return [
                     *_confine(self.shim_python, confine.__file__, outer),
@@ -157,16 +158,21 @@ class Sandbox:
                     *launch.command,
                 ]
             case Rung.LANDLOCK:
+                # The host's /dev/shm stays closed: it holds the memory and secrets of other apps with the same uid.
+                private = [TMP, SHM] if self.own_mounts else []
                 inner["landlock"] = {
-                    "read": [*LANDLOCK_READABLE, str(self.interpreter.prefix), *_readable(launch)],
-                    "write": [*LANDLOCK_WRITABLE, *_writable(launch)],
+                    "read": [*LANDLOCK_READABLE, *etc_files.shared_paths(), *self._readable(launch)],
+                    "write": [*LANDLOCK_WRITABLE, *private, *_writable(launch)],
                 }
-                inner["seccomp"] = "no-unix"
+                inner |= {"seccomp": "no-unix", "no_sysv_shm": not self.own_mounts}
+                inner["env_defaults"] = LANDLOCK_ENVIRONMENT
             case Rung.UID:
                 inner["scoped"] = self.scoped
                 inner["seccomp"] = "base" if closed else "no-unix"
             case Rung.NONE:
                 del inner["seccomp"], inner["drop_capabilities"]
+        if self.own_mounts:
+            inner["mounts"] = self._mounts(launch)
         inner |= {"death_signal": 9, "oom_score": OOM_SCORE, "cgroups": groups}
         return [*_confine(self.shim_python, confine.__file__, inner), *launch.command]
 
@@ -184,6 +190,8 @@ class Sandbox:
             "seccomp": "base",
             "env_fd": ENV_FD,
         }
+        if launch.stdio is not None:
+            options["attached"] = "terminal" if launch.stdio.terminal else "pipes"
         if self.brokered:
             options["sockets_fd"] = SOCKETS_FD
         if self.supervised:
@@ -193,10 +201,38 @@ class Sandbox:
             options |= {"uid": owner, "gid": owner}
         return options
 
+    def _readable(self, launch: Launch) -> list[str]:
+        secrets = [launch.secrets_folder] if launch.secrets_folder is not None else []
+        return [str(path) for path in (self.interpreter.prefix, *launch.readable, *secrets)]
+
+    def _own_etc_files(self, launch: Launch) -> dict[str, str]:
+        owner = self.owner_of(launch.replica_id)
+        return etc_files.write_own_files(launch, owner or os.getuid(), owner or os.getgid())
+
+    def _mounts(self, launch: Launch) -> dict[str, Any]:
+        """Return the `mounts` option of `confine.py`.
+
+        A directory that the app's user cannot enter, such as /root, is replaced by one that holds only the app's paths.
+        """
+        readable, writable = self._readable(launch), _writable(launch)
+        private = [SHM] if self.rung is Rung.UID else [TMP, SHM]
+        tmpfs = dict.fromkeys(private, f"mode=1777,size={PRIVATE_TMP_BYTES}")
+        if self.rung is Rung.UID:
+            closed = [closed_ancestor(Path(path)) for path in (*readable, *writable)]
+            tmpfs |= {str(path): "mode=0755,size=1m" for path in closed if path and not path.is_relative_to(SHM)}
+
+        def covered(paths: list[str]) -> list[str]:
+            roots = [Path(folder).resolve() for folder in tmpfs]
+            return [path for path in paths if _is_below(path, [*tmpfs, *roots]) and Path(path).exists()]
+
+        files = self._own_etc_files(launch)
+        return {"tmpfs": tmpfs, "read": covered(readable), "write": covered(writable), "files": files}
+
     def _processes_max(self, launch: Launch) -> int:
         """RLIMIT_NPROC counts a uid's processes within a user namespace: alone there, the app's limit is the limit;
         sharing the daemon's uid, what that has already comes on top."""
-        if self.owner_of(launch.replica_id) is not None or self.rung is Rung.BUBBLEWRAP:
+        own_namespace = self.rung is Rung.BUBBLEWRAP or (self.own_mounts and os.getuid() != 0)
+        if self.owner_of(launch.replica_id) is not None or own_namespace:
             return launch.limits.pids
         return launch.limits.pids + threads_of_user(os.getuid())
 
@@ -217,15 +253,16 @@ class Sandbox:
                 argv += ["--symlink", str(Path(folder).readlink()), folder]
             else:
                 argv += ["--ro-bind-try", folder, folder]
-        for folder in ("/etc", "/run", "/run/freecloud", "/var"):
+        etc = {path: path for path in etc_files.shared_paths()} | self._own_etc_files(launch)
+        for folder in ("/etc", "/run", "/run/freecloud", "/var", *_ancestors(list(etc))):
             argv += _folder(folder)
-        for name in ETC:
-            argv += ["--ro-bind-try", f"/etc/{name}", f"/etc/{name}"]
+        for path, source in etc.items():
+            argv += ["--ro-bind-try", source, path]
         size = ["--size", str(PRIVATE_TMP_BYTES)] if self.sized_tmp else []
-        argv += ["--proc", "/proc", "--dev", "/dev", *size, "--perms", "1777", "--tmpfs", "/tmp"]  # noqa: S108
-        argv += ["--symlink", "/tmp", "/var/tmp"]  # noqa: S108
+        argv += ["--proc", "/proc", "--dev", "/dev", *size, "--tmpfs", TMP, *size, "--tmpfs", SHM]
+        argv += ["--symlink", TMP, "/var/tmp"]  # noqa: S108
         argv += ["--ro-bind", confine.__file__, CONFINE_INSIDE]
-        readable = [path for path in (str(self.interpreter.prefix), *_readable(launch)) if not _in_usr(path)]
+        readable = [path for path in self._readable(launch) if not _in_usr(path)]
         writable = _writable(launch)
         for folder in _ancestors([*readable, *writable]):
             argv += _folder(folder)
@@ -233,7 +270,7 @@ class Sandbox:
             argv += ["--ro-bind", path, path]
         for path in writable:
             argv += ["--bind", path, path]
-        return [*argv, "--remount-ro", "/", "--chdir", "/", "--"]
+        return [*argv, "--remount-ro", "/dev", "--remount-ro", "/", "--chdir", "/", "--"]
 
 
 def sandbox_without_rung(seed: str, interpreter: Interpreter, shim_python: str) -> Sandbox:
@@ -245,9 +282,16 @@ def _confine(python: str, script: str, options: dict[str, Any]) -> list[str]:
     return [python, "-I", "-S", script, json.dumps(options, separators=(",", ":"))]
 
 
-def _readable(launch: Launch) -> list[str]:
-    secrets = [launch.secrets_folder] if launch.secrets_folder is not None else []
-    return [str(path) for path in (*launch.readable, *secrets)]
+def closed_ancestor(path: Path) -> Path | None:
+    """Return the topmost directory above the path that other users cannot enter, if there is one."""
+    for folder in (*reversed(path.parents), *reversed(path.resolve().parents)):
+        if folder.exists() and not folder.stat().st_mode & stat.S_IXOTH:
+            return folder.resolve()
+    return None
+
+
+def _is_below(path: str, folders: list[str | Path]) -> bool:
+    return any(form.is_relative_to(folder) for form in (Path(path), Path(path).resolve()) for folder in folders)
 
 
 def _writable(launch: Launch) -> list[str]:
@@ -256,7 +300,7 @@ def _writable(launch: Launch) -> list[str]:
 
 def _folder(path: str) -> list[str]:
     """A folder that the app's user can pass through: bubblewrap makes them for its own user alone."""
-    return ["--perms", "0755", "--dir", path]
+    return ["--dir", path]
 
 
 def _in_usr(path: str) -> bool:

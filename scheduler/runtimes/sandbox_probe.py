@@ -8,6 +8,7 @@ rung that holds is used, with the network closed if it can be.
 from __future__ import annotations
 
 import itertools
+import json
 import os
 import random
 import secrets
@@ -32,11 +33,16 @@ from scheduler.runtimes.logs import read_tail
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import Launch, ResourceLimits
-from scheduler.runtimes.sandbox import Interpreter, Rung, Sandbox, sandbox_without_rung
+from scheduler.runtimes.sandbox import SHM, Interpreter, Rung, Sandbox, sandbox_without_rung
 
 PROBE_S_MAX = 15.0
 
 LADDER = (Rung.BUBBLEWRAP, Rung.UID, Rung.LANDLOCK)
+
+NO_BUBBLEWRAP = "bubblewrap is not installed"
+NEEDS_ROOT = "running each app as its own user requires root"
+NEEDS_CGROUPS = "limiting the processes of an app that runs as root requires cgroups, which this daemon cannot create"
+NEEDS_LANDLOCK = f"the kernel does not offer Landlock ABI {confine.LANDLOCK_ABI_MIN}"
 
 SCRIPT = """
 import os, socket, sys
@@ -75,6 +81,7 @@ class Probed:
 
     sandbox: Sandbox | None  # None: this node takes no apps
     reasons: tuple[tuple[Rung, str], ...]  # each rung that was tried and does not hold, and why
+    network_error: str = ""  # why the network filter failed, if the sandbox has an open network
 
     @property
     def rung(self) -> str:
@@ -104,7 +111,7 @@ async def probe_ladder(
     for rung in LADDER if only is None else {only} - {Rung.NONE}:
         sandbox, why = await probe_rung(rung, folder, seed=seed, groups=groups)
         if sandbox is not None:
-            return Probed(sandbox, tuple(reasons))
+            return Probed(sandbox, tuple(reasons), why)
         reasons.append((rung, why))
     if not unsandboxed:
         return Probed(None, tuple(reasons))
@@ -114,25 +121,39 @@ async def probe_ladder(
 async def probe_rung(rung: Rung, folder: Path, *, seed: str, groups: ControlGroups) -> tuple[Sandbox | None, str]:
     """The rung with the first interpreter that works on it, or None and what was wrong.
 
-    With a closed network if one of them works with it; else what closing it came to is part of what was wrong.
+    A closed network is preferred. If only an open one works, the text is the error of the last attempt to close it.
     """
     missing = _missing(rung, groups)
     if missing is not None:
         return None, missing
     why = "no Python interpreter for apps was found"
     scoped = confine.landlock_abi() >= confine.LANDLOCK_ABI_MIN
-    for network, interpreter in itertools.product(_networks(rung, scoped), interpreters()):
+    mounts = (True, False) if rung is not Rung.BUBBLEWRAP and await _can_mount() else (False,)
+    network_error = ""
+    for network, own_mounts, interpreter in itertools.product(_networks(rung, scoped), mounts, interpreters()):
         sandbox = await trio.to_thread.run_sync(_sandbox, rung, seed, interpreter)
         brokered, own, supervised = network
-        sandbox = replace(sandbox, scoped=scoped, brokered=brokered, own_network=own, supervised=supervised)
+        sandbox = replace(
+            sandbox, scoped=scoped, brokered=brokered, own_network=own, supervised=supervised, own_mounts=own_mounts
+        )
         closed = _open_the_way(folder) if rung is Rung.UID else []
         why_not = await _try(sandbox, folder, groups)
         if why_not is None:
-            return sandbox, ""
+            return sandbox, "" if brokered else network_error
         why = why_not
+        network_error = why_not if brokered else network_error
         for place, mode in closed:
             place.chmod(mode)
     return None, why
+
+
+async def _can_mount() -> bool:
+    """Return whether a process can create a mount namespace and mount a tmpfs in it."""
+    options = json.dumps({"mounts": {"tmpfs": {SHM: "size=1m"}, "read": [], "write": [], "files": {}}})
+    command = [_shim_python(), "-I", "-S", confine.__file__, options, "/bin/sh", "-c", ":"]
+    with trio.move_on_after(PROBE_S_MAX):
+        return (await trio.run_process(command, capture_stderr=True, check=False)).returncode == 0
+    return False
 
 
 def _networks(rung: Rung, scoped: bool) -> list[tuple[bool, bool, bool]]:
@@ -158,11 +179,13 @@ def interpreters() -> tuple[Interpreter, ...]:
 def _missing(rung: Rung, groups: ControlGroups) -> str | None:
     """What can be seen to be lacking without running anything."""
     if rung is Rung.BUBBLEWRAP and shutil.which("bwrap") is None:
-        return "bubblewrap is not installed"
+        return NO_BUBBLEWRAP
     if rung is Rung.UID and os.getuid() != 0:
-        return "running each app as its own user requires root"
+        return NEEDS_ROOT
+    if rung is Rung.LANDLOCK and confine.landlock_abi() < confine.LANDLOCK_ABI_MIN:
+        return NEEDS_LANDLOCK
     if rung is Rung.LANDLOCK and os.getuid() == 0 and not groups.controls("pids"):
-        return "limiting the processes of an app that runs as root requires cgroups, which this daemon cannot create"
+        return NEEDS_CGROUPS
     if rung is Rung.LANDLOCK and os.uname().machine not in confine.MACHINES:
         return f"seccomp filtering is not supported on {os.uname().machine}"
     return None
@@ -211,7 +234,7 @@ async def _try(sandbox: Sandbox, folder: Path, groups: ControlGroups) -> str | N
                 return None
             lines, _ = read_tail(launch.log, 20, 16 * 1024)
             said = [line.text for line in lines if line.stream == "stderr"]
-            return said[-1] if said else str(ended)
+            return said[-1].removeprefix("freecloud: ") if said else str(ended)
         await run.stop(0.0)
     return f"the sandbox check timed out after {PROBE_S_MAX:g} s"
 

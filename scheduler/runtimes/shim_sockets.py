@@ -10,7 +10,7 @@ arguments of `socket()` are numbers in registers.
 
 `connect()` is stopped as well, and goes on unless its address is near: that spares programs a wait of minutes for an
 answer that the filter throws away. Its address lies in the app's memory, which the app could change behind our back:
-hence it decides nothing.
+hence it decides nothing. Where Landlock limits the app's ports, `bind()` is stopped too, only to log a wrong port.
 
 Imported by the shim: small C modules only.
 Source: seccomp_unotify(2); the kernel's `samples/seccomp/user-trap.c`.
@@ -33,6 +33,7 @@ from scheduler.runtimes.socket_rules import (
     SOCK_KIND,
     SOCK_NONBLOCK,
     SOCK_STREAM,
+    WRONG_PORT,
     is_near,
     may_exist,
     packet_filter,
@@ -51,6 +52,9 @@ NOTICE_BYTES, ADDRESS_BYTES_MAX = 80, 28
 SO_ATTACH_FILTER, SO_LOCK_FILTER = 26, 44
 
 EINVAL, EPROTONOSUPPORT, ECONNREFUSED = 22, 93, 111
+
+BIND_NUMBERS = {"x86_64": 49, "aarch64": 200}
+WRONG_PORTS_NOTED_MAX = 4
 
 REQUESTS_PER_S, REQUESTS_BURST = 2000, 2000
 """Beyond, the app waits: a loop over `socket()` would have the shim, which is in none of the app's control groups, use
@@ -91,6 +95,8 @@ class SocketBroker:
         self._port = port
         self._local_ports = tuple({database, *local_ports} - {0})
         self._note = note
+        self._bind_number = BIND_NUMBERS[os.uname().machine]
+        self._wrong_ports: set[int] = set()
         self._connect_number = connect_number
         self._watch = watch
         self._unwatch = unwatch
@@ -170,6 +176,9 @@ class SocketBroker:
                 self._connects.connect(self._listener, request, pid, fd & 0xFFFFFFFF, place, length & 0xFFFFFFFF)
             elif number == self._connect_number:
                 self._answer(request, error=ECONNREFUSED if self._is_refused(pid, *arguments) else 0)
+            elif number == self._bind_number:
+                self._note_wrong_port(pid, *arguments)
+                self._answer(request)
             else:
                 self._make(request, *(argument & 0xFFFFFFFF for argument in arguments))
         except (OSError, ValueError):
@@ -241,15 +250,35 @@ class SocketBroker:
             return  # who asked is dead, or was interrupted
 
     def _is_refused(self, pid: int, _fd: int, place: int, length: int) -> bool:
-        try:
-            with open(f"/proc/{pid}/mem", "rb", buffering=0) as memory:
-                memory.seek(place)
-                address = memory.read(min(length & 0xFFFFFFFF, ADDRESS_BYTES_MAX))
-        except (OSError, ValueError, OverflowError):
-            return False
-        if int.from_bytes(address[:2], "little") not in (AF_INET, AF_INET6):
-            return False
+        address = _internet_address(pid, place, length)
         return is_near(address) and port_of(address) not in (self._port, *self._local_ports)
+
+    def _note_wrong_port(self, pid: int, fd: int, place: int, length: int) -> None:
+        """Explain in the log why a `bind` is about to fail with EACCES."""
+        port = port_of(_internet_address(pid, place, length))
+        if port in (0, self._port, *self._wrong_ports) or len(self._wrong_ports) >= WRONG_PORTS_NOTED_MAX:
+            return
+        if self._note and self._port and _is_tcp(pid, fd & 0xFFFFFFFF):
+            self._wrong_ports.add(port)
+            self._note(f"{WRONG_PORT}{port}, but must listen on $PORT")
+
+
+def _internet_address(pid: int, place: int, length: int) -> bytes:
+    """Read a sockaddr from the app's memory. Return b"" if it is unreadable or of another family."""
+    try:
+        with open(f"/proc/{pid}/mem", "rb", buffering=0) as memory:
+            memory.seek(place)
+            address = memory.read(min(length & 0xFFFFFFFF, ADDRESS_BYTES_MAX))
+    except (OSError, ValueError, OverflowError):
+        return b""
+    return address if int.from_bytes(address[:2], "little") in (AF_INET, AF_INET6) else b""
+
+
+def _is_tcp(pid: int, fd: int) -> bool:
+    try:
+        return os.getxattr(f"/proc/{pid}/fd/{fd}", "system.sockprotoname").startswith(b"TCP")
+    except OSError:
+        return False
 
 
 def _words64(*words: int) -> bytes:

@@ -1,0 +1,56 @@
+"""What a sandboxed app sees of /etc: selected files of the host, and its own passwd, group and hosts."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from scheduler.runtimes.procfs import read_file
+from scheduler.runtimes.runtime import Launch
+
+USER = "app"
+
+SHARED = (
+    "alternatives", "ca-certificates", "ca-certificates.conf", "crypto-policies", "debian_version", "fonts", "gai.conf",
+    "group", "host.conf", "hosts", "java", "ld.so.cache", "ld.so.conf", "ld.so.conf.d", "locale.alias", "localtime",
+    "lsb-release", "maven/logging", "maven/m2.conf", "mime.types", "nsswitch.conf", "os-release", "passwd", "perl",
+    "php", "pki", "protocols", "redhat-release", "resolv.conf", "services", "ssl", "terminfo", "timezone",
+)  # fmt: skip
+"""Named one by one, because the rest of /etc can hold credentials."""
+
+SHARED_PATTERNS = ("java-*", "java[0-9]*")
+
+
+def shared_paths() -> list[str]:
+    """Return the paths under /etc that apps may read. Some may not exist."""
+    versioned = sorted(str(path) for pattern in SHARED_PATTERNS for path in Path("/etc").glob(pattern))
+    return [*(f"/etc/{name}" for name in SHARED), *versioned]
+
+
+def write_own_files(launch: Launch, uid: int, gid: int) -> dict[str, str]:
+    """Write the app's passwd, group and hosts to its run directory. Return their paths by the path they replace."""
+    home = str(launch.work)
+    if ":" in home or "\n" in home:
+        home = "/"  # passwd cannot quote these
+    contents = {
+        "passwd": os.fsencode(f"{USER}:x:{uid}:{gid}::{home}:/bin/sh\n") + read_file("/etc/passwd"),
+        "group": f"{USER}:x:{gid}:\n".encode() + read_file("/etc/group"),
+        "hosts": hosts_file(read_file("/etc/hosts"), launch.replica_id),
+    }
+    for name, content in contents.items():
+        (launch.run_folder / name).write_bytes(content)
+        (launch.run_folder / name).chmod(0o644)
+    return {f"/etc/{name}": str(launch.run_folder / name) for name in contents}
+
+
+def hosts_file(of_host: bytes, hostname: str) -> bytes:
+    """Return the host's file with the sandbox's host name added, and with `localhost` meaning only 127.0.0.1.
+
+    A server told to listen on `localhost` may otherwise choose ::1, which health checks and requests do not use.
+    """
+    lines = [f"127.0.0.1 localhost {hostname}".encode()]
+    for line in of_host.splitlines():
+        words = [word for word in line.partition(b"#")[0].split() if word.lower() != b"localhost"]
+        if len(words) > 1:
+            lines.append(b" ".join(words))
+    return b"\n".join([*lines, b""])

@@ -11,6 +11,7 @@ from mesh.names import NodeId
 from scheduler.runtimes.cgroups import ControlGroups, find_control_groups
 from scheduler.runtimes.sandbox import Rung
 from scheduler.runtimes.sandbox_probe import Probed, probe_ladder
+from scheduler.runtimes.sandbox_report import SandboxReport, explain, inspect_machine
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,16 +20,19 @@ class Confinement:
 
     groups: ControlGroups
     probed: Probed
+    report: SandboxReport
 
 
 async def find_confinement(config: Config, home: Home, node_id: NodeId) -> Confinement:
     """Try it out: a fifth of a second, in other processes."""
     groups = await trio.to_thread.run_sync(find_control_groups, node_id)
+    only = None if config.sandbox == "auto" else Rung(config.sandbox)
     probed = await probe_ladder(
         home.apps,
         seed=node_id,
         groups=groups,
-        only=None if config.sandbox == "auto" else Rung(config.sandbox),
+        only=only,
         unsandboxed=config.unsandboxed,
     )
-    return Confinement(groups, probed)
+    machine = await trio.to_thread.run_sync(inspect_machine, home.root)
+    return Confinement(groups, probed, explain(probed, machine, only=only))

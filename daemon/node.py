@@ -116,7 +116,7 @@ class Node:
             await self._registration.wait(self._ledger, self._ready.waits)
             self._ledger_story.begin()
             if not self._stop.is_set():
-                self._tell_ready(serving)
+                self._tell_ready()
             await self._stop.wait()
             await serving.parting.say_goodbye(self._leaving)
             nursery.cancel_scope.cancel()
@@ -387,6 +387,8 @@ class Node:
         from daemon.confinement import find_confinement
 
         self._confinement = await find_confinement(self._config, self._home, self.identity.node_id)
+        for line in self._confinement.report.log_lines():
+            self._events.add("node.sandbox", line)
 
     async def _take_part_once_named(self, serving: Serving, nursery: trio.Nursery) -> None:
         """Be seen by the others, and run what belongs here, when no other start of this node can be meant."""
@@ -396,12 +398,9 @@ class Node:
 
     # --- beginning and end ----------------------------------------------------------------------------------
 
-    def _tell_ready(self, serving: Serving) -> None:
+    def _tell_ready(self) -> None:
         notices = [*self._listeners.notices, *self._story, *([self._renamed] if self._renamed else [])]
-        if not serving.has_sandbox:
-            notices.append(
-                "no sandbox is available, so this node runs no apps (install bubblewrap, or use --unsandboxed)"
-            )
+        notices += self._confinement.report.warnings()
         if notice := self._registration.notice():
             notices.append(notice)
         self._ready.tell(self.identity.node_id, self._listeners.addresses, notices)

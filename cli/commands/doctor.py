@@ -35,7 +35,7 @@ FILES_FREE_MIN = 10_000
 DESCRIPTORS_MIN = 1024
 CONNECT_S = 2.0
 LOOPBACK = ("127.", "localhost", "[::1]")
-PASSABLE = ("apps", "venvs")
+PASSABLE = ("apps", "builds", "venvs")
 """Folders of the state directory that apps' users pass through without listing them."""
 
 SMALL_MESH = re.compile(r"(only )?(one node|two nodes)\b")

@@ -1,0 +1,225 @@
+"""Explain why a sandbox level or the network filter is unavailable on this machine, and how to fix it."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import re
+import socket
+from array import array
+from pathlib import Path
+
+from mesh.dataclass import dataclass
+from mesh.loop.linux_calls import process_descriptor
+from scheduler.runtimes import confine
+from scheduler.runtimes.procfs import read_file
+from scheduler.runtimes.sandbox import Rung, closed_ancestor
+from scheduler.runtimes.sandbox_probe import (
+    NEEDS_CGROUPS,
+    NEEDS_LANDLOCK,
+    NEEDS_ROOT,
+    NO_BUBBLEWRAP,
+    Probed,
+)
+
+NETWORK = "network"
+RESTART = "then restart the node"
+UNSANDBOXED = "or restart the node with --unsandboxed if you trust every app in the mesh"
+
+APPARMOR_CURE = (
+    "allow it with `echo 'abi <abi/4.0>, profile bwrap /usr/bin/bwrap flags=(unconfined) { userns, }' | sudo tee "
+    "/etc/apparmor.d/bwrap && sudo apparmor_parser -r /etc/apparmor.d/bwrap`"
+)
+CONTAINER_CURE = "run the node outside the container, or let the container create namespaces (Docker: --privileged)"
+USER_NAMESPACE_SWITCHES = (
+    ("kernel.unprivileged_userns_clone", "1"),
+    ("user.max_user_namespaces", "15000"),
+)
+"""Settings that turn user namespaces off when they are 0, each with a value that turns them on."""
+
+CAP_SYS_PTRACE = 19
+SO_ATTACH_FILTER = 26
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """The facts about a machine that explain a failed probe."""
+
+    kernel: str
+    is_root: bool
+    in_container: bool
+    apparmor_restricts: bool  # unprivileged user namespaces, as on Ubuntu 24.04
+    switches_off: tuple[str, ...]  # the names from USER_NAMESPACE_SWITCHES that are 0
+    landlock_abi: int
+    can_filter_tcp: bool
+    can_copy_descriptors: bool  # of an app, by pidfd_getfd
+    closed_folder: str  # a directory above the state directory that other users cannot enter, or ""
+
+    def is_before(self, major: int, minor: int) -> bool:
+        return tuple(map(int, re.findall(r"\d+", self.kernel)[:2])) < (major, minor)
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """Why one sandbox level, or the network filter, is unavailable."""
+
+    part: str  # a sandbox level, or NETWORK
+    reason: str
+    cure: str  # "" if none is known
+
+    def __str__(self) -> str:
+        if self.part == NETWORK:
+            subject = "apps on this node can connect to services on this machine"
+        else:
+            subject = f"the {self.part} sandbox is unavailable"
+        return f"{subject}: {self.reason}" + (f"; {self.cure}" if self.cure else "")
+
+
+@dataclass(frozen=True, slots=True)
+class SandboxReport:
+    """What the node's owner is told about the sandbox."""
+
+    takes_apps: bool = True
+    is_sandboxed: bool = True
+    problems: tuple[Problem, ...] = ()
+
+    def warnings(self) -> list[str]:
+        """Return the lines that need attention. A level that is unavailable matters only if no other level works."""
+        if self.is_sandboxed:
+            return [str(problem) for problem in self.problems if problem.part == NETWORK]
+        if self.takes_apps:
+            summary = "no sandbox is in use, so apps have full access to this machine (--unsandboxed)"
+        else:
+            summary = f"no sandbox is available, so this node runs no apps; fix one of the causes below, {UNSANDBOXED}"
+        return [summary, *map(str, self.problems)]
+
+    def log_lines(self) -> list[str]:
+        """Return the lines for the events and daemon.log, which also say why a weaker level is in use."""
+        return [str(problem) for problem in self.problems] if self.is_sandboxed else self.warnings()
+
+
+def explain(probed: Probed, machine: Machine, *, only: Rung | None = None) -> SandboxReport:
+    """Turn the result of a probe into reasons and cures.
+
+    Args:
+        only: The level that the `sandbox` setting names; None for `auto`.
+    """
+    sandbox = probed.sandbox
+    is_sandboxed = sandbox is not None and sandbox.rung is not Rung.NONE
+    explainers = {Rung.BUBBLEWRAP: _bubblewrap, Rung.UID: _uid, Rung.LANDLOCK: _landlock}
+    found = [(rung.value, *explainers[rung](error, machine)) for rung, error in probed.reasons]
+    if only is not None and not is_sandboxed:
+        reason = f"the `sandbox` setting is {only.value}, so no other level was tried"
+        found.append(("automatic", reason, "set it to auto"))
+    if sandbox is not None and is_sandboxed and not sandbox.brokered:
+        found.append((NETWORK, *_network(probed.network_error, machine)))
+    problems = tuple(Problem(part, reason, cure and f"{cure}, {RESTART}") for part, reason, cure in found)
+    return SandboxReport(takes_apps=sandbox is not None, is_sandboxed=is_sandboxed, problems=problems)
+
+
+def _bubblewrap(error: str, machine: Machine) -> tuple[str, str]:
+    if error == NO_BUBBLEWRAP:
+        more = "; in a container it also needs permission to create namespaces" if machine.in_container else ""
+        return error + more, "install bubblewrap"
+    if "Unknown option" in error:
+        return f"the installed bubblewrap is too old ({error})", "upgrade bubblewrap to 0.4 or newer"
+    is_refusal = error.startswith("bwrap:") and re.search("namespace|[ug]id map|not permitted|Permission denied", error)
+    if is_refusal and not machine.is_root and machine.switches_off:
+        settings = " ".join(f"{name}={on}" for name, on in USER_NAMESPACE_SWITCHES if name in machine.switches_off)
+        return f"user namespaces are turned off ({error})", f"run `sudo sysctl -w {settings}`"
+    if is_refusal and machine.in_container:
+        return f"this container or service may not create namespaces ({error})", CONTAINER_CURE
+    if is_refusal and not machine.is_root and machine.apparmor_restricts:
+        return f"AppArmor stops bwrap from using user namespaces ({error})", APPARMOR_CURE
+    return error, ""
+
+
+def _uid(error: str, machine: Machine) -> tuple[str, str]:
+    if error == NEEDS_ROOT:
+        return error, "run the node as root"
+    if machine.closed_folder and "Permission denied" in error:
+        return (
+            f"each app runs as its own user, and other users cannot enter {machine.closed_folder}, which contains the "
+            "state directory",
+            "stop the node, move the state directory to a place such as /var/lib/freecloud, name it with --home",
+        )
+    return error, ""
+
+
+def _landlock(error: str, machine: Machine) -> tuple[str, str]:
+    if error == NEEDS_LANDLOCK:
+        return _no_landlock(machine)
+    if error == NEEDS_CGROUPS:
+        return error, "run the node as a user other than root"
+    return error, ""
+
+
+def _no_landlock(machine: Machine) -> tuple[str, str]:
+    if machine.is_before(6, 12) or machine.landlock_abi:
+        return f"Landlock needs Linux 6.12 or newer, and this is {machine.kernel}", "upgrade the kernel"
+    return (
+        "Landlock is disabled in this kernel, or blocked by the container",
+        "add landlock to the kernel's lsm= boot option, or allow the landlock system calls in the container",
+    )
+
+
+def _network(error: str, machine: Machine) -> tuple[str, str]:
+    if machine.is_before(5, 9):
+        return f"blocking that needs Linux 5.9 or newer, and this is {machine.kernel}", "upgrade the kernel"
+    if "seccomp notifications" in error:
+        return (
+            f"the container or sandbox around this node already intercepts system calls, or forbids it ({error})",
+            "run the node outside it",
+        )
+    if not machine.can_filter_tcp and machine.landlock_abi < confine.LANDLOCK_ABI_MIN:
+        reason, cure = _no_landlock(machine)
+        return f"blocking that needs CAP_NET_ADMIN or Landlock on this kernel; {reason}", cure
+    if not machine.can_filter_tcp and not machine.can_copy_descriptors:
+        cure = "add the capability (Docker: --cap-add SYS_PTRACE)"
+        return "blocking that needs CAP_SYS_PTRACE on this kernel, for the pidfd_getfd system call", cure
+    return f"the network filter does not work here ({error})", ""
+
+
+def inspect_machine(state_directory: Path) -> Machine:
+    """Collect the facts. Blocks."""
+    status = dict(line.partition(":\t")[::2] for line in read_file("/proc/self/status").decode("latin-1").split("\n"))
+    has_marker = any(Path(marker).exists() for marker in ("/.dockerenv", "/run/.containerenv"))
+    may_trace_others = bool(int(status.get("CapEff", "0"), 16) >> CAP_SYS_PTRACE & 1)
+    may_trace_children = os.getuid() != 0 and _setting("kernel.yama.ptrace_scope") in ("", "0", "1")
+    return Machine(
+        kernel=os.uname().release,
+        is_root=os.getuid() == 0,
+        in_container=has_marker or status.get("Seccomp") == "2",
+        apparmor_restricts=_setting("kernel.apparmor_restrict_unprivileged_userns") == "1",
+        switches_off=tuple(name for name, _ in USER_NAMESPACE_SWITCHES if _setting(name) == "0"),
+        landlock_abi=confine.landlock_abi(),
+        can_filter_tcp=_can_filter_tcp(),
+        can_copy_descriptors=(may_trace_others or may_trace_children) and _has_pidfd_getfd(),
+        closed_folder=str(closed_ancestor(state_directory) or ""),
+    )
+
+
+def _setting(name: str) -> str:
+    return read_file(f"/proc/sys/{name.replace('.', '/')}").decode().strip()
+
+
+def _can_filter_tcp() -> bool:
+    accept_all = array("I", [0x06, 0xFFFFFFFF])
+    try:
+        with socket.socket() as sock:
+            sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, array("Q", [1, accept_all.buffer_info()[0]]).tobytes())
+    except OSError:
+        return False
+    return True
+
+
+def _has_pidfd_getfd() -> bool:
+    try:
+        process = process_descriptor(os.getpid())
+    except OSError:
+        return False
+    copy = int(ctypes.CDLL(None).syscall(confine.SAME_EVERYWHERE["pidfd_getfd"], process, process, 0))
+    os.close(process)
+    if copy >= 0:
+        os.close(copy)
+    return copy >= 0

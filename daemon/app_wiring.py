@@ -144,10 +144,6 @@ class Serving:
             note=mesh.events.add,
         )
 
-    @property
-    def has_sandbox(self) -> bool:
-        return self._confinement.probed.sandbox is not None
-
     async def start_apps(self, nursery: trio.Nursery) -> None:
         """Run what belongs here, and bring requests to it."""
         await self._bundles.open_store()
@@ -328,6 +324,7 @@ class Serving:
                 pulse=mesh.pulse,
                 started_at=trio.current_time(),
                 sandbox=self._confinement.probed.rung,
+                sandbox_report=self._confinement.report,
                 not_named=mesh.not_named,
                 stop=mesh.stop,
                 is_ending=mesh.is_ending,

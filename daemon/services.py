@@ -30,6 +30,7 @@ from scheduler.app_exec import AppExec
 from scheduler.app_logs import AppLogs
 from scheduler.bundles.bundles import BundleStore
 from scheduler.ingress.ingress import Ingress
+from scheduler.runtimes.sandbox_report import SandboxReport
 from scheduler.service import Scheduler
 from storage.chunks.lazy_store import Shelf
 from storage.maintenance.audit import Census
@@ -81,6 +82,7 @@ class Services:
     pulse: Pulse
     started_at: float
     sandbox: str
+    sandbox_report: SandboxReport
     not_named: Callable[[], str]  # what is said of this start as long as the ledger does not name it
     stop: Callable[[], None]
     is_ending: Callable[[], bool]

@@ -18,7 +18,7 @@ class RefusingRuntime:
         raise RefusedError(
             "this node cannot run apps",
             why="no sandbox is available",
-            hint="install bubblewrap, or start the node with --unsandboxed",
+            hint="run `freecloud doctor` on that node for the cause, or start it with --unsandboxed",
             code="sandbox.none",
         )
 

@@ -202,6 +202,15 @@ class Client:
                 raise ProtocolError("the daemon did not return the requested byte range")
             yield from _pieces_of(response)
 
+    def upgrade(self, path: str, headers: Mapping[str, str]) -> socket.socket:
+        """Switch a connection to a protocol in which the client speaks first. The caller closes the socket."""
+        connection, response = self._request("GET", path, None, {"Connection": "Upgrade", **headers}, DEFAULT_TIMEOUT_S)
+        with connection:
+            if response.status != http.client.SWITCHING_PROTOCOLS:
+                why = f"it returned HTTP {response.status}; a proxy may be in between"
+                raise ProtocolError("the daemon did not upgrade the connection", why=why)
+            return connection.detach()
+
     def _request(
         self, method: str, path: str, payload: Any, headers: dict[str, str], timeout: float | None
     ) -> tuple[_Closing, http.client.HTTPResponse]:
@@ -335,6 +344,11 @@ class _Closing:
 
     def __exit__(self, *details: object) -> None:
         self._connection.close()
+
+    def detach(self) -> socket.socket:
+        sock: socket.socket
+        sock, self._connection.sock = self._connection.sock, None
+        return sock
 
 
 def segment(text: str) -> str:

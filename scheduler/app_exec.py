@@ -1,7 +1,10 @@
 """`freecloud apps exec`: a command beside a replica, from any node.
 
 It runs under a shim like the replica itself, in the same folder, sandbox and environment, and ends with whoever asked:
-when the asker goes, when this daemon goes (after a minute, by its shim), or at the limit. It gets no input.
+when the asker goes, when this daemon goes (after a minute, by its shim), or at the limit.
+
+The `app.exec` method gives it no input and returns lines of text. A session (`exec_session.py`) carries its streams
+as bytes, in both directions.
 """
 
 from __future__ import annotations
@@ -9,7 +12,7 @@ from __future__ import annotations
 import secrets
 import shutil
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
 import trio
@@ -19,6 +22,7 @@ from mesh.link.priorities import Lane
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.rpc.tunnel import Tunnel
 from scheduler.agent.replica import Replica
 from scheduler.runtimes.logs import LogPosition, LogRecord, read_on
 from scheduler.runtimes.messages import RUNTIME, ExecOutput, ExecRequest, LogLine
@@ -32,6 +36,7 @@ LOOK_EVERY_S = 0.1
 PIECE_BYTES_MAX = 64 * 1024
 
 APP_EXEC = Method("app.exec", ExecRequest, ExecOutput, RUNTIME, Role.TRUSTED, Lane.BULK, Shape.STREAM)
+EXEC_TUNNEL = "app.exec-session"
 
 
 class AppExec:
@@ -49,6 +54,7 @@ class AppExec:
 
     def register(self, server: RpcServer) -> None:
         server.register(APP_EXEC, self._serve)
+        server.register_tunnel(EXEC_TUNNEL, Role.TRUSTED, self._serve_session)
 
     def run(
         self, node_id: NodeId, request: ExecRequest, *, deadline: float
@@ -56,30 +62,51 @@ class AppExec:
         """Run on the node where the replica is; leaving the block ends the command."""
         return self._peers.stream(node_id, APP_EXEC, request, deadline=deadline)
 
+    async def connect(self, node_id: NodeId, *, deadline: float) -> Tunnel:
+        """Open the tunnel of a session (`exec_messages.py`) to a replica's node; closing it ends the command."""
+        return await self._peers.open_tunnel(node_id, EXEC_TUNNEL, b"", deadline=deadline)
+
+    async def _serve_session(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        from scheduler.exec_session import serve_session  # most nodes never need it
+
+        await serve_session(tunnel, self._reserve)
+
     async def _serve(self, caller: Caller, request: ExecRequest) -> AsyncIterator[ExecOutput]:
-        replica = self._find(request.replica_id)
+        async with self._reserve(request.replica_id, request.command) as (replica, folder):
+            run = await replica.run_beside(request.command, folder, folder / "output.log")
+            try:
+                async for piece in _follow(run, folder / "output.log"):
+                    yield piece
+            finally:
+                with trio.CancelScope(shield=True):
+                    await run.stop(0.0)
+
+    @asynccontextmanager
+    async def _reserve(self, replica_id: str, command: tuple[str, ...]) -> AsyncIterator[tuple[Replica, Path]]:
+        """Hold one of this node's places for a command, and a folder for its run."""
+        replica = self._find(replica_id)
         if replica is None:
-            raise MissingError(f"replica {request.replica_id} is not running on this node")
-        if not request.command or len(request.command) > ARGUMENTS_MAX:
-            raise UsageError(f"the command must have 1 to {ARGUMENTS_MAX} arguments")
-        if sum(len(word.encode()) for word in request.command) > ARGUMENTS_BYTES_MAX:
-            raise UsageError(f"the command is longer than {ARGUMENTS_BYTES_MAX} bytes")
+            raise MissingError(f"replica {replica_id} is not running on this node")
+        check_command(command)
         if self._running >= EXECS_MAX:
             raise ExhaustedError(f"this node is already running its limit of {EXECS_MAX} exec commands")
         folder = replica.folder.path / f"exec-{secrets.token_hex(4)}"
         folder.mkdir(mode=0o700)
         self._running += 1
-        run: Run | None = None
         try:
-            run = await replica.run_beside(request.command, folder, folder / "output.log")
-            async for piece in _follow(run, folder / "output.log"):
-                yield piece
+            yield replica, folder
         finally:
             self._running -= 1
             with trio.CancelScope(shield=True):
-                if run is not None:
-                    await run.stop(0.0)
                 await trio.to_thread.run_sync(lambda: shutil.rmtree(folder, ignore_errors=True))
+
+
+def check_command(command: tuple[str, ...]) -> None:
+    """Raise UsageError if a command has no arguments, too many, or too long ones."""
+    if not command or len(command) > ARGUMENTS_MAX:
+        raise UsageError(f"the command must have 1 to {ARGUMENTS_MAX} arguments")
+    if sum(len(word.encode()) for word in command) > ARGUMENTS_BYTES_MAX:
+        raise UsageError(f"the command is longer than {ARGUMENTS_BYTES_MAX} bytes")
 
 
 async def _follow(run: Run, log: Path) -> AsyncIterator[ExecOutput]:
@@ -105,8 +132,9 @@ async def _follow(run: Run, log: Path) -> AsyncIterator[ExecOutput]:
             await run.wait_exit()
             ended = True  # one more look at what it wrote last
     exit_ = await run.wait_exit()
-    code = exit_.code if exit_.code is not None else 128 + (exit_.signal or 0)
-    yield ExecOutput((), code)
+    if exit_.explanation:
+        yield ExecOutput((LogLine(exit_.at_ms, "stderr", f"freecloud: {exit_.explanation}", False),), None)
+    yield ExecOutput((), exit_.status)
 
 
 def _lines(records: list[LogRecord]) -> tuple[LogLine, ...]:

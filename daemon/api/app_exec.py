@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from typing import Any
 
 from consensus.ledger.records import Assignment
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.views import app_document, by_name
-from daemon.documents.apps import (
-    ExecLine,
-)
+from daemon.api.views import app_document, by_name, observed, report_of
+from daemon.documents.apps import ExecLine
 from daemon.services import Services
+from gossip.record import ReplicaHealth
 from mesh.errors import FreecloudError, MissingError, UsageError
+from mesh.names import NodeId
 from scheduler.runtimes.logs import escape_controls
 from scheduler.runtimes.messages import ExecRequest
 
@@ -24,27 +24,41 @@ EXEC_S_MAX = 300.0
 
 async def exec_app(call: Call) -> Lines[ExecLine]:
     wanted = await json_of(call, EXEC)
-    name = call.path("name")
-    app_document(call.services, name)
+    assignment = choose_replica(call.services, call.path("name"), wanted)
+    request = ExecRequest(assignment.replica_id, tuple(wanted["command"]))
+    return Lines(lambda emit: _execute(call.services, assignment.node, request, emit))
+
+
+def app_of_websocket(path: str) -> str | None:
+    """Return the app's name if this is the path of an exec session (`exec_websocket.py`)."""
+    match path.split("/"):
+        case ["", "v1", "apps", name, "exec"] if name.isprintable():
+            return name
+    return None
+
+
+def choose_replica(services: Services, name: str, wanted: dict[str, Any]) -> Assignment:
+    """Check a request and return the replica that it names; otherwise any, preferably a healthy one."""
+    app_document(services, name)
     if not wanted["command"] or any("\0" in word for word in wanted["command"]):
         raise UsageError("invalid command", why="it must not be empty or contain a NUL character")
-    replica_id = _chosen(call.services.ledger.state.assignments.values(), name, wanted.get("replica") or "")
-    request = ExecRequest(replica_id, tuple(wanted["command"]))
-    return Lines(lambda emit: _execute(call.services, request, emit))
-
-
-def _chosen(assignments: Iterable[Assignment], name: str, wanted: str) -> str:
-    """The replica that a command runs beside: the one that was named, or any."""
-    placed = sorted(each.replica_id for each in assignments if each.app == name)
+    placed = {each.replica_id: each for each in services.ledger.state.assignments.values() if each.app == name}
     if not placed:
         raise MissingError(f"{name} has no replica to run the command in", hint=f"see `freecloud apps why {name}`")
-    if wanted and wanted not in placed:
-        raise MissingError(f"{name} has no replica {wanted!r}", hint=f"see `freecloud apps show {name}`")
-    return wanted or placed[0]
+    if named := wanted.get("replica"):
+        if named not in placed:
+            raise MissingError(f"{name} has no replica {named!r}", hint=f"see `freecloud apps show {name}`")
+        return placed[named]
+    return min(placed.values(), key=lambda each: (not _is_healthy(services, each), each.replica_id))
 
 
-async def _execute(services: Services, request: ExecRequest, emit: Emit[ExecLine]) -> None:
-    node_id = services.ledger.state.assignments[request.replica_id].node
+def _is_healthy(services: Services, assignment: Assignment) -> bool:
+    report, _ = report_of(services, assignment)
+    is_alive = observed(services, assignment.node).state == "alive"
+    return is_alive and report is not None and report.health is ReplicaHealth.HEALTHY
+
+
+async def _execute(services: Services, node_id: NodeId, request: ExecRequest, emit: Emit[ExecLine]) -> None:
     try:
         async with services.exec.run(node_id, request, deadline=deadline_in(EXEC_S_MAX)) as pieces:
             async for piece in pieces:

@@ -116,6 +116,16 @@ class RunExit:
         """Whether the run failed because it, or a process that it waited for, was killed for lack of memory."""
         return self.reason == OUT_OF_MEMORY
 
+    @property
+    def status(self) -> int:
+        """The exit status as a shell reports it: 128 plus the number for a signal."""
+        return self.code if self.code is not None else 128 + (self.signal or 0)
+
+    @property
+    def explanation(self) -> str:
+        """Why the run ended, if it neither exited by itself nor was asked to stop; otherwise empty."""
+        return "" if self.reason in ("exited", "stopped") else str(self)
+
     def __str__(self) -> str:
         if self.message:
             return self.message

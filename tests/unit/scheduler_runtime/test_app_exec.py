@@ -10,7 +10,10 @@ import pytest
 import trio
 
 from mesh.errors import MissingError, UsageError
+from mesh.link.methods import rebuilt
+from mesh.names import NodeId
 from scheduler.app_exec import AppExec
+from scheduler.exec_messages import DATA_BYTES_MAX, WINDOW_BYTES, Ack, Data, ExecChannel, Exit, Failed, Start, Started
 from scheduler.runtimes.messages import ExecRequest
 from tests.unit.mesh.nodes import make_nodes, running
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources
@@ -73,3 +76,43 @@ async def test_what_does_not_run_here_or_is_no_command_is_refused(tmp_path: Path
             await run(exec_, node_id, "true", replica_id="web-9")
         with pytest.raises(UsageError):
             await run(exec_, node_id)
+
+
+async def start_session(exec_: AppExec, node_id: str, *command: str) -> ExecChannel:
+    channel = ExecChannel(await exec_.connect(NodeId(node_id), deadline=trio.current_time() + 30))
+    await channel.send(Start("web-1", command, "", 0, 0))
+    return channel
+
+
+async def test_output_waits_for_its_reader_and_an_idle_session_is_ended(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with one_replica_asked_from_elsewhere(tmp_path) as (_, exec_, node_id):
+        channel = await start_session(exec_, node_id, "yes")
+        assert await channel.receive() == Started("web-1")
+        received = 0
+        while isinstance(message := await channel.receive(), Data):
+            if received <= WINDOW_BYTES - DATA_BYTES_MAX < received + len(message.content):
+                await channel.send(Ack(DATA_BYTES_MAX))
+                monkeypatch.setattr("scheduler.exec_session.IDLE_S_MAX", 0.3)
+                monkeypatch.setattr("scheduler.exec_session.STOP_GRACE_S", 0.1)
+            received += len(message.content)
+        assert received <= WINDOW_BYTES + DATA_BYTES_MAX
+        assert isinstance(message, Exit)
+        assert "without input or output" in message.reason
+
+
+async def test_sessions_are_limited_and_end_with_their_replica(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("scheduler.app_exec.EXECS_MAX", 1)
+    async with one_replica_asked_from_elsewhere(tmp_path) as (node, exec_, node_id):
+        channel = await start_session(exec_, node_id, "sleep", "600")
+        assert await channel.receive() == Started("web-1")
+        refused = await (await start_session(exec_, node_id, "true")).receive()
+        assert isinstance(refused, Failed)
+        assert "its limit of 1 exec commands" in str(rebuilt(refused.failure))
+        replica = node.runner.replica("web-1")
+        assert replica is not None
+        replica.retire("replaced")
+        ended = await channel.receive()
+        assert isinstance(ended, Exit)
+        assert ended.reason == "the command was stopped because replica web-1 is stopping"

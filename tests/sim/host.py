@@ -14,6 +14,7 @@ from tests.sim.disk import DiskCounts, DiskFaults, SimDisk
 from tests.sim.platter import Platter
 
 if TYPE_CHECKING:
+    from tests.sim.one_offs import Command
     from tests.sim.shims import Run
 
 BACKLOG_MAX = 20_000
@@ -76,6 +77,7 @@ class Host:
     gone: bool = False  # nobody starts it until it is brought back
     started_at: float = 0.0  # in true time
     runs: dict[str, Run] = field(default_factory=dict)  # what its shims run, by replica; outlives the process
+    commands: dict[str, Command] = field(default_factory=dict)  # likewise its one-off runs, by id
 
     def new_disk(self, folder: str = "") -> SimDisk:
         """What a starting process opens: one folder of its home, "" or ending with a slash."""

@@ -21,7 +21,7 @@ from scheduler.agent.local_plan import Running, assigned_to, belongs, decide
 from scheduler.agent.replica_plan import is_exclusive, plan_of
 from scheduler.agent.runner import BARRIER_S_MAX
 from scheduler.leader import AGAIN_S, CHECK_S_MAX, PROPOSE_S
-from scheduler.manifest.manifest import Manifest
+from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
 from scheduler.planning.planner import Reign
@@ -34,6 +34,7 @@ from tests.sim.gossiping import Gossiping
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.identities import node_id
+from tests.sim.one_offs import OneOffs
 from tests.sim.replica import Replica
 from tests.sim.shims import Run
 from tests.sim.waking import Waking
@@ -73,6 +74,9 @@ class Scheduling:
         self._refused: dict[str, int] = {}
         self._adopted = False
         self._asking = False
+        self._one_offs = OneOffs(
+            world, host, self._me, lambda: self._state, instances.commands, propose, read, self._rng
+        )
 
     @property
     def _state(self) -> LedgerState:
@@ -93,6 +97,7 @@ class Scheduling:
                 replica.renew()
             self._ask_for_exclusive()
         self._compare()
+        self._one_offs.look()
         self._lead(now)
 
     def reports(self) -> tuple[ReplicaReport, ...]:
@@ -120,6 +125,8 @@ class Scheduling:
             release = state.releases.get((assignment.app, assignment.release))
             try:
                 if release is not None:
+                    if decode_manifest(release.manifest).release_command:
+                        self._instances.commands.check_released(release.app, release.bundle)
                     self._begin(plan_of(assignment, release), None)
             except FreecloudError:
                 self._refused[assignment.replica_id] = assignment.index
@@ -184,7 +191,8 @@ class Scheduling:
         if self._busy or not self._waking.is_due(now):
             return
         sights = self._gossip.swim.view()
-        plan = self._reign.plan(now, self._agreeing.group.status().term, self._state, sights)
+        term = self._agreeing.group.status().term
+        plan = self._reign.plan(now, term, self._state, sights, self._host.clock.wall_ms())
         self._waking.wait(now + min(plan.next_check_s, CHECK_S_MAX))
         for entry in plan.entries:
             check_patience(now, self._state, sights, entry)

@@ -144,6 +144,7 @@ class World:
         if host.process is not None:
             self._bury(host, why)
         host.runs.clear()
+        host.commands.clear()
         if host.faults.lying and not after_lies:
             host.platter.sync_all()
         hurt = host.platter.power_off(host.rng, self.options.damage, keep_names=not after_lies)

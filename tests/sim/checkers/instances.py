@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from scheduler.runtimes.messages import ReplicaPlan
+from tests.sim.checkers.commands import Commands
 from tests.sim.checkers.exclusive import Exclusive
 from tests.sim.checkers.violation import Violation
 
@@ -23,6 +24,7 @@ class Instances:
 
     def __init__(self, is_given_up: Callable[[int, int], bool]) -> None:
         self.exclusive = Exclusive()
+        self.commands = Commands()
         self._is_given_up = is_given_up
         self._newest: dict[str, tuple[int, int]] = {}
 

@@ -1,4 +1,4 @@
-"""One probe of a replica: an HTTP request or a connection, to loopback, within its timeout; no redirect is followed."""
+"""Health checks of a replica: an HTTP request or a connection to loopback, within a timeout. Follows no redirect."""
 
 from __future__ import annotations
 
@@ -8,36 +8,87 @@ from contextlib import suppress
 
 import trio
 
+from mesh.dataclass import dataclass
+
 STATUS_LINE_BYTES_MAX = 8192
 
 GOOD_STATUSES = range(200, 400)
 """As everywhere (Kubernetes, Nomad): a redirect to a login page is a healthy answer; it is not followed."""
 
 
-async def probe(port: int, path: str, timeout_s: float) -> str | None:
-    """Ask once.
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """A failed check."""
+
+    text: str
+    status: int = 0  # of the response, if there was one
+    refused: bool = False  # nothing listens on the port
+
+
+class HealthProbe:
+    """Checks one run.
+
+    A request has the headers that the ingress sends for a visitor. Some apps serve their health path to local clients
+    only, so until one of the two has passed, a failed request is repeated as a plain request to 127.0.0.1.
 
     Args:
         port: On 127.0.0.1.
         path: Target of a GET; "" means that a connection is enough.
-        timeout_s: For everything together.
-
-    Returns:
-        None when it is well, else what is wrong, for people.
+        host: The name by which visitors reach the app.
+        timeout_s: For each request.
     """
-    # Plain calls of a socket, not trio's: each of those lets the whole loop turn once, for every replica each second.
-    is_connected = False
-    with trio.move_on_after(timeout_s):
-        try:
-            with socket.socket() as sock:
-                await _connect(sock, port)
-                is_connected = True
-                return await _get(sock, port, path) if path else None
-        except OSError as error:
-            if is_connected:
-                return "the app closed the connection without responding"
-            return f"cannot connect to port {port}: {error.strerror}"
-    return f"no response within {timeout_s:g} s"
+
+    def __init__(self, port: int, path: str, host: str, timeout_s: float) -> None:
+        self._port, self._path, self._timeout_s = port, path, timeout_s
+        forwarded = f"X-Forwarded-For: 127.0.0.1\r\nX-Forwarded-Proto: http\r\nX-Forwarded-Host: {host}\r\n"
+        self._headers = [f"Host: {host}\r\n{forwarded}", f"Host: 127.0.0.1:{port}\r\n"]
+
+    async def check(self, *, must_accept: bool = False) -> Failure | None:
+        """Check once, and return None if the app is well.
+
+        Args:
+            must_accept: Without a path, wait until the app has accepted the connection, not only the kernel.
+        """
+        failures = []
+        for headers in self._headers:
+            failure = await self._attempt(headers, must_accept)
+            if failure is None:
+                self._headers = [headers]
+                return None
+            failures.append(failure)
+            if failure.refused or not self._path:
+                break
+        # An app that rejects the visitor's host and fails the plain request in another way has that other problem.
+        return failures[-1] if failures[0].status == 400 else failures[0]
+
+    async def _attempt(self, headers: str, must_accept: bool) -> Failure | None:
+        # Plain socket calls, not trio's: each of those runs the whole event loop once, for every replica each second.
+        is_connected = False
+        with trio.move_on_after(self._timeout_s):
+            try:
+                with socket.socket() as sock:
+                    await _connect(sock, self._port)
+                    is_connected = True
+                    if self._path:
+                        return await _get(sock, self._path, headers)
+                    if must_accept:
+                        await _wait_accepted(sock)
+                    return None
+            except OSError as error:
+                if is_connected:
+                    return Failure("the app closed the connection without responding")
+                text = f"cannot connect to port {self._port}: {error.strerror}"
+                return Failure(text, refused=isinstance(error, ConnectionRefusedError))
+        if is_connected and not self._path:
+            return Failure("the app listens but does not accept connections yet")
+        return Failure(f"no response within {self._timeout_s:g} s")
+
+
+async def _wait_accepted(sock: socket.socket) -> None:
+    """Half-close and wait for the app to close too, which it can only do after accepting. Sends no request."""
+    sock.shutdown(socket.SHUT_WR)
+    await trio.lowlevel.wait_readable(sock)
+    sock.recv(1)  # raises if the listening socket was closed with the connection still queued
 
 
 async def _connect(sock: socket.socket, port: int) -> None:
@@ -52,10 +103,9 @@ async def _connect(sock: socket.socket, port: int) -> None:
         raise OSError(failure, os.strerror(failure))
 
 
-async def _get(sock: socket.socket, port: int, path: str) -> str | None:
+async def _get(sock: socket.socket, path: str, headers: str) -> Failure | None:
     request = (
-        f"GET {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nUser-Agent: freecloud-health\r\n"
-        "Accept: */*\r\nConnection: close\r\n\r\n"
+        f"GET {path} HTTP/1.1\r\n{headers}User-Agent: freecloud-health\r\nAccept: */*\r\nConnection: close\r\n\r\n"
     )
     sock.send(request.encode("ascii", errors="replace"))  # the first bytes of a connection: there is room for them
     received = b""
@@ -64,9 +114,9 @@ async def _get(sock: socket.socket, port: int, path: str) -> str | None:
         chunk = sock.recv(STATUS_LINE_BYTES_MAX)
         received += chunk
         if not chunk or len(received) > STATUS_LINE_BYTES_MAX:
-            return "the response is not valid HTTP"
+            return Failure("the response is not valid HTTP")
     words = received.partition(b"\r\n")[0].split(b" ", 2)
     if len(words) < 2 or not words[0].startswith(b"HTTP/1.") or not words[1].isdigit():
-        return "the response is not valid HTTP"
+        return Failure("the response is not valid HTTP")
     status = int(words[1])
-    return None if status in GOOD_STATUSES else f"GET {path} returned {status}"
+    return None if status in GOOD_STATUSES else Failure(f"GET {path} returned {status}", status)

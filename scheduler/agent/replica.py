@@ -1,7 +1,7 @@
 """One replica's life on this node, from its assignment to its end.
 
-    fetch → unpack → install → ┌ port, secrets → start → probe … ┐ → back-off ┐
-                               └────────────────────────────────────────────┘
+    fetch → unpack → build → ┌ port, secrets → start → probe … ┐ → back-off ┐
+                             └────────────────────────────────────────────┘
 Ways out: `retire` (the ledger took it away: graceful stop, folder removed), and cancellation (the daemon goes: the
 app stays under its shim and is adopted by the next daemon). Which of both it is decides what happens to the process,
 so a replica that is merely cancelled touches nothing.
@@ -20,24 +20,24 @@ import trio
 
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import FreecloudError, UnavailableError
-from mesh.loop.sleep import Sleep, beat
-from mesh.machine import BEAT_S, on_beat
+from mesh.loop.sleep import beat
 from scheduler import ports
-from scheduler.agent import health, replica_files
+from scheduler.agent import evidence, replica_files
 from scheduler.agent.backoff import Backoff
-from scheduler.agent.context import Surroundings, dependencies_of, make_launch
+from scheduler.agent.context import Surroundings, make_launch, prepare
+from scheduler.agent.diagnosis import Cause, explain_error
 from scheduler.agent.disk_watch import DiskWatch
-from scheduler.agent.health_gate import HealthGate
 from scheduler.agent.replica_files import ReplicaFolder
-from scheduler.planning.model import FETCHING, INSTALLING
+from scheduler.agent.run_monitor import RunMonitor
+from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, StartRecord
+from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, append_note, first_note, log_path
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
-from scheduler.runtimes.runtime import EXCLUSIVE_RENEW_EVERY_S, RENEW_EVERY_S, RENEWAL_LIMIT_S, Run, RunExit
+from scheduler.runtimes.runtime import EXCLUSIVE_RENEW_EVERY_S, RENEW_EVERY_S, RENEWAL_LIMIT_S, Run, RunExit, Stdio
 from scheduler.runtimes.shim_memory import descendants
 
 T = TypeVar("T")
 
-FETCH_S_MAX = 300.0
 START_S_MAX = 20.0
 
 STOP_GRACE_S = 10.0
@@ -52,8 +52,6 @@ needs a few hundred milliseconds; whoever missed it is refused at the tunnel bef
 
 IDLE_S_MAX = 10.0
 """How long requests that were begun may hold up a graceful end; a WebSocket or a long download would for ever."""
-
-DETAIL_CHARACTERS_MAX = 120
 
 
 class Replica:
@@ -79,8 +77,10 @@ class Replica:
         self._detail = "preparing"
         self._port = 0
         self._run: Run | None = None
-        self._healthy_since: float | None = None
-        self._ended_by = ""  # why the last run ended: told until another is healthy
+        self._starts = StartRecord(fails_fast=plan.fails_fast)
+        self._is_proven = False  # it has been healthy, or was adopted
+        self._log = log_path(around.folders.logs, plan.app, plan.replica_id)
+        self._is_built = False
         self._life = trio.CancelScope()
         self._retire_reason: str | None = None
         self._serving = False  # when it was retired
@@ -108,7 +108,7 @@ class Replica:
 
     @property
     def port(self) -> int:
-        """Where it listens on loopback; 0 when it does not run. Still set while it is stopping gracefully."""
+        """Its port on loopback; 0 for a worker, or when it does not run. Still set while it stops gracefully."""
         return self._port
 
     @property
@@ -125,7 +125,9 @@ class Replica:
     def folder(self) -> ReplicaFolder:
         return self._folder
 
-    async def run_beside(self, command: tuple[str, ...], run_folder: Path, log: Path) -> Run:
+    async def run_beside(
+        self, command: tuple[str, ...], run_folder: Path, log: Path, stdio: Stdio | None = None
+    ) -> Run:
         """Start a command as this replica: its folder, packages, secrets and sandbox, but limits of its own.
 
         Raises:
@@ -134,7 +136,7 @@ class Replica:
         if self.retiring or not self._folder.work.exists():
             raise UnavailableError(f"replica {self.plan.replica_id} is not ready", why=self._detail)
         plan, around = self.plan, self._around
-        venv = await dependencies_of(plan, around, self._folder)
+        prepared = await prepare(plan, around, self._folder)
         values = await around.open_secrets(plan.secrets) if plan.secrets else {}
         own = await make_launch(
             plan,
@@ -142,7 +144,7 @@ class Replica:
             self._folder,
             run_id=secrets.token_hex(8),
             port=self._port,
-            venv=venv,
+            prepared=prepared,
             secret_values=values,
             entitled=boottime(),
         )
@@ -152,6 +154,7 @@ class Replica:
             command=command,
             run_folder=run_folder,
             log=log,
+            stdio=stdio,
             exclusive=False,
             renewal_limit_s=RENEWAL_LIMIT_S,
         )
@@ -181,20 +184,21 @@ class Replica:
                 await self._end()
 
     async def _live(self) -> None:
+        if self._record is None:
+            await self._note(first_note(self.plan.release, self.plan.assignment_index))
         run = await self._adopt()
         if run is None:
-            await self._insist(self._prepare)
+            await self._insist(self._create_record)
         while True:
             if run is None:
                 run = await self._insist(self._start)
-            why = await self._attend(run)
+            cause, healthy_s = await self._attend(run)
             run = None
             self._run, self._port = None, 0
-            await self._wait_before_restart(why)
+            await self._wait_before_restart(cause, healthy_s)
             if self._flooded:
                 self._flooded = False
                 await trio.to_thread.run_sync(replica_files.empty, self._folder)
-                await self._insist(self._prepare)
 
     async def _insist(self, step: Callable[[], Awaitable[T]]) -> T:
         """Repeat a step that may fail, at growing intervals, saying why."""
@@ -203,7 +207,10 @@ class Replica:
                 return await step()
             except (FreecloudError, OSError) as error:  # OSError: a full or failing disk, which may get better
                 self._port = 0
-                await self._wait_before_restart(str(error))
+                cause = explain_error(error)
+                if cause.certain:
+                    await self._note(f"{BUILD_STOPPED}{error}")
+                await self._wait_before_restart(cause, None)
 
     async def _adopt(self) -> Run | None:
         """The run that an earlier daemon started, if it still lives; nothing of it is left if it does not."""
@@ -215,61 +222,72 @@ class Replica:
             self._folder.run, self._record.run_id, entitled=entitled, deadline=deadline
         )
         if run is not None:
-            self._run, self._port = run, self._record.port
+            self._run, self._port, self._is_proven = run, self._record.port, True
             self._tell(ReplicaHealth.STARTING, "reattached after a daemon restart")
         return run
 
-    async def _prepare(self) -> None:
-        """Everything that is done once: folder, source, packages."""
+    async def _create_record(self) -> None:
+        """Create the folder, with a record by which a later daemon knows whose it is."""
         plan, around = self.plan, self._around
         self._tell(ReplicaHealth.STARTING, "preparing")
         await trio.to_thread.run_sync(replica_files.make_folder, self._folder, around.sandbox, plan.replica_id)
         self._record = ReplicaRecord(plan, run_id="", port=0, restarts=self._backoff.restarts)
         await trio.to_thread.run_sync(replica_files.write_record, self._folder, self._record)
-        if await trio.to_thread.run_sync(replica_files.clear_unfinished, self._folder):
-            self._tell(ReplicaHealth.STARTING, FETCHING)
-            deadline = trio.current_time() + FETCH_S_MAX
-            await around.bundles.unpack(plan.bundle, self._folder.unpacking, deadline=deadline)
-            await trio.to_thread.run_sync(replica_files.finish_unpacking, self._folder, around.sandbox, plan)
 
     async def _start(self) -> Run:
-        """One run: fresh port, a record of it on disk, and then the process."""
+        """One run: source and build if they are missing, a fresh port, a record on disk, and then the process."""
         plan, around, folder = self.plan, self._around, self._folder
-        await trio.to_thread.run_sync(replica_files.make_folder, folder, around.sandbox, plan.replica_id)
-        if plan.install:
-            self._tell(ReplicaHealth.STARTING, INSTALLING)
-        venv = await dependencies_of(plan, around, folder)
+        prepared = await prepare(plan, around, folder, on_stage=lambda stage: self._tell(ReplicaHealth.STARTING, stage))
+        if (plan.install or plan.build) and not self._is_built:
+            self._is_built = True
+            await self._note(BUILD_DONE)
         self._tell(ReplicaHealth.STARTING, "starting")
         entitled = await around.confirm(plan) if plan.exclusive else boottime()
         values = await around.open_secrets(plan.secrets) if plan.secrets else {}
-        port = ports.free_port(around.rng, around.ports_given())
+        port = 0 if plan.worker else ports.free_port(around.rng, around.ports_given())
         run_id = secrets.token_hex(8)
         # From here on there may be a process: a retirement waits these few milliseconds, so that it finds it.
         with trio.CancelScope(shield=True):
             self._record = ReplicaRecord(plan, run_id=run_id, port=port, restarts=self._backoff.restarts)
             await trio.to_thread.run_sync(replica_files.write_record, folder, self._record)
             launch = await make_launch(
-                plan, around, folder, run_id=run_id, port=port, venv=venv, secret_values=values, entitled=entitled
+                plan,
+                around,
+                folder,
+                run_id=run_id,
+                port=port,
+                prepared=prepared,
+                secret_values=values,
+                entitled=entitled,
             )
             run = await around.runtime.start(launch, deadline=trio.current_time() + START_S_MAX)
             self._run, self._port = run, port
         self._tell(ReplicaHealth.STARTING, "started")
         return run
 
-    async def _attend(self, run: Run) -> str:
-        """Probe and renew until the run ends or has to be ended; returns why it did."""
-        why: list[str] = []
+    async def _attend(self, run: Run) -> tuple[Cause, float | None]:
+        """Check and renew until the run ends or has to be ended. Return why, and how long it was healthy, if ever."""
+        why: list[str | RunExit] = []
         self._reached.clear()
-        self._healthy_since = None
+        owner = self._around.sandbox.owner_of(self.plan.replica_id)
+        monitor = RunMonitor(
+            self.plan,
+            run,
+            port=self._port,
+            owner=owner,
+            starts=self._starts,
+            is_proven=self._is_proven,
+            report=self._tell,
+        )
 
         async with trio.open_nursery() as nursery:
 
             async def wait_exit() -> None:
-                why.append(str(await run.wait_exit()))
+                why.append(await run.wait_exit())
                 nursery.cancel_scope.cancel()
 
             async def probe() -> None:
-                why.append(await self._probe_until_hopeless())
+                why.append(await monitor.check_health())
                 nursery.cancel_scope.cancel()
 
             async def watch_disk() -> None:
@@ -280,36 +298,29 @@ class Replica:
             nursery.start_soon(wait_exit)
             nursery.start_soon(probe)
             nursery.start_soon(watch_disk)
+            nursery.start_soon(monitor.watch_memory)
             nursery.start_soon(self._renew, run)
         if run.facts.exit is None:
             self._tell(ReplicaHealth.UNHEALTHY, f"restarting: {why[0]}")
             await run.stop(STOP_GRACE_S)
         self._count_reached(run)
-        return why[0]
+        healthy_s = None if monitor.healthy_since is None else trio.current_time() - monitor.healthy_since
+        if isinstance(why[0], str):
+            return Cause(why[0]), healthy_s
+        cause = await trio.to_thread.run_sync(
+            evidence.diagnose_exit, self.plan, why[0], self._log, self._folder.work, healthy_s is not None
+        )
+        if cause.explained and not why[0].out_of_memory:  # the shim logs that one
+            await self._note(cause.text)
+        return cause, healthy_s
+
+    async def _note(self, text: str) -> None:
+        await trio.to_thread.run_sync(append_note, self._log, text)
 
     def _count_reached(self, run: Run) -> None:
         new = Counter(dict(run.facts.reached)) - self._reached
         self._reached += new
         self._around.reached.update(new)
-
-    async def _probe_until_hopeless(self) -> str:
-        gate = HealthGate(self.plan.health, trio.current_time(), start_s_max=self.plan.start_s_max)
-        check = self.plan.health
-        sleep = Sleep(patient=True)
-        while True:
-            is_calm = gate.health is ReplicaHealth.HEALTHY and check.interval_s >= BEAT_S
-            await sleep.until(on_beat(gate.next_probe() - BEAT_S / 2) if is_calm else gate.next_probe())
-            failure = await health.probe(self._port, check.path, check.timeout_s)
-            now = trio.current_time()
-            if gate.record(now, failure):
-                if self._healthy_since is None:
-                    self._healthy_since = now
-                self._tell(gate.health, gate.reason)
-            elif gate.health is ReplicaHealth.STARTING and not self._detail.startswith(gate.reason):
-                self._tell(gate.health, gate.reason)  # why it is not healthy yet, for whoever waits for it
-            hopeless = gate.hopeless(now)
-            if hopeless is not None:
-                return hopeless
 
     async def _watch_disk(self, run: Run) -> str:
         folders = (self._folder.work, self._folder.tmp)
@@ -333,18 +344,15 @@ class Replica:
             else:
                 await beat(RENEW_EVERY_S)
 
-    async def _wait_before_restart(self, why: str) -> None:
-        healthy_s = trio.current_time() - self._healthy_since if self._healthy_since is not None else 0.0
-        self._healthy_since = None
-        self._ended_by = why
-        wait_s = self._backoff.failed(healthy_s)
+    async def _wait_before_restart(self, cause: Cause, healthy_s: float | None) -> None:
+        self._starts.failed(cause, at_start=healthy_s is None)
+        wait_s = self._backoff.failed(healthy_s or 0.0)
         if wait_s is None:
-            self._tell(ReplicaHealth.FAILED, f"gave up restarting: {why}")
+            self._tell(ReplicaHealth.FAILED, self._starts.given_up())
             await trio.sleep_forever()
         else:
             self._around.reached["restart_pause"] += 1
-            again = f"; restarting in {wait_s:.0f} s"
-            self._tell(ReplicaHealth.BACKING_OFF, why[: DETAIL_CHARACTERS_MAX - len(again)] + again)
+            self._tell(ReplicaHealth.BACKING_OFF, self._starts.waiting(wait_s))
             await trio.sleep(wait_s)
 
     async def _end(self) -> RunExit | None:
@@ -354,7 +362,7 @@ class Replica:
             run = await self._adopt()
             self._tell(ReplicaHealth.STOPPING, self._retire_reason or "")
         if run is not None:
-            if self._serving and not self.plan.exclusive:
+            if self._serving and not self.plan.exclusive and not self.plan.worker:
                 await self._leave(run)
             ended = await run.stop(EXCLUSIVE_GRACE_S if self.plan.exclusive else STOP_GRACE_S)
         self._run, self._port = None, 0
@@ -375,8 +383,9 @@ class Replica:
         if self._retire_reason is not None and health_now is not ReplicaHealth.STOPPING:
             return
         if health_now is ReplicaHealth.HEALTHY:
-            self._ended_by = ""
-        if health_now is ReplicaHealth.STARTING and self._ended_by:
-            detail += f"; previous run: {self._ended_by}"
+            self._starts.healthy()
+            self._is_proven = True
+        if health_now is ReplicaHealth.STARTING:
+            detail = self._starts.starting(detail)
         self._health, self._detail = health_now, detail
         self._on_change()

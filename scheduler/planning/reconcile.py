@@ -32,7 +32,7 @@ from scheduler.planning.model import (
 )
 from scheduler.planning.one_offs import RunPlanner, is_held
 from scheduler.planning.placement import Landscape, Placed, place
-from scheduler.planning.rollout import Removal, Step, deadline, is_good, next_step, verdict, wanted
+from scheduler.planning.rollout import Removal, Step, deadline, early_failure, is_good, next_step, verdict, wanted
 from scheduler.planning.timers import TROUBLE_RESTARTS
 
 ENTRIES_MAX = 64
@@ -280,6 +280,7 @@ class _AppPlan:
             can_return=app.previous_stable not in (0, app.current) and (app.name, app.previous_stable) in view.releases,
             now=view.now,
             why_not=self._details(),
+            early=early_failure(view, self._wish, self._replicas),
         )
         if said is not None:
             if said.app.current != app.current:

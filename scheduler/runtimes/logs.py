@@ -32,8 +32,8 @@ STREAMS = {"o": "stdout", "e": "stderr", "s": "freecloud"}
 RUN_STARTED, RUN_ENDED = "started, pid ", "ended: "
 """How the shim's notes around each run begin."""
 
-BUILD_DONE = "the build is ready"
-"""The note that separates the output of `install` and `build` from that of the app."""
+BUILD_DONE, BUILD_STOPPED = "starting the app", "cannot start the app: "
+"""How the note begins that follows the output of `install` and `build`, after their success or failure."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -178,7 +178,7 @@ def test_a_rollout_without_surge_stops_one_first_but_only_if_it_can_be_replaced(
     plan = cluster.act()
     assert (len(assigns(plan)), len(unassigns(plan))) == (1, 1)
     cluster.settle()
-    cluster.deploy(replace(manifest, resources=Resources(0.1, 2 * GIB)))
+    cluster.deploy(replace(manifest, resources=Resources(0.1, 2 * GIB), deadline_set=True))
     plan = cluster.plan()
     assert not plan.entries
     assert "because no node can run its replacement" in plan.reasons[0].text

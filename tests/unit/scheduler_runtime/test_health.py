@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import socket
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
 
-from scheduler.agent.health import probe
+from scheduler.agent.health import HealthProbe
+
+
+async def probe(port: int, path: str, timeout_s: float, *, must_accept: bool = False) -> str | None:
+    failure = await HealthProbe(port, path, "web.localhost", timeout_s).check(must_accept=must_accept)
+    return failure and failure.text
 
 
 @asynccontextmanager
@@ -60,3 +67,53 @@ async def test_a_closed_port_says_so() -> None:
     async with answering(None) as port:
         pass
     assert await probe(port, "/health", 5.0) == f"cannot connect to port {port}: Connection refused"
+
+
+@asynccontextmanager
+async def recording(status_of: Callable[[str], int]) -> AsyncIterator[tuple[int, list[str]]]:
+    """A server that keeps each request and answers with the status that the function gives for it."""
+    requests: list[str] = []
+
+    async def serve(stream: trio.SocketStream) -> None:
+        requests.append((await stream.receive_some(4096)).decode())
+        if requests[-1]:
+            await stream.send_all(b"HTTP/1.1 %d X\r\n\r\n" % status_of(requests[-1]))
+
+    async with trio.open_nursery() as nursery:
+        listeners = await nursery.start(partial(trio.serve_tcp, host="127.0.0.1"), serve, 0)
+        yield listeners[0].socket.getsockname()[1], requests
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_check_has_the_headers_of_a_visitors_request() -> None:
+    async with recording(lambda request: 200) as (port, requests):
+        assert await probe(port, "/health", 5.0) is None
+    (request,) = requests
+    assert set(request.split("\r\n")) >= {
+        "Host: web.localhost",
+        "X-Forwarded-Host: web.localhost",
+        "X-Forwarded-For: 127.0.0.1",
+        "X-Forwarded-Proto: http",
+    }
+
+
+async def test_an_app_that_serves_local_requests_only_is_healthy_and_then_gets_only_those() -> None:
+    async with recording(lambda request: 403 if "localhost" in request else 200) as (port, requests):
+        checks = HealthProbe(port, "/health", "web.localhost", 5.0)
+        assert [await checks.check(), await checks.check()] == [None, None]
+    assert [f"Host: 127.0.0.1:{port}" in request for request in requests] == [False, True, True]
+
+
+async def test_a_rejected_host_does_not_hide_the_real_status() -> None:
+    for rejected in ("Host: web.localhost", "Host: 127.0.0.1"):
+        async with recording(lambda request, host=rejected: 400 if host in request else 503) as (port, _):  # type: ignore[misc]
+            assert await probe(port, "/health", 5.0) == "GET /health returned 503"
+
+
+async def test_a_new_replica_must_accept_the_connection_and_gets_no_request() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as unattended:
+        port = unattended.getsockname()[1]
+        assert await probe(port, "", 0.05, must_accept=True) == "the app listens but does not accept connections yet"
+    async with recording(lambda request: 200) as (port, requests):
+        assert await probe(port, "", 5.0, must_accept=True) is None
+    assert requests == [""]

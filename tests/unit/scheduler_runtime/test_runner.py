@@ -20,7 +20,7 @@ from scheduler import ports
 from scheduler.agent import replica_files
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.runtimes import procfs
-from scheduler.runtimes.logs import log_path, read_tail
+from scheduler.runtimes.logs import RUN_STARTED, log_path, read_tail
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources, get
 from tests.unit.scheduler_runtime.users import closed_to_its_user
 
@@ -293,7 +293,7 @@ async def test_an_exclusive_replica_that_was_moved_meanwhile_does_not_start(
     async with Node(tmp_path, ledger, sources).running() as node:
         await node.until(lambda reports: not reports)
         assert "web-1" not in ledger.state.assignments
-        assert not log_path(tmp_path / "logs", "web", "web-1").exists()
+        assert RUN_STARTED not in log_path(tmp_path / "logs", "web", "web-1").read_text()
 
 
 async def test_a_node_that_was_given_up_ends_its_exclusive_replicas_and_keeps_the_others(

@@ -1,0 +1,174 @@
+"""Names the usual reasons why an app does not start, each with its cure. Pure.
+
+The texts travel in gossip and end up in the replicated state. They are therefore short, and take nothing from the app's
+output but the name of a missing command, file or module: any other line could contain a secret.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+
+from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError
+from scheduler.runtimes.logs import LogRecord
+from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
+from scheduler.runtimes.runtime import RunExit
+from scheduler.runtimes.socket_rules import WRONG_PORT
+
+OUT_OF_MEMORY = "killed: out of memory"
+PYTHON_FILES, NODE_FILES = ("requirements.txt", "pyproject.toml"), ("package.json",)
+INSTALL_FILES = (*PYTHON_FILES, *NODE_FILES)
+
+NOT_EXECUTABLE, NOT_FOUND = 126, 127
+"""Exit statuses of a POSIX shell."""
+
+EPHEMERAL_PORT_FIRST = 32_768
+NAME_CHARACTERS_MAX = 30
+CAUSE_CHARACTERS_MAX = 106
+
+_NAME = r"([\w@./+-]+)"
+_PATH = rf"/[^']*/work/{_NAME}"
+_NO_COMMAND = re.compile(rf"(?:^|: ){_NAME}: (?:command )?not found$|env: \W?{_NAME}\W?: No such file")
+_NO_PERMISSION = re.compile(rf": {_NAME}: Permission denied$")
+_NO_SCRIPT = re.compile(rf"python[\d.]*: can't open file '{_PATH}'|^Error: Cannot find module '{_PATH}'")
+_NO_PYTHON_MODULE = re.compile(rf"(?:^ModuleNotFoundError|python[\d.]*): No module named '?{_NAME}")
+_NO_NODE_MODULE = re.compile(rf"^Error(?: \[\w+\])?: Cannot find (?:module|package) '(?![./]){_NAME}'")
+_PORT_TAKEN = re.compile(r"Address already in use|EADDRINUSE|Connection in use")
+_DISK_FULL = re.compile(r"No space left on device|ENOSPC")
+_BIND_REFUSED = re.compile(rf"^{WRONG_PORT}(\d+)")
+_RUNS_NODE = re.compile(r"\b(?:node|npm|npx|yarn|pnpm)\b")
+_RUNTIMES = frozenset(("node", "npm", "npx", "yarn", "pnpm", "java", "ruby", "php", "perl", "go", "deno", "bun"))
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """Why a start or a run failed."""
+
+    text: str
+    certain: bool = False  # another attempt would fail in the same way
+    crash: bool = False  # the app ended by itself; several in a row are the release's fault
+    explained: bool = False  # `text` says more than the exit status
+
+
+def children_out_of_memory(count: int, oom_message: str) -> str:
+    """Describe child processes that were killed at the memory limit while the app kept running."""
+    return f"a child process was {oom_message}" if count == 1 else f"{count} child processes were {oom_message}"
+
+
+def explain_error(error: Exception) -> Cause:
+    """Explain why a run could not be started. Only a failed build is the release's fault; the rest is the node's."""
+    if isinstance(error, FreecloudError) and error.stable_code == BUILD_FAILED:
+        brief = f"{error.what}: {error.why}" if error.why else error.what
+        return Cause(str(error) if len(str(error)) <= CAUSE_CHARACTERS_MAX else brief, certain=True, explained=True)
+    return Cause(str(error))
+
+
+def explain_exit(
+    plan: ReplicaPlan, ended: RunExit, log: Sequence[LogRecord], files: Collection[str], *, was_healthy: bool
+) -> Cause:
+    """Explain why a run ended.
+
+    Args:
+        log: The last lines of this run.
+        files: Those of `INSTALL_FILES` that the source has.
+        was_healthy: The run had become healthy, so it did not fail at start.
+    """
+    if ended.out_of_memory:
+        return Cause(str(ended), crash=True, explained=True)
+    if ended.reason != "exited":  # its shim stopped it, or was lost
+        return Cause(str(ended))
+    if was_healthy:
+        return Cause(str(ended), crash=True)
+    lines = [record.text for record in log if record.stream != "freecloud"]
+    if _find(_DISK_FULL, lines) is not None:
+        return Cause(f"{ended}: no space left on device", explained=True)
+    if port := _find(_BIND_REFUSED, [record.text for record in log if record.stream == "freecloud"]):
+        return Cause(_other_port(port), certain=True, crash=True, explained=True)
+    if ended.code == 0:
+        return Cause(_finished(plan), crash=True, explained=True)
+    if cause := _missing_program(plan, ended, lines, files) or _missing_module(plan, lines, files):
+        return cause
+    if not plan.worker and _find(_PORT_TAKEN, lines) is not None:
+        return Cause(f"{ended}: address already in use; make the app listen on $PORT", crash=True, explained=True)
+    return Cause(str(ended), crash=True)
+
+
+def explain_no_connection(port: int, listening: Collection[tuple[str, int]]) -> Cause | None:
+    """Explain a refused connection from the addresses that the app listens on; None if it has just begun to listen."""
+    if hosts := sorted(host for host, number in listening if number == port):
+        if any(host in ("0.0.0.0", "127.0.0.1", "::") for host in hosts):  # noqa: S104 - compared, not bound
+            return None
+        return Cause(f"the app listens on {hosts[0]} only; make it listen on 0.0.0.0", certain=True, explained=True)
+    if listening:
+        other = min(number for _, number in listening)
+        # Runtimes open ephemeral ports for their own purposes, such as debugging.
+        return Cause(_other_port(str(other)), certain=other < EPHEMERAL_PORT_FIRST, explained=True)
+    return Cause("nothing listens on $PORT yet; if the app serves no HTTP, set `kind: worker` in app.yaml")
+
+
+def explain_status(path: str, status: int, host: str) -> Cause | None:
+    """Explain the status of a failed health check; None unless it is a usual mistake."""
+    asked = f"GET {_short(path)} returned {status}"
+    if status == 404:
+        return Cause(f"{asked}; set health.path in app.yaml to a path that the app serves", True, explained=True)
+    if status == 400:
+        return Cause(f"{asked}; allow the host {host} (Django: ALLOWED_HOSTS)", True, explained=True)
+    return None
+
+
+def _other_port(port: str) -> str:
+    return f"the app uses port {port} instead of $PORT; make it listen on the port in that variable"
+
+
+def _finished(plan: ReplicaPlan) -> str:
+    if plan.worker:
+        return "exit status 0, but a worker must keep running; use `cron` or `release_command` for a task"
+    return "exit status 0 without listening on $PORT; use `kind: worker`, or `release_command` for a task"
+
+
+def _missing_program(plan: ReplicaPlan, ended: RunExit, lines: Sequence[str], files: Collection[str]) -> Cause | None:
+    if ended.code == NOT_FOUND and (name := _find(_NO_COMMAND, lines)):
+        if name in _RUNTIMES:
+            cure = "install it on the node"
+        elif "/" in name:
+            cure = "check the path, its #! line and its line endings"
+        else:
+            order = (*NODE_FILES, *PYTHON_FILES) if _RUNS_NODE.search(plan.command) else INSTALL_FILES
+            cure = _install_cure(plan, order, files) or "check `command` in app.yaml"
+        text = f"command not found: {_short(name)}; {cure}"
+    elif ended.code == NOT_EXECUTABLE and (name := _find(_NO_PERMISSION, lines)):
+        text = f"command is not executable: {_short(name)}; run `chmod +x` on it"
+    elif name := _find(_NO_SCRIPT, lines):
+        text = f"file not found: {_short(name)}; check `command` and `source` in app.yaml"
+    else:
+        return None
+    return Cause(text, certain=True, crash=True, explained=True)
+
+
+def _missing_module(plan: ReplicaPlan, lines: Sequence[str], files: Collection[str]) -> Cause | None:
+    for pattern, order in ((_NO_PYTHON_MODULE, PYTHON_FILES), (_NO_NODE_MODULE, NODE_FILES)):
+        if name := _find(pattern, lines):
+            cure = _install_cure(plan, order, files)
+            certain = bool(cure) and not plan.install
+            cure = cure or f"list it in {order[0]} and set `install` in app.yaml"
+            return Cause(f"module not found: {_short(name)}; {cure}", certain, crash=True, explained=True)
+    return None
+
+
+def _install_cure(plan: ReplicaPlan, order: Sequence[str], files: Collection[str]) -> str:
+    if plan.install:
+        return f"check that {_short(plan.install)} lists it"
+    return next((f"add `install: {name}` to app.yaml" for name in order if name in files), "")
+
+
+def _find(pattern: re.Pattern[str], lines: Sequence[str]) -> str | None:
+    """Return the captured text of the last line that matches ("" without a group), or None."""
+    for line in reversed(lines):
+        if match := pattern.search(line[:500].rstrip()):
+            return next((group for group in match.groups() if group), "")
+    return None
+
+
+def _short(name: str) -> str:
+    return name if len(name) <= NAME_CHARACTERS_MAX else f"...{name[3 - NAME_CHARACTERS_MAX :]}"

@@ -1,0 +1,38 @@
+"""Collects what `diagnosis` needs to know about a run. Blocking: everything here runs in a worker thread."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from scheduler.agent.diagnosis import INSTALL_FILES, Cause, explain_exit, explain_no_connection
+from scheduler.runtimes.listening import listening_addresses
+from scheduler.runtimes.logs import RUN_STARTED, read_tail
+from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.runtimes.procfs import read_file
+from scheduler.runtimes.runtime import RunExit
+from scheduler.runtimes.shim_memory import descendants
+
+LOG_LINES_MAX, LOG_BYTES_MAX = 300, 64 * 1024
+
+
+def diagnose_exit(plan: ReplicaPlan, ended: RunExit, log: Path, work: Path, was_healthy: bool) -> Cause:
+    """Explain the end of a run from its last log lines and the files of its source."""
+    records, _ = read_tail(log, LOG_LINES_MAX, LOG_BYTES_MAX)
+    starts = [at for at, each in enumerate(records) if each.stream == "freecloud" and each.text.startswith(RUN_STARTED)]
+    files = [name for name in INSTALL_FILES if os.path.lexists(work / name)]
+    return explain_exit(plan, ended, records[max(starts, default=0) :], files, was_healthy=was_healthy)
+
+
+def diagnose_no_connection(shim_pid: int, owner: int | None, port: int) -> Cause | None:
+    """Explain why the processes under this shim refuse connections to their port."""
+    return explain_no_connection(port, listening_addresses(shim_pid, owner))
+
+
+def cpu_seconds(shim_pid: int) -> float:
+    """Return the CPU time of the processes under this shim, including that of children that they have reaped."""
+    ticks = 0
+    for pid in descendants(shim_pid):
+        fields = read_file(f"/proc/{pid}/stat").rpartition(b")")[2].split()
+        ticks += sum(int(field) for field in fields[11:15])  # utime, stime, cutime, cstime; see proc_pid_stat(5)
+    return ticks / os.sysconf("SC_CLK_TCK")

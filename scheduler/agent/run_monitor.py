@@ -1,0 +1,124 @@
+"""Watches one run of a replica: checks its health, and reports why it is not healthy yet."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import trio
+
+from gossip.record import ReplicaHealth
+from mesh.loop.sleep import Sleep
+from mesh.machine import BEAT_S, on_beat
+from scheduler.agent import evidence
+from scheduler.agent.diagnosis import Cause, children_out_of_memory, explain_status
+from scheduler.agent.health import Failure, HealthProbe
+from scheduler.agent.health_gate import HealthGate
+from scheduler.agent.start_record import CRASHES_MAX, StartRecord, StuckTimer
+from scheduler.runtimes.logs import wall_s
+from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.runtimes.runtime import Run
+
+WORKER_HEALTHY_AFTER_S = 5.0
+
+INSPECT_AFTER_S = 1.0
+HINT_AFTER_S = 5.0
+"""Most apps are healthy before their sockets are inspected, and before a guess at their mistake is shown."""
+
+ACCEPT_S_MAX = 15.0
+"""Gunicorn and other pre-fork servers open their port before they load the app, so a connection succeeds even if the
+app is about to crash. For this long, a new replica without a health path must also accept the connection."""
+
+
+class RunMonitor:
+    """The health of one run.
+
+    Args:
+        port: The port that the run was given; 0 for a worker.
+        owner: The run's uid, if it has one of its own.
+        starts: The replica's failures, to which this adds its conclusions.
+        is_proven: The replica has been healthy before, or was adopted.
+        report: Called with each change of health or reason.
+    """
+
+    def __init__(
+        self,
+        plan: ReplicaPlan,
+        run: Run,
+        *,
+        port: int,
+        owner: int | None,
+        starts: StartRecord,
+        is_proven: bool,
+        report: Callable[[ReplicaHealth, str], None],
+    ) -> None:
+        self._plan, self._run, self._port, self._owner = plan, run, port, owner
+        self._starts = starts
+        self._report = report
+        self._began = trio.current_time()
+        self._accept_until = self._began + (ACCEPT_S_MAX if plan.fails_fast and not is_proven else 0.0)
+        self._host = plan.domains[0] if plan.domains else f"{plan.app}.localhost"
+        self._stuck = StuckTimer()
+        self._health, self._reason = ReplicaHealth.STARTING, ""
+        self._kills = ""
+        self.healthy_since: float | None = None
+
+    async def check_health(self) -> str:
+        """Check until the run should be restarted, and return the reason. A worker only has to stay alive."""
+        if not self._plan.worker:
+            return await self._probe()
+        alive_s = max(0.0, wall_s() - self._run.facts.started_ms / 1000)
+        await trio.sleep(max(0.0, WORKER_HEALTHY_AFTER_S - alive_s))
+        self._set(ReplicaHealth.HEALTHY, "")
+        await trio.sleep_forever()
+        raise AssertionError("sleep_forever does not return")
+
+    async def watch_memory(self) -> None:
+        """Report child processes that are killed at the memory limit. Another task must be in `Run.wait_exit`."""
+        facts, known = self._run.facts, 0
+        while True:
+            if facts.exit is None and facts.oom_kills > known:
+                known = facts.oom_kills
+                self._kills = children_out_of_memory(known, facts.oom_message)
+                if self.healthy_since is None and known >= CRASHES_MAX:
+                    self._starts.condemn(self._kills)
+                self._report(self._health, self._kills)
+            facts = await self._run.wait_change(facts)
+
+    async def _probe(self) -> str:
+        check = self._plan.health
+        gate = HealthGate(check, self._began, start_s_max=self._plan.start_s_max)
+        probe = HealthProbe(self._port, check.path, self._host, check.timeout_s)
+        sleep = Sleep(patient=True)
+        while True:
+            is_calm = gate.health is ReplicaHealth.HEALTHY and check.interval_s >= BEAT_S
+            await sleep.until(on_beat(gate.next_probe() - BEAT_S / 2) if is_calm else gate.next_probe())
+            is_starting = gate.health is ReplicaHealth.STARTING
+            failure = await probe.check(must_accept=is_starting and trio.current_time() < self._accept_until)
+            reason = await self._explain(failure) if is_starting else failure and failure.text
+            now = trio.current_time()
+            if gate.record(now, reason) or (is_starting and gate.reason != self._reason):
+                self._set(gate.health, gate.reason)
+            hopeless = gate.hopeless(now)
+            if hopeless is not None:
+                return hopeless
+
+    async def _explain(self, failure: Failure | None) -> str | None:
+        """Return why a starting run failed its check, and condemn the release if the run is stuck on a mistake."""
+        age_s, shim_pid = trio.current_time() - self._began, self._run.facts.shim_pid
+        if failure is None or age_s < INSPECT_AFTER_S:
+            return failure and failure.text
+        cause: Cause | None = explain_status(self._plan.health.path, failure.status, self._host)
+        if failure.refused:
+            cause = await trio.to_thread.run_sync(evidence.diagnose_no_connection, shim_pid, self._owner, self._port)
+        is_certain = cause is not None and cause.certain
+        cpu_s = await trio.to_thread.run_sync(evidence.cpu_seconds, shim_pid) if is_certain else 0.0
+        if self._stuck.is_stuck(trio.current_time(), cause, cpu_s) and cause is not None:
+            self._starts.condemn(cause.text)
+            self._report(ReplicaHealth.STARTING, cause.text)
+        return cause.text if cause is not None and (is_certain or age_s >= HINT_AFTER_S) else failure.text
+
+    def _set(self, health: ReplicaHealth, reason: str) -> None:
+        if health is ReplicaHealth.HEALTHY and self.healthy_since is None:
+            self.healthy_since = trio.current_time()
+        self._health, self._reason = health, reason
+        self._report(health, self._kills or reason if health is not ReplicaHealth.UNHEALTHY else reason)

@@ -1,0 +1,101 @@
+"""Tracks a replica's failed starts, decides when they are the release's fault, and words its report. Pure.
+
+The leader sees only the report's health and 120 characters of detail. A replica that has concluded that its release
+cannot start therefore begins every detail with `CANNOT_START` until it is healthy, so the leader cannot miss it.
+"""
+
+from __future__ import annotations
+
+from gossip.record import ReplicaHealth, ReplicaReport
+from scheduler.agent.diagnosis import Cause
+from scheduler.planning.model import is_preparing
+from scheduler.planning.rollout import CANNOT_START
+
+DETAIL_CHARACTERS_MAX = 120
+CRASHES_MAX = 3
+
+_STAGES = ("preparing", "start", "reattached", "cannot connect to port", "the app listens but")
+
+STUCK_S = 6.0
+BUSY_CORES = 0.05
+"""A run is stuck once it has shown the same mistake for `STUCK_S` while using less CPU than this. An app that opens a
+metrics port early, or answers 404 while it loads, is busy meanwhile."""
+
+
+class StartRecord:
+    """The failures of one replica since it was last healthy.
+
+    Args:
+        fails_fast: Whether the manifest allows ending its rollout before the deadline.
+    """
+
+    def __init__(self, *, fails_fast: bool) -> None:
+        self._fails_fast = fails_fast
+        self._crashes = 0
+        self._previous = ""
+        self._verdict = ""
+
+    def healthy(self) -> None:
+        """Forget all failures."""
+        self._crashes, self._previous, self._verdict = 0, "", ""
+
+    def failed(self, cause: Cause, *, at_start: bool) -> None:
+        """Record a failed start, or the end of a run."""
+        self._previous = cause.text
+        if not at_start:
+            return
+        self._crashes = self._crashes + 1 if cause.crash else 0
+        if cause.certain or (self._crashes >= CRASHES_MAX and cause.explained):
+            self.condemn(cause.text)
+        elif self._crashes >= CRASHES_MAX:
+            self.condemn(f"crashed {self._crashes} times in a row: {cause.text}")
+        else:
+            self._verdict = ""
+
+    def condemn(self, text: str) -> None:
+        """Conclude that the release cannot start."""
+        if self._fails_fast:
+            self._verdict = CANNOT_START + text
+
+    def starting(self, stage: str) -> str:
+        """Return the detail of a replica that is starting. A cure is never cut off to make room for the stage."""
+        if self._verdict or not self._previous:
+            return self._verdict or stage
+        texts = (f"{stage}; previous run: {self._previous}", f"starting; previous run: {self._previous}")
+        return next((text for text in texts if len(text) <= DETAIL_CHARACTERS_MAX), self._previous)
+
+    def waiting(self, wait_s: float) -> str:
+        """Return the detail of a replica that waits for its next start."""
+        text, again = self._verdict or self._previous, f"; restarting in {wait_s:.0f} s"
+        if len(text) <= DETAIL_CHARACTERS_MAX < len(text + again):
+            return text
+        return text[: DETAIL_CHARACTERS_MAX - len(again)] + again
+
+    def given_up(self) -> str:
+        """Return the detail of a replica that is not restarted again."""
+        return f"{CANNOT_START if self._verdict else ''}gave up restarting: {self._previous}"
+
+
+def problem_of(report: ReplicaReport) -> str:
+    """Return the failure in a report without the replica's current stage; "" for a start that is going normally."""
+    text = report.detail.removeprefix(CANNOT_START).partition("; restarting in ")[0]
+    _, has_previous, previous = text.partition("; previous run: ")
+    if has_previous:
+        return previous
+    is_stage = report.health is ReplicaHealth.STARTING and (is_preparing(report) or text.startswith(_STAGES))
+    return "" if is_stage or report.health is ReplicaHealth.STOPPING else text
+
+
+class StuckTimer:
+    """Measures how long an idle run has shown the same mistake."""
+
+    def __init__(self) -> None:
+        self._text = ""
+        self._since = self._cpu_s = 0.0
+
+    def is_stuck(self, now: float, cause: Cause | None, cpu_s: float) -> bool:
+        """Record an observation, with the CPU time that the run has used so far."""
+        text = cause.text if cause is not None and cause.certain else ""
+        if text != self._text or cpu_s - self._cpu_s > BUSY_CORES * max(now - self._since, STUCK_S):
+            self._text, self._since, self._cpu_s = text, now, cpu_s
+        return bool(text) and now - self._since >= STUCK_S

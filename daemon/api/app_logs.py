@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 import trio
 
+from consensus.ledger.records import Assignment
 from daemon.api.answers import LINES, Emit, Lines, when
 from daemon.api.clock import deadline_in, wall_ms
 from daemon.api.operations import Call, Operation, schema
@@ -16,17 +17,19 @@ from daemon.documents.apps import LogLine as LogLineDocument
 from daemon.services import Services
 from mesh.errors import MissingError, UsageError
 from mesh.names import NodeId
-from scheduler.runtimes.logs import escape_controls
+from scheduler.runtimes.logs import escape_controls, first_note
 from scheduler.runtimes.messages import LogLine, LogsRequest
 
 LOGS = schema((), replica="string", lines="integer", follow="boolean")
 
 LAST_LOG_LINES = 20
+TAILS_MAX = 32
 LOG_LINES_S = 5.0
 LOG_LINES_MAX = 10_000
 
 NAME = re.compile(r"[a-z0-9-]{1,60}")
-"""Of an app or a replica; what is no name is never handed to another node as one."""
+LOG_ID = re.compile(r"[a-z0-9-][a-z0-9.-]{0,109}")
+"""Of an app, and of a replica or a one-off run. Anything else is never sent to another node as a name."""
 
 
 async def app_logs(call: Call) -> Lines[LogLineDocument]:
@@ -34,7 +37,7 @@ async def app_logs(call: Call) -> Lines[LogLineDocument]:
     name, replica_id = call.path("name"), call.query("replica")
     if not NAME.fullmatch(name):
         raise MissingError(f"app {name!r} not found", hint="see `freecloud apps list`")
-    if replica_id and not NAME.fullmatch(replica_id):
+    if replica_id and not LOG_ID.fullmatch(replica_id):
         raise MissingError(f"{name} has no replica {replica_id!r}", hint=f"see `freecloud apps show {name}`")
     request = LogsRequest(name, replica_id, _count(call.query("lines", "100")), call.is_set("follow"))
     if request.follow and name not in call.services.ledger.state.apps:
@@ -79,27 +82,54 @@ def _count(text: str) -> int:
 
 async def last_words(services: Services, name: str, replicas: Collection[str]) -> dict[str, str]:
     """The last line of each of these replicas that the app itself wrote."""
-    if not replicas:
-        return {}
-    by_replica = await log_tails(services, LogsRequest(name, "", LAST_LOG_LINES, False))
+    placed = [each for each in services.ledger.state.assignments.values() if each.app == name]
+    tails = await replica_tails(services, [each for each in placed if each.replica_id in replicas], LAST_LOG_LINES)
     said: dict[str, str] = {}
     for replica_id in replicas:
-        own = [line for line in by_replica.get(replica_id, ()) if line.stream != "freecloud"]
+        own = [line for line in tails.get(replica_id, ()) if line.stream != "freecloud"]
         if own:
             said[replica_id] = escape_controls(own[-1].text)
     return said
 
 
-async def log_tails(services: Services, request: LogsRequest) -> dict[str, list[LogLine]]:
-    """The ends of the logs of an app's replicas, as far as they can be had in a moment."""
-    by_replica: dict[str, list[LogLine]] = {}
+async def replica_tails(services: Services, placed: Sequence[Assignment], lines_max: int) -> dict[str, list[LogLine]]:
+    """Return the last lines that each of these replicas wrote, leaving out those of an earlier app of the same name."""
+    tails: dict[str, list[LogLine]] = {}
+
+    async def fetch(assignment: Assignment) -> None:
+        lines = await log_tail(services, assignment.node, assignment.app, assignment.replica_id, lines_max)
+        tails[assignment.replica_id] = own_lines(lines, assignment, is_full=len(lines) >= lines_max)
+
+    async with trio.open_nursery() as nursery:
+        for assignment in placed[-TAILS_MAX:]:
+            nursery.start_soon(fetch, assignment)
+    return tails
+
+
+def own_lines(lines: Sequence[LogLine], assignment: Assignment, *, is_full: bool) -> list[LogLine]:
+    """Return the lines that belong to this assignment. Replica ids start again when an app is removed and deployed.
+
+    The replica's first note decides. It is missing if the tail is full, or the node runs an older version. Then the
+    times decide, unless the node's clock is so far behind that no line would be left.
+    """
+    note = first_note(assignment.release, assignment.index)
+    for at, line in enumerate(lines):
+        if line.stream == "freecloud" and line.text == note:
+            return list(lines[at + 1 :])
+    newer = [line for line in lines if line.at_ms >= assignment.created_ms]
+    return list(lines) if is_full and not newer else newer
+
+
+async def log_tail(services: Services, node: NodeId, app: str, log_id: str, lines_max: int) -> list[LogLine]:
+    """Return the end of one log, or as much of it as its node sends in a moment."""
+    lines: list[LogLine] = []
     deadline = deadline_in(LOG_LINES_S)
+    nodes = [node] if node in _reachable(services) else []
     with trio.move_on_at(deadline):
-        async with services.logs.gather(request, _reachable(services), deadline=deadline) as pieces:
+        async with services.logs.gather(LogsRequest(app, log_id, lines_max, False), nodes, deadline=deadline) as pieces:
             async for piece in pieces:
-                if piece.lines is not None:
-                    by_replica.setdefault(piece.lines.replica_id, []).extend(piece.lines.lines)
-    return by_replica
+                lines += piece.lines.lines if piece.lines else ()
+    return lines
 
 
 def _reachable(services: Services) -> list[NodeId]:

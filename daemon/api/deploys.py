@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+import re
+from collections.abc import Iterable, Sequence
 
 import trio
 
+from consensus.ledger.ledger_runs import RunRecord
 from consensus.ledger.records import App, Assignment, ReleaseState
-from daemon.api.answers import LINES, Emit, Lines
-from daemon.api.app_logs import LAST_LOG_LINES, log_tails
+from daemon.api.answers import LINES, Emit, Lines, when
+from daemon.api.app_logs import LAST_LOG_LINES, log_tail
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
+from daemon.api.deploy_logs import SEARCHED_LINES, OutputRelay, error_line, failure_log
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.api.views import app_document, observed, replica_document, report_of
@@ -19,10 +22,13 @@ from daemon.documents.apps import (
     Outcome,
 )
 from daemon.services import Services
-from mesh.errors import ConflictError, MissingError
+from mesh.errors import ConflictError, FreecloudError, MissingError
+from scheduler.agent.diagnosis import OUT_OF_MEMORY
+from scheduler.agent.start_record import problem_of
+from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.model import is_preparing
-from scheduler.runtimes.logs import escape_controls
-from scheduler.runtimes.messages import LogsRequest
+from scheduler.runtimes.logs import escape_controls, first_note
+from scheduler.runtimes.messages import LogLine
 from scheduler.service import parse_manifest
 
 DEPLOY = schema(("manifest", "bundle"), manifest="string", bundle="string")
@@ -31,6 +37,9 @@ DEPLOY_ENTRY_TIMEOUT_S = 30.0
 FOLLOW_MARGIN_S = 60.0
 """A deploy that does not change any more is followed for the rollout's own deadline and this much more: the leader ends
 it, unless there is none."""
+
+_UNEXPLAINED = re.compile(r"(?:exit|exited with) status [1-9]\d*(?: \(|;|$)")
+"""A failure of which the node knows only the exit status. The command's own error is added to the deploy's message."""
 
 
 async def deploy_app(call: Call) -> Lines[DeployLine]:
@@ -49,7 +58,7 @@ async def _deploy(services: Services, manifest_text: str, bundle: str, emit: Emi
         await services.app_databases.open(name, deadline=deadline)
     deployed = await services.scheduler.deploy(manifest_text, bundle, deadline=deadline)
     text = f"created release {deployed.release}"
-    await emit(_line(name, deployed.release, text, debts=deployed.debts))
+    await emit(_line(name, deployed.release, text, debts=deployed.debts, output=deployed.notices))
     await follow(services, name, deployed.release, emit)
 
 
@@ -61,7 +70,7 @@ def _line(
     *,
     urls: Iterable[str] = (),
     debts: Iterable[str] = (),
-    log: Iterable[str] = (),
+    log: Sequence[LogLine] = (),
     output: Iterable[str] = (),
 ) -> DeployLine:
     """One line of a deploy; all have the same fields, and the last one an outcome."""
@@ -74,80 +83,133 @@ def _line(
         "urls": list(urls),
         "debts": warnings,
         "warnings": warnings,
-        "log": list(log),
+        "log": [escape_controls(line.text) for line in log[-LAST_LOG_LINES:]],
+        "log_at": [when(line.at_ms) for line in log[-LAST_LOG_LINES:]],
         "output": list(output),
     }
 
 
 async def follow(services: Services, name: str, release: int, emit: Emit[DeployLine]) -> None:
-    """Tell how a rollout goes until it is healthy, rolled back, replaced or given up."""
-    manifest = parse_manifest(services.ledger.state.releases[name, release].manifest_text)
-    limit_s = manifest.rollout.deadline_s + FOLLOW_MARGIN_S
-    deadline = deadline_in(limit_s)
-    last = text = ""
-    tried: set[str] = set()  # its replicas, past ones too: whatever others wrote says nothing of this release
-    while True:
-        seen = services.pulse.count
-        tried |= {each.replica_id for each in _placed(services, name, release)}
-        app = services.ledger.state.apps.get(name)
-        if app is None:
-            raise MissingError(f"app {name} was removed during the deploy")
-        final = _outcome(services, app, release)
-        if final is not None:
-            if final["outcome"] != "healthy":
-                final["log"] = await last_lines(services, name, tried)
-            await emit(final)
-            return
-        text = _progress(services, app)
-        if text != last or _is_preparing(services, name, release):
-            deadline = deadline_in(limit_s)
-        if text != last:
-            last = text
-            await emit(_line(name, release, text))
-        if trio.current_time() >= deadline:
-            break
-        with trio.move_on_at(deadline):
-            await services.pulse.wait_after(seen)
-    log = await last_lines(services, name, tried)
-    await emit(_line(name, release, f"still not healthy; {last}", "unknown", log=log))
+    """Stream a rollout until it is healthy, rolled back, replaced or given up."""
+    # One task writes all lines, so that stopping a relay never interrupts a write.
+    send, receive = trio.open_memory_channel[DeployLine](0)
+    errors: list[FreecloudError] = []
+
+    async def produce() -> None:
+        async with send, trio.open_nursery() as relays:
+            try:
+                await send.send(await _Rollout(services, name, release, send.send, relays).watch())
+            except FreecloudError as error:
+                errors.append(error)
+            relays.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(produce)
+        async for line in receive:
+            await emit(line)
+    if errors:
+        raise errors[0]
 
 
-async def last_lines(services: Services, name: str, replicas: Collection[str]) -> list[str]:
-    """The last lines of the replica among these that ended the most often, wherever it ran: one that crashed may have
-    been moved, and its successor has not crashed yet. Of equals the newest."""
-    by_replica = await log_tails(services, LogsRequest(name, "", LAST_LOG_LINES, False))
-    told = [replica_id for replica_id in by_replica if replica_id in replicas]
-    if not told:
-        return []
+class _Rollout:
+    """One release, followed for one client."""
 
-    def rank(replica_id: str) -> tuple[int, int]:
-        ends = sum(line.stream == "freecloud" and line.text.startswith("ended") for line in by_replica[replica_id])
-        return ends, int(replica_id.rpartition("-")[2])
+    def __init__(
+        self, services: Services, name: str, release: int, emit: Emit[DeployLine], nursery: trio.Nursery
+    ) -> None:
+        self._services, self._name, self._release, self._emit = services, name, release, emit
+        stored = services.ledger.state.releases.get((name, release))
+        if stored is None:
+            raise _removed(name)
+        self._manifest = decode_manifest(stored.manifest)
+        self._relay = OutputRelay(services, name, nursery, self._send)
+        self._text = ""
+        self._tried: dict[str, Assignment] = {}  # the release's replicas, past ones too
 
-    return [escape_controls(line.text) for line in by_replica[max(told, key=rank)][-LAST_LOG_LINES:]]
+    async def watch(self) -> DeployLine:
+        """Send progress and output, and return the last line."""
+        services, name, release = self._services, self._name, self._release
+        limit_s = self._manifest.rollout.deadline_s + FOLLOW_MARGIN_S
+        deadline, last, was_working = deadline_in(limit_s), "", False
+        while True:
+            seen = services.pulse.count
+            app = services.ledger.state.apps.get(name)
+            if app is None:
+                raise _removed(name)
+            self._follow_output()
+            if app.current != release or app.state is not ReleaseState.ROLLING:
+                return await self._outcome(app)
+            held = services.scheduler.release_progress(name, release)
+            summary = held or _progress(services, app)
+            is_working = bool(held) or _is_preparing(services, name, release)
+            if summary != last or is_working or was_working:
+                deadline, last = deadline_in(limit_s), summary
+            was_working = is_working
+            text = held or "; ".join(filter(None, (summary, _obstacle(services, app))))
+            if text != self._text:
+                self._text = text
+                await self._send([])
+            if trio.current_time() >= deadline:
+                return _line(name, release, f"still not healthy; {text}", "unknown", log=await self._failure_log())
+            with trio.move_on_at(deadline):
+                await services.pulse.wait_after(seen)
 
+    async def _send(self, output: list[str]) -> None:
+        await self._emit(_line(self._name, self._release, self._text, output=output))
 
-def _outcome(services: Services, app: App, release: int) -> DeployLine | None:
-    if app.current == release and app.state is ReleaseState.STABLE:
-        told = app_document(services, app.name)
-        text = f"release {release} is healthy"
-        return _line(app.name, release, text, "healthy", urls=told["urls"], debts=told["debts"])
-    if app.current == release and app.state is ReleaseState.ROLLING:
-        return None
-    if app.current > release:
-        raise ConflictError(
-            f"another deploy of {app.name} replaced this one", why=f"the current release is {app.current}"
-        )
-    why = app.reason or f"release {release} did not become healthy"
-    if app.current == release:
-        earlier = app.previous_stable not in (0, release)
+    def _follow_output(self) -> None:
+        """Relay from one node: that of the release command, or else that of the first replica."""
+        self._tried |= {each.replica_id: each for each in _placed(self._services, self._name, self._release)}
+        nodes = [each.node for each in self._tried.values()]
+        if run := self._release_run():
+            nodes.insert(0, run.node)
+            self._relay.follow(run.node, run.run_id)
+            if not run.is_active:
+                self._relay.finish(run.node, run.run_id)
+        for each in self._tried.values() if self._manifest.install or self._manifest.build else ():
+            if each.node == nodes[0]:  # any replica there may be the one that builds
+                self._relay.follow(each.node, each.replica_id, after=first_note(each.release, each.index))
+
+    def _release_run(self) -> RunRecord | None:
+        return self._services.ledger.state.runs.of(self._name).release_run(self._release)
+
+    async def _failure_log(self) -> list[LogLine]:
+        run = self._release_run()
+        if run is not None and not self._tried:
+            return await log_tail(self._services, run.node, self._name, run.run_id, SEARCHED_LINES)
+        return await failure_log(self._services, list(self._tried.values()))
+
+    async def _outcome(self, app: App) -> DeployLine:
+        services, release = self._services, self._release
+        if app.current > release:
+            raise ConflictError(
+                f"another deploy of {app.name} replaced this one", why=f"the current release is {app.current}"
+            )
+        if app.current == release and app.state is ReleaseState.STABLE:
+            told = app_document(services, app.name)
+            kills = [f"{each['id']}: {each['detail']}" for each in told["placed"] if OUT_OF_MEMORY in each["detail"]]
+            await self._relay.drain()
+            text = f"release {release} is healthy"
+            return _line(app.name, release, text, "healthy", urls=told["urls"], debts=[*told["debts"], *kills])
+        await self._relay.drain()
+        log = await self._failure_log()
+        why = app.reason or f"release {release} did not become healthy"
+        if _UNEXPLAINED.search(why) and (error := error_line(log)):
+            why += f"; last error: {error}"
+        if app.current != release:
+            is_held = self._release_run() is not None and not self._tried
+            kept = f"release {app.current} keeps serving" if is_held else f"rolled back to release {app.current}"
+            return _line(app.name, release, f"{why}; {kept}", "rolled-back", log=log)
         kept = (
             "not rolled back, because app.yaml sets rollback: false"
-            if earlier
+            if app.previous_stable not in (0, release)
             else "there is no earlier release to roll back to"
         )
-        return _line(app.name, release, f"{why}; {kept}", "failed")
-    return _line(app.name, release, f"{why}; rolled back to release {app.current}", "rolled-back")
+        return _line(app.name, release, f"{why}; {kept}", "failed", log=log)
+
+
+def _removed(name: str) -> MissingError:
+    return MissingError(f"app {name} was removed during the deploy")
 
 
 def _placed(services: Services, name: str, release: int) -> list[Assignment]:
@@ -166,10 +228,28 @@ def _is_preparing(services: Services, name: str, release: int) -> bool:
 
 
 def _progress(services: Services, app: App) -> str:
-    placed = [replica_document(services, assignment) for assignment in _placed(services, app.name, app.current)]
-    healthy = sum(replica["health"] == "healthy" for replica in placed)
-    others = sorted({replica["health"] for replica in placed} - {"healthy"})
-    return f"{healthy} of {app.replicas} replicas healthy" + (f" ({', '.join(others)})" if others else "")
+    """Count the healthy replicas, and name the stages of the others."""
+    stages = []
+    for assignment in _placed(services, app.name, app.current):
+        health, (report, _) = replica_document(services, assignment)["health"], report_of(services, assignment)
+        stages.append(report.detail if health == "starting" and report and is_preparing(report) else health)
+    others = sorted(set(stages) - {"healthy"})
+    return f"{stages.count('healthy')} of {app.replicas} replicas healthy" + (
+        f" ({', '.join(others)})" if others else ""
+    )
+
+
+def _obstacle(services: Services, app: App) -> str:
+    """Return what holds the rollout up: a replica's failure, or the lack of a node for the next one."""
+    placed = _placed(services, app.name, app.current)
+    reports = [report for each in placed if (report := report_of(services, each)[0]) is not None]
+    for report in reports:
+        if problem := problem_of(report):
+            return f"{report.replica_id}: {problem}"
+    if len(placed) >= app.replicas:
+        return ""
+    steps = (line.removeprefix("next: ") for line in services.scheduler.why(app.name).lines)
+    return next((step for step in steps if step.startswith(("cannot place ", "keeping "))), "")
 
 
 OPERATIONS = (

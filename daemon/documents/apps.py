@@ -143,6 +143,7 @@ class DeployLine(TypedDict):
     debts: list[str]  # Same as `warnings`
     warnings: list[str]  # Problems such as a missing copy of the source, one sentence each
     log: list[str]  # Last log lines of a release that did not become healthy
+    log_at: list[str]  # Time of each line in `log` (ISO 8601, UTC)
     output: list[str]  # New output of the build or the release command
 
 

@@ -1,0 +1,89 @@
+"""Which log lines a deploy shows. The source of the logs is a double."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+import trio
+
+from consensus.ledger.records import Assignment
+from daemon.api.app_logs import own_lines
+from daemon.api.deploy_logs import LINE_CHARACTERS_MAX, OUTPUT_CHARACTERS_MAX, OutputRelay, error_line
+from daemon.services import Services
+from mesh.names import NodeId
+from scheduler.app_logs import NodeLogs
+from scheduler.runtimes.logs import BUILD_DONE, first_note
+from scheduler.runtimes.messages import LogLine, LogLines
+
+NODE = NodeId("a" * 52)
+PLACED = Assignment("web-1", "web", 1, NODE, 7, 1000, "")
+FIRST = LogLine(0, "freecloud", first_note(1, 7), False)
+
+
+def line(text: str, stream: str = "stdout", at_ms: int = 0) -> LogLine:
+    return LogLine(at_ms, stream, text, False)
+
+
+async def relayed(*pieces: list[LogLine]) -> list[str]:
+    @asynccontextmanager
+    async def gather(*arguments: object, deadline: float) -> AsyncIterator[trio.MemoryReceiveChannel[NodeLogs]]:
+        send, receive = trio.open_memory_channel[NodeLogs](len(pieces))
+        for lines in pieces:
+            send.send_nowait(NodeLogs(NODE, LogLines("web-1", tuple(lines), False), None))
+        yield receive
+
+    shown: list[str] = []
+
+    async def show(lines: list[str]) -> None:
+        shown.extend(lines)
+
+    services = cast(Services, cast(Any, SimpleNamespace(logs=SimpleNamespace(gather=gather))))
+    async with trio.open_nursery() as nursery:
+        relay = OutputRelay(services, "web", nursery, show)
+        relay.follow(NODE, "web-1", after=FIRST.text)
+        relay.follow(NODE, "web-1", after=FIRST.text)
+        await relay.drain()
+    return shown
+
+
+async def test_only_this_replicas_build_is_relayed_and_as_plain_text() -> None:
+    old = [line("an earlier app"), line(BUILD_DONE, "freecloud"), line(FIRST.text)]
+    build = [line("\x1b[32mdone\x1b[0m"), line("10%\r100%\r"), line("\x1b]0;title\x07"), line(BUILD_DONE)]
+    shown = await relayed(old, [FIRST], build, [line(BUILD_DONE, "freecloud"), line("GET /")])
+    assert shown == ["done", "100%", "\\x1b]0;title\\x07", BUILD_DONE]
+
+
+async def test_relayed_output_is_bounded() -> None:
+    shown = await relayed([FIRST], *[[line("x" * 5000)] * 100] * 20)
+    assert max(map(len, shown)) == LINE_CHARACTERS_MAX + len("...")
+    assert sum(map(len, shown[:-1])) <= OUTPUT_CHARACTERS_MAX
+    assert shown[-1] == "(more output follows in `freecloud apps logs web`)"
+
+
+def test_the_first_note_separates_apps_of_the_same_name_whatever_the_clocks_say() -> None:
+    own = line("new", at_ms=5)
+    assert own_lines([line("old", at_ms=2000), FIRST, own], PLACED, is_full=False) == [own]
+
+
+def test_without_the_note_the_times_decide() -> None:
+    old, new = line("old", at_ms=999), line("new", at_ms=1000)
+    assert own_lines([old, new], PLACED, is_full=True) == [new]
+    assert own_lines([old], PLACED, is_full=False) == []
+
+
+@pytest.mark.parametrize(
+    ("log", "error"),
+    [
+        (["KeyError: 'KEY'", "[1] [ERROR] Shutting down", "gunicorn.errors.HaltServer: <HaltServer>"], 0),
+        (["TypeError: x is not a function", "    at main (a.js:1)", "Node.js v20.1.0"], 0),
+        (['npm error Missing script: "start"', "npm error", "npm error To see a list of scripts, run:"], 0),
+        (["starting", "boom: no database", ""], 1),
+    ],
+)
+def test_the_error_line_is_found_among_the_noise(log: list[str], error: int) -> None:
+    lines = [*(line(text, "stderr") for text in log), line("ended: exit status 1 (exited)", "freecloud")]
+    assert error_line(lines) == log[error]

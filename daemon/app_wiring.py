@@ -41,6 +41,7 @@ from daemon.telemetry.changes import Pulse
 from daemon.telemetry.events import EventLog
 from daemon.telemetry.headroom import Headroom, disk_in_use
 from daemon.telemetry.refusals import Refusals
+from daemon.telemetry.replica_events import watch_replicas
 from daemon.untrusted.sponsoring import Sponsoring
 from gossip.service import Gossip
 from mesh.dataclass import dataclass
@@ -152,6 +153,7 @@ class Serving:
         await nursery.start(self._routes.run)
         nursery.start_soon(self._own.run)
         nursery.start_soon(self._leader.run)
+        nursery.start_soon(watch_replicas, self._mesh.gossip.view, self._mesh.pulse.reader(), self._mesh.events.add)
         nursery.start_soon(self._scheduler.settle_debts, self._mesh.pulse.reader())
 
     async def start_api(self, nursery: trio.Nursery) -> None:

@@ -15,7 +15,7 @@ from functools import lru_cache
 import trio
 
 from mesh.http.connection import HttpConnection
-from mesh.http.forwarding import Address, downstream_fields, upstream_head
+from mesh.http.forwarding import Address, prefixed_fields, upstream_head
 from mesh.http.messages import Framing, RequestHead, ResponseHead
 from mesh.http.relay import Upstream
 from scheduler.ingress.accounts import Accounts, End, RequestRecord
@@ -144,7 +144,8 @@ class Taken:
         self._client.hand_over()
 
     def _pass_on(self, stream: ReplicaStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:
-        self._client.answer(head.status, downstream_fields(head), body)
+        fields = prefixed_fields(head, self.request, self._client.endpoints, self.asked.prefix)
+        self._client.answer(head.status, fields, body)
         shortcut, now = self._shortcut, stream.reactor.now
         stream.on_ready = None
         shortcut.balancer.end(now, self.target, now - self.began)

@@ -12,6 +12,7 @@ from mesh.http.limits import HttpLimits
 from mesh.http.relay import RelayLimits
 from scheduler.ingress.balance import IN_FLIGHT_MAX, RETRIES_PERCENT, Balancer, RetryBudget
 from scheduler.ingress.hedging import Hedging
+from scheduler.ingress.public_names import PublicNames
 from scheduler.ingress.routes import RouteTable
 from scheduler.ingress.uploads import CROWD_BYTES_A_SECOND, UPLOADS_PERCENT, Uploads
 from scheduler.ingress.upstreams import UpstreamPool
@@ -48,6 +49,7 @@ class IngressContext:
     hedging: Hedging
     uploads: Uploads
     routes: RouteTable = field(default_factory=RouteTable)
+    names: PublicNames = field(default_factory=PublicNames)
     not_retried: Counter[str] = field(default_factory=Counter)  # safe requests, by the limit that forbade a retry
     held: int = 0  # requests waiting in `wait_rerouted`
     _rerouted: trio.Event = field(default_factory=trio.Event)

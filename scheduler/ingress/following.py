@@ -8,12 +8,13 @@ from typing import Any, Protocol
 
 import trio
 
-from consensus.ledger.records import App, Assignment
+from consensus.ledger.records import App, Assignment, Release
 from gossip.members import MemberState
 from gossip.record import ReplicaReport
 from gossip.view import MemberView
 from mesh.names import NodeId
 from scheduler.ingress.routes import NodeSeen, RouteTable, build_routes
+from scheduler.manifest.manifest import AppKind, decode_manifest
 
 SERVING = frozenset((MemberState.ALIVE, MemberState.SUSPECT))
 """States in which a node's replicas may be asked; one that is down, left or away is not."""
@@ -26,6 +27,8 @@ class AgreedApps(Protocol):
     def apps(self) -> Mapping[str, App]: ...
     @property
     def assignments(self) -> Mapping[str, Assignment]: ...
+    @property
+    def releases(self) -> Mapping[tuple[str, int], Release]: ...
 
 
 class FollowedLedger(Protocol):
@@ -92,7 +95,13 @@ class RouteFollower:
         }
         nodes[self._node_id] = NodeSeen(self._own_reports(), suspected=False)
         state = self._ledger.state
-        return build_routes(state.apps, state.assignments, nodes)
+        used = {(app.name, app.current) for app in state.apps.values()}
+        used.update((assignment.app, assignment.release) for assignment in state.assignments.values())
+        releases = state.releases
+        workers = {
+            key for key in used if key in releases and decode_manifest(releases[key].manifest).kind is AppKind.WORKER
+        }
+        return build_routes(state.apps, state.assignments, nodes, workers)
 
     async def _listen(self, channel: trio.MemoryReceiveChannel[Any]) -> None:
         """Every message means the same, look again; many at once are looked at once."""

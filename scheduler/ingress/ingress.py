@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import trio
 
@@ -18,6 +19,7 @@ from scheduler.ingress.accounts import Accounts, End, IngressStatistics, Request
 from scheduler.ingress.balance import Balancer, RetryBudget, TargetStatistics
 from scheduler.ingress.context import IngressConfig, IngressContext
 from scheduler.ingress.hedging import Hedging
+from scheduler.ingress.public_names import PublicNames
 from scheduler.ingress.routes import RouteTable
 from scheduler.ingress.serving import Serving
 from scheduler.ingress.shortcut import Shortcut, Taken
@@ -55,7 +57,8 @@ class Ingress:
             bytes_a_second=config.uploads_bytes_a_second,
         )
         self.context = IngressContext(config, self.pool, self.balancer, self.budget, self.hedging, self.uploads)
-        self._shortcut = Shortcut(config.suffixes, self.pool, self.balancer, self.budget, self.accounts)
+        self.context.names = PublicNames(suffixes=config.suffixes)
+        self._shortcut = Shortcut(self.context.names, self.pool, self.balancer, self.budget, self.accounts)
         self._server = HttpServer(self.handle, config.http, shed=shed, is_tight=is_tight, shortcut=self._shortcut.take)
 
     def set_routes(self, routes: RouteTable) -> None:
@@ -65,6 +68,10 @@ class Ingress:
         self.balancer.keep_only(targets)
         self.pool.drop_others(targets)
         self.context.reroute(routes)
+
+    def set_names(self, names: PublicNames) -> None:
+        """Serve these names, besides those under the configured suffixes, from the next request on."""
+        self.context.names = self._shortcut.names = replace(names, suffixes=(*self.config.suffixes, *names.suffixes))
 
     async def run(
         self,

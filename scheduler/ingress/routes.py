@@ -8,7 +8,7 @@ older assignment's index is about a process that has no business to serve. Whate
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import field
 from functools import lru_cache
 from typing import NamedTuple
@@ -48,6 +48,7 @@ class AppRoute:
     suspected: tuple[Target, ...]
     waiting: int  # assigned and not ready
     coming: int = 0  # of these, worth a moment's patience
+    is_worker: bool = False  # its current release serves no HTTP
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,12 +71,16 @@ class NodeSeen:
 
 
 def build_routes(
-    apps: Mapping[str, App], assignments: Mapping[str, Assignment], nodes: Mapping[NodeId, NodeSeen]
+    apps: Mapping[str, App],
+    assignments: Mapping[str, Assignment],
+    nodes: Mapping[NodeId, NodeSeen],
+    workers: Container[tuple[str, int]] = (),
 ) -> RouteTable:
     """The table of this moment.
 
     Args:
         nodes: Those that are alive or only suspected; one that is down, left or away isn't in it.
+        workers: The releases, by app and number, that serve no HTTP.
     """
     reports = {
         (report.replica_id, report.assignment_index, node_id): report
@@ -84,9 +89,14 @@ def build_routes(
     }
     by_app: dict[str, list[Assignment]] = {name: [] for name in apps}
     for assignment in assignments.values():
-        if assignment.app in by_app:
+        if assignment.app in by_app and (assignment.app, assignment.release) not in workers:
             by_app[assignment.app].append(assignment)
-    return RouteTable({name: _route(name, placed, nodes, reports) for name, placed in by_app.items()})
+    return RouteTable(
+        {
+            name: _route(name, placed, nodes, reports, is_worker=(name, apps[name].current) in workers)
+            for name, placed in by_app.items()
+        }
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +105,7 @@ class Asked:
 
     app: str
     prefix: bytes  # b"" when the app was named by Host
+    has_https: bool = False  # this node serves the host over HTTPS
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,16 +115,21 @@ class Redirect:
     path: bytes
 
 
-def find_app(host: bytes, path: bytes, suffixes: tuple[str, ...]) -> Asked | Redirect | None:
-    """The app that a request is for: by Host `NAME.SUFFIX`, or by path `/apps/NAME/`; None when it names none.
+def find_app(
+    host: bytes, path: bytes, suffixes: tuple[str, ...], domains: Mapping[str, Asked] | None = None
+) -> Asked | Redirect | None:
+    """Find the app of a request by its domain, by Host `NAME.SUFFIX`, or by path `/apps/NAME/`; None if there is none.
 
     A Host that names an app wins: there, `/apps/…` is the app's own path.
 
     Args:
         host: As sent, port included.
         suffixes: Names under which apps live, in lower case: "localhost" and what was configured.
+        domains: The apps of exact host names.
     """
-    asked = _asked_by_host(host, suffixes)
+    asked = domains.get(host_name(host)) if domains else None
+    if asked is None:
+        asked = _asked_by_host(host, suffixes)
     if asked is not None:
         return asked
     if not path.startswith(PATH_PREFIX):
@@ -126,11 +142,17 @@ def find_app(host: bytes, path: bytes, suffixes: tuple[str, ...]) -> Asked | Red
 
 
 @lru_cache(maxsize=256)
-def _asked_by_host(sent: bytes, suffixes: tuple[str, ...]) -> Asked | None:
-    """The app that this Host names; clients ask for few, and often."""
+def host_name(sent: bytes) -> str:
+    """Return a Host header in lowercase, without its port or a final dot."""
     host = sent.decode("latin-1")
     name = host.rsplit(":", 1)[0] if not host.endswith("]") else host
-    label, dot, rest = name.lower().removesuffix(".").partition(".")
+    return name.lower().removesuffix(".")
+
+
+@lru_cache(maxsize=256)
+def _asked_by_host(sent: bytes, suffixes: tuple[str, ...]) -> Asked | None:
+    """The app that this Host names; clients ask for few, and often."""
+    label, dot, rest = host_name(sent).partition(".")
     return Asked(label, b"") if dot and rest in suffixes and APP_NAME.fullmatch(label) else None
 
 
@@ -139,6 +161,8 @@ def _route(
     assignments: Iterable[Assignment],
     nodes: Mapping[NodeId, NodeSeen],
     reports: Mapping[tuple[str, int, NodeId], ReplicaReport],
+    *,
+    is_worker: bool,
 ) -> AppRoute:
     ready: list[Target] = []
     suspected: list[Target] = []
@@ -151,7 +175,9 @@ def _route(
             continue
         target = Target(name, assignment.replica_id, assignment.index, assignment.node)
         (suspected if nodes[assignment.node].suspected else ready).append(target)
-    return AppRoute(name, tuple(sorted(ready, key=_order)), tuple(sorted(suspected, key=_order)), waiting, coming)
+    ready.sort(key=_order)
+    suspected.sort(key=_order)
+    return AppRoute(name, tuple(ready), tuple(suspected), waiting, coming, is_worker)
 
 
 def _order(target: Target) -> tuple[str, int]:

@@ -24,7 +24,8 @@ from mesh.names import NodeId
 from scheduler.ingress.accounts import End, RequestRecord
 from scheduler.ingress.context import IngressContext
 from scheduler.ingress.hedging import PATIENCE_S_MAX, Runner
-from scheduler.ingress.routes import AppRoute, Asked, Redirect, Target, find_app
+from scheduler.ingress.public_names import CHALLENGE_PATH, https_location, needs_https
+from scheduler.ingress.routes import AppRoute, Asked, Redirect, Target, find_app, host_name
 from scheduler.ingress.shortcut import NO_BODY, Taken, address_of, request_id_of
 
 HEDGES_LEAVE = 10.0
@@ -99,7 +100,11 @@ class Serving:
             self._app = self._taken.asked.app
             await self._serve(self._taken.asked)
             return
-        asked = find_app(self._request.host, self._request.path, self._context.config.suffixes)
+        request, names = self._request, self._context.names
+        is_challenge = request.path.startswith(CHALLENGE_PATH)
+        if is_challenge and await self._answer_challenge():
+            return
+        asked = find_app(request.host, request.path, names.suffixes, names.hosts)
         if isinstance(asked, Redirect):
             await self._redirect(asked)
             return
@@ -108,11 +113,28 @@ class Serving:
             await self._refuse_unknown(asked)
             return
         self._app = route.name
+        if asked.has_https and not is_challenge and needs_https(asked, request, self._exchange.endpoints):
+            self._status = 308
+            location = https_location(request, self._exchange.endpoints, names.https_port)
+            await self._exchange.respond(308, [(b"location", location)])
+            return
         if await refused_handshake(self._exchange):
             self.end, self._status = End.REFUSED, 400
             return
         self._context.budget.note_request(trio.current_time())
         await self._serve(asked)
+
+    async def _answer_challenge(self) -> bool:
+        """Answer an ACME challenge of this mesh. Other tokens are left to the app, which may run its own client."""
+        ask, request = self._context.names.answer_challenge, self._request
+        if ask is None or request.method not in ("GET", "HEAD"):
+            return False
+        answer = await ask(host_name(request.host), request.path.removeprefix(CHALLENGE_PATH).decode("latin-1"))
+        if answer is None:
+            return False
+        self._status = 200
+        await self._exchange.respond(200, [(b"content-type", b"application/octet-stream")], answer.encode())
+        return True
 
     async def _serve(self, asked: Asked) -> None:
         """Ask one replica after the other, as long as the rules allow it."""
@@ -312,6 +334,10 @@ class Serving:
             title = f"all replicas of {name} are busy"
             hint = f"add replicas with `freecloud apps scale {name} --replicas N`"
             await self._answer(End.BUSY, 503, title, "ingress.busy", hint=hint, extra=again)
+        elif route.is_worker:
+            title = f"app {name} is a worker and serves no HTTP"
+            hint = f"run `freecloud apps logs {name}` to see its output"
+            await self._answer(End.NO_APP, 404, title, "ingress.worker", hint=hint)
         else:
             title = f"{name} has no healthy replica"
             hint = f"run `freecloud apps why {name}` for details"
@@ -325,6 +351,7 @@ class Serving:
             return
         title = "this URL does not match any app"
         hint = f"use the host NAME.{self._context.config.suffixes[0]} or the path /apps/NAME/"
+        hint += ", or add this host with `freecloud domains add`"
         await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
 
     async def _redirect(self, redirect: Redirect) -> None:

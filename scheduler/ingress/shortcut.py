@@ -21,6 +21,7 @@ from mesh.http.relay import Upstream
 from scheduler.ingress.accounts import Accounts, End, RequestRecord
 from scheduler.ingress.balance import Balancer, RetryBudget
 from scheduler.ingress.local import ReplicaStream
+from scheduler.ingress.public_names import CHALLENGE_PATH, PublicNames, needs_https
 from scheduler.ingress.routes import Asked, RouteTable, Target, find_app
 from scheduler.ingress.upstreams import UpstreamPool
 
@@ -38,25 +39,28 @@ class Shortcut:
 
     def __init__(
         self,
-        suffixes: tuple[str, ...],
+        names: PublicNames,
         pool: UpstreamPool,
         balancer: Balancer,
         budget: RetryBudget,
         accounts: Accounts,
     ) -> None:
         self.routes = RouteTable()
+        self.names = names
         self.pool = pool
         self.balancer = balancer
         self.accounts = accounts
-        self._suffixes = suffixes
         self._budget = budget
 
     def take(self, client: HttpConnection, request: RequestHead) -> Taken | None:
         """Pass the request on, if it is one of the many; None leaves it to the ingress."""
         if request.method != "GET":
             return None
-        asked = find_app(request.host, request.path, self._suffixes)
+        hosts = self.names.hosts
+        asked = find_app(request.host, request.path, self.names.suffixes, hosts)
         if not isinstance(asked, Asked) or (route := self.routes.apps.get(asked.app)) is None:
+            return None
+        if hosts and (request.path.startswith(CHALLENGE_PATH) or needs_https(asked, request, client.endpoints)):
             return None
         now = client.now
         target = self.balancer.choose(now, route.ready)

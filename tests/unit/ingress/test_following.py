@@ -27,7 +27,7 @@ class World:
     """A ledger and a gossip that a test can change."""
 
     def __init__(self) -> None:
-        self.state = SimpleNamespace(apps=dict(APPS), assignments={})
+        self.state = SimpleNamespace(apps=dict(APPS), assignments={}, releases={})
         self.members: dict[NodeId, MemberView] = {}
         self.own: tuple[ReplicaReport, ...] = ()
         self._send, self._receive = trio.open_memory_channel[Any](8)

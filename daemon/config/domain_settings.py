@@ -1,0 +1,135 @@
+"""A node's settings for domains and HTTPS.
+
+Like the listening addresses, a value that comes from a flag or a variable is remembered for later starts, and `off`
+clears it. Otherwise a plain restart would turn HTTPS off, or switch to another certificate authority.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from daemon.config.home import write_atomically
+from mesh.dataclass import dataclass
+from mesh.errors import UsageError
+from mesh.text_files import decode_text
+
+DOMAIN_SETTINGS = ("domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle")
+REMEMBERED = "domains.json"
+OFF = "off"
+
+CA_BUNDLE_BYTES_MAX = 32 * 1024
+"""The bundle is stored in the ledger, because the leader may be another node."""
+
+
+@dataclass(frozen=True, slots=True)
+class DomainSettings:
+    suffix: str = ""
+    https: str | None = None
+    directory: str = ""  # "": the default certificate authority
+    email: str = ""
+    ca_bundle: str = ""  # PEM
+    remembered: tuple[tuple[str, str], ...] = ()
+
+
+def load_domain_settings(
+    home: Path,
+    flags: Mapping[str, object],
+    environment: Mapping[str, str],
+    toml: Mapping[str, object],
+    parse_address: Callable[[str, object], str | None],
+) -> DomainSettings:
+    """Read the settings: flags win over the environment, then `freecloud.toml`, then the remembered values.
+
+    Raises:
+        UsageError: A value is invalid.
+    """
+    remembered = {name: value for name, value in _read_remembered(home).items() if name not in toml}
+    for name in DOMAIN_SETTINGS:
+        given = flags[name] if flags.get(name) is not None else environment.get(f"FREECLOUD_{name.upper()}")
+        if given is not None:
+            is_path = name == "acme_ca_bundle" and given not in ("", OFF)
+            remembered[name] = str(Path(os.path.expanduser(str(given))).absolute() if is_path else given)  # noqa: PTH111
+
+    def setting(name: str) -> str:
+        value = remembered.get(name, toml.get(name, ""))
+        return "" if value is False or value == OFF else str(value).strip()
+
+    return DomainSettings(
+        suffix=_suffix(setting("domain_suffix")),
+        https=parse_address("https", setting("https")),
+        directory=_directory(setting("acme_directory")),
+        email=_email(setting("acme_email")),
+        ca_bundle=_ca_bundle(home, setting("acme_ca_bundle")),
+        remembered=tuple((name, value) for name, value in sorted(remembered.items()) if value not in ("", OFF)),
+    )
+
+
+def remember_domain_settings(home: Path, settings: DomainSettings) -> None:
+    if settings.remembered:
+        write_atomically(home / REMEMBERED, json.dumps(dict(settings.remembered), indent=1).encode())
+    else:
+        (home / REMEMBERED).unlink(missing_ok=True)
+
+
+def _read_remembered(home: Path) -> dict[str, str]:
+    path = home / REMEMBERED
+    try:
+        stored = json.loads(decode_text(path.read_bytes()))
+        if not isinstance(stored, dict):
+            raise ValueError("it is not a JSON object")
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError) as error:
+        hint = "delete it, and give the domain and HTTPS settings again"
+        raise UsageError(f"cannot read {path}", why=str(error), hint=hint) from error
+    return {name: str(value) for name, value in stored.items() if name in DOMAIN_SETTINGS}
+
+
+def _suffix(text: str) -> str:
+    if not text:
+        return ""
+    from scheduler.manifest.domain_names import normalize_domain
+
+    try:
+        return normalize_domain(text.removeprefix("*").removeprefix("."))
+    except ValueError as error:
+        raise UsageError(f"invalid --domain-suffix {text!r}", why=str(error)) from error
+
+
+def _directory(text: str) -> str:
+    if text and not (text.isascii() and re.fullmatch(r"https://[\w\[][\w.:\[\]-]{0,260}(/[!-~]{0,500})?", text)):
+        raise UsageError(f"invalid --acme-directory {text!r}", why="it must be an https:// URL without a password")
+    return text
+
+
+def _email(text: str) -> str:
+    if text and not (text.isascii() and re.fullmatch(r"[\w.+'-]{1,64}@[\w-]{1,63}(\.[\w-]{1,63}){1,8}", text)):
+        raise UsageError(f"invalid --acme-email {text!r}", why="it must be one address, such as admin@example.com")
+    return text
+
+
+def _ca_bundle(home: Path, name: str) -> str:
+    """Read the certificates in a PEM file, and nothing else that it holds. A relative path starts at the home."""
+    if not name:
+        return ""
+    import ssl
+
+    path = home / os.path.expanduser(name)  # noqa: PTH111 (Path.expanduser raises for an unknown user)
+    what, hint = f"cannot use {path} as --acme-ca-bundle", "give the root certificate of the ACME server, or `off`"
+    try:
+        with path.open("rb") as file:
+            content = file.read(CA_BUNDLE_BYTES_MAX + 1)
+        if len(content) > CA_BUNDLE_BYTES_MAX:
+            raise UsageError(what, why=f"it is larger than {CA_BUNDLE_BYTES_MAX >> 10} KiB", hint=hint)
+        blocks = re.findall(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----", decode_text(content))
+        pem = "".join(re.sub(r"\r\n?", "\n", block) + "\n" for block in blocks)
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
+    except (ValueError, TypeError, ssl.SSLError) as error:
+        raise UsageError(what, why="it contains no valid PEM certificate", hint=hint) from error
+    except OSError as error:
+        raise UsageError(what, why=(error.strerror or str(error)).lower(), hint=hint) from error
+    return pem

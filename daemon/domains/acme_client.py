@@ -1,0 +1,153 @@
+"""A child process that orders one certificate by ACME HTTP-01 and exits. The daemon never imports this module.
+
+The two exchange lines of JSON on stdin and stdout:
+
+    daemon: {"name", "directory", "email", "ca_bundle", "account_key", "seconds"}
+    child:  {"token", "answer"}                      unless the authority has validated the name recently
+    daemon: {}                                       once every node can serve the answer
+    child:  {"pem", "not_before_ms", "not_after_ms"} or {"problem", "detail", "retry_after_ms"}
+
+Source: RFC 8555.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import queue
+import re
+import sys
+import threading
+from datetime import datetime, timedelta
+from typing import Any
+
+import requests
+from acme import challenges, client, crypto_util, errors, messages
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from josepy.errors import DeserializationError
+from josepy.jwa import ES256
+from josepy.jwk import JWKEC
+
+from daemon.version import VERSION
+
+REQUEST_S = 20
+DETAIL_CHARACTERS_MAX = 500
+
+
+class Session:
+    """One conversation with the certificate authority."""
+
+    def __init__(self, request: dict[str, Any], replies: queue.Queue[bytes]) -> None:
+        self._request = request
+        self._replies = replies
+        self._key = JWKEC.load(request["account_key"].encode())
+        self._network = client.ClientNetwork(self._key, alg=ES256, user_agent=f"freecloud/{VERSION}", timeout=REQUEST_S)
+        if request["ca_bundle"]:
+            bundle = os.memfd_create("ca-bundle")
+            os.write(bundle, request["ca_bundle"].encode())
+            # The library passes this on to requests, which also accepts the path of a bundle.
+            self._network.verify_ssl = f"/proc/self/fd/{bundle}"  # type: ignore[assignment]
+        self._network.session.hooks["response"].append(self._note_retry_after)
+        self.retry_after_ms = 0
+
+    def order(self) -> dict[str, Any]:
+        """Order a certificate for a new P-256 key."""
+        deadline = datetime.now() + timedelta(seconds=self._request["seconds"])
+        acme = client.ClientV2(client.ClientV2.get_directory(self._request["directory"], self._network), self._network)
+        self._log_in(acme)
+        key = ec.generate_private_key(ec.SECP256R1())
+        key_pem = key.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        )
+        order = acme.new_order(crypto_util.make_csr(key_pem, [self._request["name"]]))
+        for authorization in order.authorizations:
+            if authorization.body.status != messages.STATUS_VALID:
+                self._answer_challenge(acme, authorization.body)
+        chain = acme.poll_and_finalize(order, deadline).fullchain_pem
+        leaf = x509.load_pem_x509_certificates(chain.encode())[0]
+        if leaf.public_key() != key.public_key():
+            raise errors.Error("the certificate authority returned a certificate for another key")
+        return {
+            "pem": key_pem.decode() + chain,
+            "not_before_ms": int(leaf.not_valid_before_utc.timestamp() * 1000),
+            "not_after_ms": int(leaf.not_valid_after_utc.timestamp() * 1000),
+        }
+
+    def _log_in(self, acme: client.ClientV2) -> None:
+        """Create the account, or find the one that has this key and update its contact address."""
+        wanted = messages.NewRegistration.from_data(email=self._request["email"] or None, terms_of_service_agreed=True)
+        try:
+            acme.new_account(wanted)
+        except errors.ConflictError as existing:
+            known = messages.RegistrationResource(uri=existing.location, body=messages.Registration())
+            account = acme.query_registration(known)
+            if wanted.contact and tuple(account.body.contact) != tuple(wanted.contact):
+                acme.update_registration(account, messages.Registration(contact=wanted.contact))
+
+    def _answer_challenge(self, acme: client.ClientV2, authorization: messages.Authorization) -> None:
+        offered = [each for each in authorization.challenges if isinstance(each.chall, challenges.HTTP01)]
+        if not offered:
+            raise errors.Error("the certificate authority offers no HTTP-01 challenge")
+        response, answer = offered[0].chall.response_and_validation(self._key)
+        _send({"token": offered[0].chall.encode("token"), "answer": answer})
+        self._replies.get()
+        if offered[0].status == messages.STATUS_PENDING:  # an earlier attempt may have started the validation
+            acme.answer_challenge(offered[0], response)
+
+    def _note_retry_after(self, response: requests.Response, **_: object) -> None:
+        if not response.ok:
+            wait = client.ClientV2.retry_after(response, 0) - datetime.now()
+            self.retry_after_ms = max(0, round(wait.total_seconds())) * 1000
+
+
+def describe(error: Exception, directory: str) -> tuple[str, str]:
+    """Return the problem type and the explanation of a failure. Types that ACME defines keep their names."""
+    if isinstance(error, errors.ValidationError):
+        bodies = (each.body for each in error.failed_authzrs)
+        error = next((each.error for body in bodies for each in body.challenges if each.error), error)
+    elif isinstance(error, errors.IssuanceError):
+        error = error.error
+    if isinstance(error, messages.Error):
+        return error.code or "failed", error.detail or str(error)
+    if isinstance(error, errors.TimeoutError):
+        return "timeout", "the certificate authority did not finish the order in time"
+    if isinstance(error, requests.exceptions.SSLError) and "CERTIFICATE_VERIFY_FAILED" in str(error):
+        return "untrusted", f"cannot verify the TLS certificate of {directory}"
+    if isinstance(error, requests.RequestException):
+        cause = re.search(r"\[Errno -?\d+\] ([^'\"()]+)", str(error))
+        return "unreachable", f"cannot connect to {directory}: {cause[1].lower() if cause else type(error).__name__}"
+    if isinstance(error, errors.ClientError | DeserializationError | KeyError):
+        return "unreachable", f"{directory} did not respond like an ACME server: {error}"
+    return "failed", str(error) or type(error).__name__
+
+
+def _send(message: dict[str, Any]) -> None:
+    sys.stdout.write(json.dumps(message) + "\n")
+    sys.stdout.flush()
+
+
+def _read_input(lines: queue.Queue[bytes]) -> None:
+    """Pass on the daemon's lines, and exit when the daemon is gone: nothing could store the certificate."""
+    with os.fdopen(os.dup(0), "rb") as pipe:
+        for line in pipe:
+            lines.put(line)
+    os._exit(1)
+
+
+def main() -> None:
+    lines: queue.Queue[bytes] = queue.Queue()
+    threading.Thread(target=_read_input, args=(lines,), daemon=True).start()
+    request = json.loads(lines.get())
+    session = Session(request, lines)
+    try:
+        _send(session.order())
+    except Exception as error:
+        problem, detail = describe(error, request["directory"])
+        detail = "".join(char if char.isprintable() else " " for char in detail[:DETAIL_CHARACTERS_MAX])
+        _send({"problem": problem, "detail": detail, "retry_after_ms": session.retry_after_ms})
+
+
+if __name__ == "__main__":
+    main()

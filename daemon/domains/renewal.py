@@ -1,0 +1,152 @@
+"""Which certificate the leader orders next, and when. No I/O.
+
+All of the state is in the ledger, so a new leader makes the same decisions as the old one would have. An attempt is
+recorded before the certificate authority is contacted, and counts even if its leader dies.
+
+Source: Let's Encrypt allows 5 failed validations per name and hour, and 300 new orders per account in 3 hours.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+from consensus.ledger.ledger_domains import (
+    ATTEMPTS_KEPT,
+    RATE_LIMITED,
+    BeginAttempt,
+    DomainsState,
+    DropOrder,
+    FailAttempt,
+    NodeRecord,
+    Order,
+)
+from mesh.dataclass import dataclass
+
+LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
+
+MINUTE_MS = 60_000
+HOUR_MS = 60 * MINUTE_MS
+
+BACKOFF_MINUTES = (1, 5, 15, 30, 60, 120, 240)
+"""The wait after the first, second, ... failed attempt. No hour contains more than five attempts."""
+
+RETRY_AFTER_MS_MAX = 7 * 24 * HOUR_MS
+ATTEMPT_MS = 90_000
+"""The time limit of one attempt. Until it has passed, a new leader assumes that the attempt is still running."""
+
+CERTIFICATES_MAX = 500
+"""Each certificate is one of the mesh's 1,000 secrets."""
+
+
+@dataclass(frozen=True, slots=True)
+class Authority:
+    """The certificate authority, and how to talk to it."""
+
+    directory: str
+    email: str = ""
+    ca_bundle: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Issued:
+    """The public facts of a stored certificate."""
+
+    directory: str
+    not_before_ms: int
+    not_after_ms: int
+
+    @property
+    def renew_ms(self) -> int:
+        return self.not_before_ms + (self.not_after_ms - self.not_before_ms) * 2 // 3
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What the leader does now. Without a change in the ledger, nothing else is due before `wake_ms`."""
+
+    drop_orders: tuple[DropOrder, ...]
+    drop_certificates: tuple[str, ...]
+    begin: BeginAttempt | None
+    wake_ms: int | None
+
+
+def choose_authority(nodes: Iterable[NodeRecord]) -> Authority | None:
+    """Choose among the settings of nodes that serve HTTPS, given newest first; None if no node does.
+
+    A configured directory wins over the default, so a node that joins without one does not switch the mesh to it.
+    """
+    serving = [node.settings for node in nodes if node.settings.https_port]
+    if not serving:
+        return None
+    chosen = next((settings for settings in serving if settings.directory), serving[0])
+    same = [settings for settings in serving if settings.directory == chosen.directory]
+    email = next((settings.email for settings in serving if settings.email), "")
+    ca_bundle = next((settings.ca_bundle for settings in same if settings.ca_bundle), "")
+    return Authority(chosen.directory or LETS_ENCRYPT, email, ca_bundle)
+
+
+def plan(
+    now_ms: int, names: Collection[str], issued: Mapping[str, Issued], part: DomainsState, authority: Authority | None
+) -> Plan:
+    """Decide what is due for these public names, given the stored certificates and the open orders."""
+    unwanted = tuple(sorted(name for name in issued if name not in names))
+    needed = {} if authority is None else _needed_from(names, issued, authority.directory)
+    finished = tuple(
+        DropOrder(name, order.index)
+        for name, order in sorted(part.orders.items())
+        if name not in needed or needed[name] > now_ms
+    )
+    if authority is None or not needed:
+        return Plan(finished, unwanted, None, None)
+    orders = {name: order for name, order in part.orders.items() if order.directory == authority.directory}
+    allowed_ms = part.attempts_ms[0] + HOUR_MS if len(part.attempts_ms) >= ATTEMPTS_KEPT else 0
+    due = {name: max(at, allowed_ms, orders[name].next_ms if name in orders else 0) for name, at in needed.items()}
+    ready = [name for name, at in due.items() if at <= now_ms]
+    if not ready:
+        return Plan(finished, unwanted, None, min(due.values()))
+    attempts = {name: orders[name].attempts if name in orders else 0 for name in ready}
+    # Renewals go first, and names that keep failing go last, so that they cannot use up the hourly allowance.
+    name = min(ready, key=lambda name: (name not in issued, attempts[name], needed[name], name))
+    after = part.orders[name].index if name in part.orders else 0
+    begin = BeginAttempt(name, after, authority.directory, max(ATTEMPT_MS, backoff_ms(attempts[name] + 1)))
+    return Plan(finished, unwanted, begin, None)
+
+
+def _needed_from(names: Collection[str], issued: Mapping[str, Issued], directory: str) -> dict[str, int]:
+    """Map each name to the time from which it needs a new certificate. Names beyond the limit are left out."""
+    needed = {
+        name: issued[name].renew_ms if issued[name].directory == directory else 0 for name in names if name in issued
+    }
+    if len(needed) < CERTIFICATES_MAX:
+        needed.update({name: 0 for name in names if name not in issued})
+    return needed
+
+
+def backoff_ms(attempts: int) -> int:
+    return BACKOFF_MINUTES[min(attempts, len(BACKOFF_MINUTES)) - 1] * MINUTE_MS
+
+
+def failure(order: Order, problem: str, detail: str, retry_after_ms: int = 0) -> FailAttempt:
+    """Make the entry for a failed attempt. The authority's Retry-After can lengthen the wait, but not shorten it."""
+    if problem == RATE_LIMITED and retry_after_ms <= 0:
+        retry_after_ms = HOUR_MS
+    wait_ms = max(backoff_ms(order.attempts), min(retry_after_ms, RETRY_AFTER_MS_MAX))
+    return FailAttempt(order.name, order.index, problem, detail, wait_ms)
+
+
+def cure(order: Order) -> str:
+    """Say what the owner can do about an order's last failure."""
+    name = order.name
+    cures = {
+        "dns": f"create a DNS A or AAAA record for {name} that points to a node of this mesh",
+        "connection": f"check that {name} points to a node of this mesh, and that port 80 reaches its ingress",
+        "unauthorized": f"another server answers for {name} on port 80; point all of its DNS records to this mesh",
+        "caa": f"allow this certificate authority in the CAA records of {name}",
+        "rejectedIdentifier": "the certificate authority does not issue for this name; use a public domain",
+        "invalidContact": "correct the acme_email setting",
+        "externalAccountRequired": "set acme_directory to an authority that needs no external account binding",
+        RATE_LIMITED: "wait for the certificate authority's rate limit to end; the order is retried automatically",
+        "unreachable": "check the acme_directory setting, and that the leader can connect to it",
+        "untrusted": "set acme_ca_bundle to the root certificate of the ACME directory's server",
+    }
+    return cures.get(order.problem, "the order is retried automatically")

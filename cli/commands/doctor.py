@@ -28,12 +28,13 @@ from mesh.errors import FreecloudError
 if TYPE_CHECKING:
     from cli.documents import Finding, Findings
     from daemon.documents.nodes import Node
-    from daemon.documents.status import Status
+    from daemon.documents.status import Status, ThisNode
 
 DISK_FREE_MIN = 1 << 30
 FILES_FREE_MIN = 10_000
 DESCRIPTORS_MIN = 1024
 CONNECT_S = 2.0
+BUBBLEWRAP_S = 10.0
 LOOPBACK = ("127.", "localhost", "[::1]")
 PASSABLE = ("apps", "builds", "venvs")
 """Folders of the state directory that apps' users pass through without listing them."""
@@ -46,6 +47,14 @@ ONE_COPY = re.compile(r"\bon (only one node|one node only)\b")
 
 REPLICATING = "older files may have only one copy"
 """Starts the warning that follows a join and ends by itself."""
+
+OPEN_NETWORK = "apps on this node can connect to services on this machine"
+SANDBOX_WARNINGS = (
+    "no sandbox is ",
+    OPEN_NETWORK,
+    *(f"the {part} sandbox is unavailable" for part in ("bubblewrap", "uid", "landlock", "automatic")),
+)
+"""Start the daemon's warnings that repeat `sandbox_problems`."""
 
 KEEP_STATE = "but delete nothing inside the state directory"
 
@@ -116,6 +125,8 @@ def _kernel() -> Finding:
     ):
         if os.getuid() != 0 and _content(path) == closed:
             missing.append(remedy)
+    if missing and _bubblewrap_runs():
+        missing.clear()  # an AppArmor profile or a setuid bit lifts the restriction
     groups = (
         "cgroups v2 available" if Path("/sys/fs/cgroup/cgroup.controllers").exists() else "cgroups v2 not available"
     )
@@ -123,6 +134,16 @@ def _kernel() -> Finding:
     if missing:
         text += ": the bubblewrap sandbox cannot be used"
     return _finding(not missing, text, "; ".join(missing))
+
+
+def _bubblewrap_runs() -> bool:
+    import subprocess
+
+    try:
+        command = ["bwrap", "--unshare-user", "--ro-bind", "/", "/", "true"]
+        return subprocess.run(command, capture_output=True, timeout=BUBBLEWRAP_S, check=False).returncode == 0
+    except (OSError, subprocess.TimeoutExpired):
+        return False
 
 
 def _content(path: str) -> str:
@@ -202,9 +223,7 @@ def _daemon(client: Client, *, here: bool) -> Iterator[Finding]:
     versions = sorted({other["version"] for other in nodes if other["version"]})
     if len(versions) > 1:
         yield _finding(False, f"nodes run different versions: {', '.join(versions)}", "upgrade the older nodes")
-    lacks = LACKS.get(node["sandbox"].partition(",")[0], "")  # the rung may be said to have an open network
-    text = f"app sandbox is {node['sandbox']}" + (f": {lacks}" if lacks else "")
-    yield _finding(node["sandbox"] != "none", text, "install bubblewrap, then restart the node")
+    yield from _sandbox(node)
     agrees = quorum["has_quorum"]
     text = "the mesh has a quorum" if agrees else "the mesh has no quorum"
     yield _finding(agrees, text, "reconnect the other voters, or see `freecloud recover --help`")
@@ -214,12 +233,30 @@ def _daemon(client: Client, *, here: bool) -> Iterator[Finding]:
         if other["state"] == "down":
             yield _finding(False, f"{other['name']} is down", f"see `freecloud nodes why {other['name']}`")
     told = tuple(f"{other['name']} is down" for other in nodes if other["state"] == "down")
+    told += SANDBOX_WARNINGS if "sandbox_problems" in node else ()
     is_alone = sum(other["trusted"] and other["state"] != "removed" for other in nodes) == 1
     for warning in status["warnings"]:
         if SMALL_MESH.match(warning) or warning.startswith(REPLICATING) or (is_alone and ONE_COPY.search(warning)):
             yield _finding(True, f"note: {warning}")
         elif not warning.startswith(told):
             yield _finding(False, warning)
+
+
+def _sandbox(node: ThisNode) -> Iterator[Finding]:
+    """Name the sandbox, and say why each stronger level is unavailable. That is only a note if a weaker one works."""
+    level = node["sandbox"].partition(",")[0]  # the name may go on with ", open network"
+    problems = node.get("sandbox_problems", [])
+    text = f"app sandbox is {node['sandbox']}" + (f": {LACKS[level]}" if LACKS.get(level) else "")
+    hint = "fix one of the causes below" if problems else "upgrade the node to see the cause"
+    yield _finding(level != "none", text, hint)
+    for problem in problems:
+        text = f"the {problem['part']} sandbox is unavailable: {problem['reason']}"
+        if problem["part"] == "network":
+            yield _finding(False, f"{OPEN_NETWORK}: {problem['reason']}", problem["cure"])
+        elif level == "none":
+            yield _finding(False, text, problem["cure"])
+        else:
+            yield _finding(True, f"note: {text}" + (f"; {problem['cure']}" if problem["cure"] else ""))
 
 
 def _port(name: str, address: str) -> Finding:

@@ -14,13 +14,12 @@ from consensus.replica.epochs import epoch_number
 from daemon.api.operations import Call, Operation
 from daemon.api.views import app_summary, living_in, observed, state_of
 from daemon.documents.apps import AppSummary
-from daemon.documents.status import DatabaseUse, Quorum, SeenNode, Status
+from daemon.documents.status import DatabaseUse, Quorum, SandboxProblem, SeenNode, Status
 from daemon.services import Services
 from daemon.storage_wiring import LIED
 from daemon.version import VERSION
 from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART
-from scheduler.runtimes.sandbox import OPEN_NETWORK
 
 
 async def get_status(call: Call) -> Status:
@@ -43,6 +42,7 @@ def status_document(services: Services) -> Status:
             "uptime_s": round(trio.current_time() - services.started_at, 1),
             "addresses": services.addresses,
             "sandbox": services.sandbox,
+            "sandbox_problems": _sandbox_problems(services),
             "trusted": True,
             "memory_used_bytes": services.headroom.memory_bytes(),
             "disk_used_percent": round(services.headroom.disk_use().used_percent, 1),
@@ -77,6 +77,10 @@ def status_document(services: Services) -> Status:
         "limits_reached": services.refusals.limits_reached(),
         "warnings": _warnings(services, apps),
     }
+
+
+def _sandbox_problems(services: Services) -> list[SandboxProblem]:
+    return [{"part": each.part, "reason": each.reason, "cure": each.cure} for each in services.sandbox_report.problems]
 
 
 def _database(services: Services) -> DatabaseUse:
@@ -216,12 +220,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
         found.append(f"objects unreadable at the last check: {lost}; see `freecloud storage check`")
     if services.ledger.statistics().read_only:
         found.append("this node's disk is full: it rejects writes until you free some space")
-    if services.sandbox == "none":
-        found.append("no sandbox is available, so this node runs no apps (install bubblewrap)")
-    if OPEN_NETWORK in services.sandbox:
-        found.append(
-            "apps on this node can connect to services on this machine (blocking that requires Linux 5.9 or newer)"
-        )
+    found.extend(services.sandbox_report.warnings())
     return found
 
 

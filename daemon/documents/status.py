@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.nodes import NodeState
 
@@ -37,6 +37,14 @@ class Addresses(TypedDict):
     sql: str  # SQL address; empty on an untrusted node
 
 
+class SandboxProblem(TypedDict):
+    """Why a sandbox level or the network filter is unavailable on a node."""
+
+    part: str  # bubblewrap, uid, landlock, network (the filter) or automatic (the choice of a level)
+    reason: str  # The cause
+    cure: str  # What the node's owner can do about it; may be empty
+
+
 class ThisNode(TypedDict):
     """The responding node."""
 
@@ -47,6 +55,7 @@ class ThisNode(TypedDict):
     uptime_s: float  # Seconds since the daemon started
     addresses: Addresses  # Its listening addresses
     sandbox: str  # App sandbox: bubblewrap, uid, landlock or none; may end in ", open network"
+    sandbox_problems: NotRequired[list[SandboxProblem]]  # Why it has no stronger sandbox; absent on an untrusted node
     trusted: bool  # False if it stores only encrypted chunks and has no access to the cluster state
     memory_used_bytes: int  # Memory used by the daemon
     disk_used_percent: float  # Usage of the disk that holds its state directory

@@ -30,7 +30,7 @@ APPARMOR_CURE = (
     "allow it with `echo 'abi <abi/4.0>, profile bwrap /usr/bin/bwrap flags=(unconfined) { userns, }' | sudo tee "
     "/etc/apparmor.d/bwrap && sudo apparmor_parser -r /etc/apparmor.d/bwrap`"
 )
-CONTAINER_CURE = "run the node outside the container, or let the container create namespaces (Docker: --privileged)"
+CONTAINER_CURE = "run the node outside it, or allow namespaces (Docker needs --privileged, which removes its isolation)"
 USER_NAMESPACE_SWITCHES = (
     ("kernel.unprivileged_userns_clone", "1"),
     ("user.max_user_namespaces", "15000"),
@@ -107,7 +107,9 @@ def explain(probed: Probed, machine: Machine, *, only: Rung | None = None) -> Sa
     sandbox = probed.sandbox
     is_sandboxed = sandbox is not None and sandbox.rung is not Rung.NONE
     explainers = {Rung.BUBBLEWRAP: _bubblewrap, Rung.UID: _uid, Rung.LANDLOCK: _landlock}
-    found = [(rung.value, *explainers[rung](error, machine)) for rung, error in probed.reasons]
+    # Running as root is not worth suggesting to someone who has a working sandbox.
+    failed = [(rung, error) for rung, error in probed.reasons if error != NEEDS_ROOT or not is_sandboxed]
+    found = [(rung.value, *explainers[rung](error, machine)) for rung, error in failed]
     if only is not None and not is_sandboxed:
         reason = f"the `sandbox` setting is {only.value}, so no other level was tried"
         found.append(("automatic", reason, "set it to auto"))
@@ -121,6 +123,7 @@ def _bubblewrap(error: str, machine: Machine) -> tuple[str, str]:
     if error == NO_BUBBLEWRAP:
         more = "; in a container it also needs permission to create namespaces" if machine.in_container else ""
         return error + more, "install bubblewrap"
+    error = error.partition(", likely because")[0]  # Debian's build adds a guess
     if "Unknown option" in error:
         return f"the installed bubblewrap is too old ({error})", "upgrade bubblewrap to 0.4 or newer"
     is_refusal = error.startswith("bwrap:") and re.search("namespace|[ug]id map|not permitted|Permission denied", error)
@@ -141,7 +144,7 @@ def _uid(error: str, machine: Machine) -> tuple[str, str]:
         return (
             f"each app runs as its own user, and other users cannot enter {machine.closed_folder}, which contains the "
             "state directory",
-            "stop the node, move the state directory to a place such as /var/lib/freecloud, name it with --home",
+            "stop the node, move the state directory to a place such as /var/lib/freecloud and pass that as --home",
         )
     return error, ""
 

@@ -1,0 +1,148 @@
+"""Each cause of a missing sandbox or an open network is reported with its own cure.
+
+`Machine` values stand in for the kernels and containers; the error texts are those of bubblewrap and `confine.py`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import asdict, replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from cli.commands.doctor import _daemon
+from daemon.client import Client
+from daemon.version import VERSION
+from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox_probe import (
+    NEEDS_CGROUPS,
+    NEEDS_LANDLOCK,
+    NEEDS_ROOT,
+    NO_BUBBLEWRAP,
+    Probed,
+    probe_ladder,
+)
+from scheduler.runtimes.sandbox_report import Machine, SandboxReport, explain, inspect_machine
+from tests.unit.scheduler_runtime.launching import bare_sandbox
+
+LAPTOP = Machine(
+    kernel="6.18.2-generic",
+    is_root=False,
+    in_container=False,
+    apparmor_restricts=False,
+    switches_off=(),
+    landlock_abi=7,
+    can_filter_tcp=False,
+    can_copy_descriptors=True,
+    closed_folder="",
+)
+NO_NAMESPACE = "bwrap: Creating new namespace failed: Operation not permitted"
+NO_UID_MAP = "bwrap: setting up uid map: Permission denied"
+UBUNTU_24_04 = ((Rung.BUBBLEWRAP, NO_UID_MAP), (Rung.UID, NEEDS_ROOT), (Rung.LANDLOCK, NEEDS_LANDLOCK))
+
+
+@pytest.mark.parametrize(
+    ("level", "error", "facts", "reason", "cure"),
+    [
+        (Rung.BUBBLEWRAP, NO_BUBBLEWRAP, {}, "not installed", "install bubblewrap"),
+        (Rung.BUBBLEWRAP, "bwrap: Unknown option --cap-add", {}, "too old", "upgrade bubblewrap"),
+        (Rung.BUBBLEWRAP, NO_UID_MAP, {"apparmor_restricts": True}, "AppArmor", "apparmor_parser"),
+        (Rung.BUBBLEWRAP, NO_NAMESPACE, {"in_container": True, "apparmor_restricts": True}, "container", "outside"),
+        (
+            Rung.BUBBLEWRAP,
+            NO_NAMESPACE,
+            {"switches_off": ("user.max_user_namespaces",)},
+            "turned off",
+            "sysctl -w user.",
+        ),
+        (
+            Rung.UID,
+            "the app's user cannot access /root/x: Permission denied",
+            {"closed_folder": "/root"},
+            "/root",
+            "--home",
+        ),
+        (
+            Rung.LANDLOCK,
+            NEEDS_LANDLOCK,
+            {"kernel": "6.8.0-45-generic", "landlock_abi": 4},
+            "6.8.0",
+            "upgrade the kernel",
+        ),
+        (Rung.LANDLOCK, NEEDS_LANDLOCK, {"landlock_abi": 0}, "disabled", "lsm="),
+        (Rung.LANDLOCK, NEEDS_CGROUPS, {"is_root": True}, "cgroups", "other than root"),
+    ],
+)
+def test_a_level_that_fails_gets_its_cause_and_cure(
+    level: Rung, error: str, facts: dict[str, Any], reason: str, cure: str
+) -> None:
+    report = explain(Probed(None, ((level, error),)), replace(LAPTOP, **facts))
+    [problem] = report.problems
+    assert (problem.part, reason in problem.reason, cure in problem.cure) == (level.value, True, True)
+    summary, line = report.warnings()
+    assert "runs no apps" in summary and "--unsandboxed" in summary
+    assert ("install bubblewrap" in summary + line) is (error == NO_BUBBLEWRAP)
+
+
+@pytest.mark.parametrize(
+    ("error", "facts", "reason", "cure"),
+    [
+        ("Invalid argument", {"kernel": "5.4.0"}, "Linux 5.9", "upgrade the kernel"),
+        ("Invalid argument", {"can_copy_descriptors": False}, "CAP_SYS_PTRACE", "--cap-add SYS_PTRACE"),
+        ("Operation not permitted", {"landlock_abi": 0}, "CAP_NET_ADMIN or Landlock", "lsm="),
+        ("cannot enable seccomp notifications: Device or resource busy", {}, "already intercepts", "outside"),
+        ("something new", {}, "something new", ""),
+    ],
+)
+def test_an_open_network_gets_its_cause_and_cure(error: str, facts: dict[str, Any], reason: str, cure: str) -> None:
+    probed = Probed(replace(bare_sandbox(), rung=Rung.LANDLOCK), ((Rung.BUBBLEWRAP, NO_BUBBLEWRAP),), error)
+    [warning] = explain(probed, replace(LAPTOP, **facts)).warnings()
+    assert warning.startswith("apps on this node can connect to services on this machine: ")
+    assert reason in warning and cure in warning
+
+
+def test_a_weaker_level_that_works_is_logged_but_is_no_warning() -> None:
+    sandbox = replace(bare_sandbox(), rung=Rung.LANDLOCK, brokered=True)
+    report = explain(Probed(sandbox, UBUNTU_24_04[:2]), replace(LAPTOP, apparmor_restricts=True))
+    [line] = report.log_lines()
+    assert (report.warnings(), "AppArmor" in line) == ([], True)
+    assert doctor("landlock", report)[1] == (True, f"note: {line}")
+
+
+def test_an_unsandboxed_node_is_not_said_to_run_no_apps() -> None:
+    summary, setting = explain(Probed(bare_sandbox(), ()), LAPTOP, only=Rung.NONE).warnings()
+    assert "apps have full access" in summary
+    assert "`sandbox` setting is none" in setting
+
+
+def doctor(sandbox: str, report: SandboxReport) -> list[tuple[bool, str]]:
+    """Return doctor's findings about the sandbox, for a stand-in daemon with this report."""
+    node = {"name": "n1", "version": VERSION, "sandbox": sandbox, "trusted": True}
+    node["sandbox_problems"] = [asdict(problem) for problem in report.problems]
+    answers = {
+        "/v1/status": {"node": node, "quorum": {"has_quorum": True}, "warnings": report.warnings()},
+        "/v1/nodes": {"nodes": []},
+    }
+    findings = _daemon(cast(Client, SimpleNamespace(get=answers.__getitem__)), here=False)
+    lines = [(finding["ok"], f"{finding['text']} {finding['hint']}".strip()) for finding in findings]
+    return [(ok, line) for ok, line in lines if "sandbox" in line]
+
+
+def test_doctor_lists_each_level_once_when_no_sandbox_works() -> None:
+    machine = replace(LAPTOP, kernel="6.8.0", landlock_abi=4, apparmor_restricts=True)
+    findings = doctor("none", explain(Probed(None, UBUNTU_24_04), machine))
+    expected = ("causes below", "apparmor_parser", "as root", "upgrade the kernel")
+    assert [(ok, word in line) for (ok, line), word in zip(findings, expected, strict=True)] == [(False, True)] * 4
+
+
+async def test_the_error_of_an_installed_bubblewrap_is_reported(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    double = home / "bwrap"
+    double.write_text("#!/bin/sh\necho 'bwrap: Unknown option --unshare-cgroup-try' >&2; exit 1\n")
+    double.chmod(0o755)
+    monkeypatch.setenv("PATH", str(home))
+    probed = await probe_ladder(home / "apps", seed="test", only=Rung.BUBBLEWRAP)
+    problem, setting = explain(probed, inspect_machine(home), only=Rung.BUBBLEWRAP).problems
+    assert problem.reason == "the installed bubblewrap is too old (bwrap: Unknown option --unshare-cgroup-try)"
+    assert "setting is bubblewrap" in setting.reason

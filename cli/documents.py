@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Literal, TypedDict
 
-from daemon.documents import apps, credentials, database, detection, files, nodes, recovery, status, system
+from daemon.documents import apps, credentials, database, detection, domains, files, nodes, recovery, status, system
 from daemon.documents.nodes import Node
 
 
@@ -138,6 +138,10 @@ PRINTED: dict[str, Any] = {
     "apps runs": apps.Runs,
     "apps remove": apps.AppRemoved,
     "apps exec": apps.ExecLine,
+    "domains add": domains.Domain,
+    "domains list": domains.Domains,
+    "domains remove": domains.DomainRemoved,
+    "domains retry": domains.Domain,
     "storage upload": files.StoredObject,
     "storage download": Downloaded,
     "storage sync": SyncStep,

@@ -25,6 +25,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "init": ("cli.commands.init", "write an app.yaml for the app in this folder"),
     "deploy": ("cli.commands.deploy", "deploy the app in this folder"),
     "apps": ("cli.commands.apps", "manage deployed apps"),
+    "domains": ("cli.commands.domains", "manage the domains of apps and their certificates"),
     "storage": ("cli.storage.commands", "manage files and buckets"),
     "db": ("cli.db.commands", "query and manage the SQL database"),
     "secrets": ("cli.commands.secrets", "manage secrets for apps"),

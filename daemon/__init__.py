@@ -12,6 +12,7 @@ Folders:
     config/     Settings, limits, listeners and the state directory
     cluster/    This node's membership: founding, joining, fencing, recovery and shutdown
     untrusted/  Untrusted nodes and the trusted peers that serve them
+    domains/    The public names of apps, and their HTTPS certificates
     secrets/    Encryption keys and app secrets
     sql/        The SQL server process and the queries that reach it through the API
     telemetry/  Events, logs, readiness and resource usage

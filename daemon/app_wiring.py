@@ -28,6 +28,7 @@ from daemon.config.listeners import Listeners, trio_listener
 from daemon.config.serving_limits import FOR_OWNER, for_api, for_archives, for_ingress, for_replicas, hit_in_ingress
 from daemon.config.tls import api_tls
 from daemon.confinement import Confinement
+from daemon.domains.service import Domains
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.services import Services
@@ -149,7 +150,11 @@ class Serving:
         """Run what belongs here, and bring requests to it."""
         await self._bundles.open_store()
         await nursery.start(self._runner.run)
-        await nursery.start(self._ingress.run, [trio_listener(self._mesh.listeners.ingress)])
+        await nursery.start(self._domains.run)
+        listeners = self._mesh.listeners
+        https = listeners.https
+        tls = None if https is None else {trio_listener(https): self._domains.certificates.listener_context()}
+        await nursery.start(self._ingress.run, [trio_listener(listeners.ingress)], tls)
         await nursery.start(self._routes.run)
         nursery.start_soon(self._own.run)
         nursery.start_soon(self._leader.run)
@@ -247,6 +252,15 @@ class Serving:
         register_landing(mesh.server, self._local)
         register_detour(mesh.server, mesh.peers)
         self._routes = RouteFollower(self._me, mesh.ledger, mesh.gossip, self._runner.reports, self._ingress.set_routes)
+        self._domains = Domains(
+            self._me,
+            mesh.config.domains,
+            mesh.listeners.addresses,
+            ledger=mesh.ledger,
+            sealed=mesh.secrets,
+            publish=self._ingress.set_names,
+            note=mesh.events.add,
+        )
 
     def _holders(self, bundle: str) -> list[NodeId]:
         return holders_first(self._me, bundle, self._mesh.ledger.state.releases, self._mesh.gossip.view())
@@ -310,6 +324,7 @@ class Serving:
                 app_databases=self._app_databases,
                 exec=self._exec,
                 ingress=self._ingress,
+                domains=self._domains,
                 files=self._filing.files,
                 chunks=self._filing.chunks,
                 debts=self._filing.debts,

@@ -12,6 +12,7 @@ from daemon.cluster.leaders_clock import LeadersClock
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.documents.status import Addresses
+from daemon.domains.service import Domains
 from daemon.secrets.keys import KeyHolder
 from daemon.sql.app_databases import AppDatabases
 from daemon.sql.database import Database
@@ -66,6 +67,7 @@ class Services:
     app_databases: AppDatabases
     exec: AppExec
     ingress: Ingress
+    domains: Domains
     files: Files
     versions: Versions
     database: Database

@@ -26,7 +26,10 @@ READY_TIMEOUT_S = 60.0
 TOKEN_CHARS_MAX = 4096
 """Four times what a token has. It waits in a pipe for a daemon that is not there yet, and a pipe takes 64 KiB."""
 
-FLAGS = ("name", "zone", "provider", "listen", "advertise", "http", "ingress", "sql")
+FLAGS = (
+    *("name", "zone", "provider", "listen", "advertise", "http", "ingress", "sql", "trusted_proxies"),
+    *("domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle"),
+)
 LATER = {"s3": "the S3 endpoint"}
 
 
@@ -63,11 +66,32 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     )
     parser.add_argument("--detach", action="store_true", help="run in the background and return when the node is ready")
     parser.add_argument("--json", action="store_true", help="with --detach, print the addresses as JSON")
+    _configure_domains(parser)
     example = "freecloud up --listen 192.168.1.10:6700"
     if name == "join":
         example = "freecloud join fc1_… --listen 192.168.1.11:6700"
     parser.epilog = f"example:\n  {example}"
     parser.set_defaults(run=run, command=name)
+
+
+def _configure_domains(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--trusted-proxies",
+        metavar="ADDRESS[,...]",
+        help="IP addresses or ranges of reverse proxies whose X-Forwarded-* headers are passed on to apps",
+    )
+    group = parser.add_argument_group("domains and HTTPS (remembered for later starts; the value `off` clears one)")
+    group.add_argument("--domain-suffix", metavar="DOMAIN", help="serve every app as NAME.DOMAIN")
+    group.add_argument(
+        "--https",
+        metavar="HOST:PORT",
+        help="serve apps over HTTPS with automatic certificates; this accepts the certificate authority's terms",
+    )
+    group.add_argument(
+        "--acme-directory", metavar="URL", help="ACME directory of the authority (default: Let's Encrypt)"
+    )
+    group.add_argument("--acme-email", metavar="ADDRESS", help="contact address for the certificate authority")
+    group.add_argument("--acme-ca-bundle", metavar="FILE", help="PEM certificates that verify the ACME directory")
 
 
 def run(options: argparse.Namespace) -> int:

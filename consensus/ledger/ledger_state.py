@@ -18,6 +18,7 @@ from consensus.fsm.parts import CHECK, GaplessPart, MovedPart, Part, StoredPart
 from consensus.groups.directory import Directory
 from consensus.layout.state import LayoutState
 from consensus.ledger import apply_apps, apply_credentials, apply_members
+from consensus.ledger.ledger_domains import DomainsState
 from consensus.ledger.ledger_entries import (
     ABOUT_MEMBERS,
     LEDGER,
@@ -146,7 +147,9 @@ class LedgerState:
         """Which other groups there are; another such part."""
         self.runs = Runs(lambda: self._facts)
         """Release commands, cron runs and restarts of apps."""
-        own: tuple[Part, ...] = self.runs, self.layout, self.directory
+        self.domains = DomainsState()
+        """The public names of apps, and their certificate orders."""
+        own: tuple[Part, ...] = self.runs, self.layout, self.directory, self.domains
         self._parts = {part.name: part for part in (*own, *parts)}
         self._facts = Facts(limits)
         self._apply = dict(APPLY)  # who tells of changes puts its own in between

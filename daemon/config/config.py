@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from pathlib import Path
 
+from daemon.config.domain_settings import DOMAIN_SETTINGS, DomainSettings, load_domain_settings
 from daemon.config.limits import NodeLimits, limits_of
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
@@ -47,6 +48,7 @@ SETTINGS = (
     "unsandboxed",
     "labels",
     "trusted_proxies",
+    *DOMAIN_SETTINGS,
 )
 
 LIMITS = "limits"
@@ -76,6 +78,7 @@ class Config:
     sandbox: str = "auto"
     unsandboxed: bool = False
     trusted_proxies: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] = ()
+    domains: DomainSettings = field(default_factory=DomainSettings)
     limits: NodeLimits = field(default_factory=NodeLimits)
     ready_descriptor: int | None = None
     join_token: str = field(default="", repr=False)
@@ -129,6 +132,7 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
         sandbox=_one_of("sandbox", setting("sandbox"), SANDBOXES),
         unsandboxed=_truth(setting("unsandboxed")),
         trusted_proxies=_networks("trusted_proxies", setting("trusted_proxies")),
+        domains=load_domain_settings(root, flags, environment, toml, _address),
         limits=limits_of(toml.get(LIMITS)),
         ready_descriptor=_number(flags.get("ready_descriptor")),
         join_token=str(flags.get("join_token") or ""),

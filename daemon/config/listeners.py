@@ -11,6 +11,7 @@ from pathlib import Path
 import trio
 
 from daemon.config.config import DEFAULT_ADDRESS, Config, is_loopback, split_address
+from daemon.config.domain_settings import remember_domain_settings
 from daemon.config.home import Home, load_ports, save_ports
 from daemon.config.port_holders import holders_of
 from daemon.documents.status import Addresses
@@ -24,6 +25,8 @@ BACKLOG = 4096
 """Connections that wait until a busy node takes them; Linux keeps no more unless told to (`somaxconn`). Over that it
 answers with cookies, some of which it refuses afterwards: a client that thinks it is connected is reset (seen with 512,
 one cookie in a hundred)."""
+
+PRIVILEGED_BELOW = 1024
 
 ADVERTISED = "advertise"
 """Kept beside the ports."""
@@ -47,11 +50,14 @@ class Listeners:
     sql_unix: socket.socket
     addresses: Addresses
     notices: tuple[str, ...]
+    https: socket.socket | None = None
 
     def close(self) -> None:
         """Let go of every port; closing what its server closed already does no harm."""
         for one in (self.mesh, self.gossip, self.http, self.ingress, self.sql, self.unix, self.sql_unix):
             one.close()
+        if self.https is not None:
+            self.https.close()
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +91,8 @@ def open_listeners(config: Config, home: Home) -> Listeners:
     """
     stored = load_ports(home)
     named = {"mesh": config.listen, "http": config.http, "ingress": config.ingress, "sql": config.sql}
+    if config.domains.https is not None:
+        named = {"https": config.domains.https, **named}  # first, so that no default port takes its place
     notices: list[str] = []
     bound: list[socket.socket] = []
     found: dict[str, str] = {}
@@ -100,9 +108,23 @@ def open_listeners(config: Config, home: Home) -> Listeners:
         for opened in bound:
             opened.close()
         raise
-    mesh, gossip, http, ingress, sql, unix, sql_unix = bound
+    *https, mesh, gossip, http, ingress, sql, unix, sql_unix = bound
     addresses = Addresses(mesh=found["mesh"], http=found["http"], ingress=found["ingress"], sql=found["sql"])
-    return Listeners(mesh, gossip, http, ingress, sql, unix, sql_unix, addresses, tuple(notices))
+    if https:
+        addresses["https"] = found["https"]
+        notices += _https_notices(config, addresses["ingress"])
+    return Listeners(mesh, gossip, http, ingress, sql, unix, sql_unix, addresses, tuple(notices), *https)
+
+
+def _https_notices(config: Config, ingress: str) -> list[str]:
+    authority = config.domains.directory or "Let's Encrypt, unless another node sets --acme-directory"
+    notices = [f"HTTPS certificates come from {authority}; using --https accepts that authority's terms of service"]
+    if is_loopback(ingress) or split_address(ingress)[1] != 80:
+        notices.append(
+            f"domains are validated on public port 80, but the ingress listens on {ingress}; "
+            "use --ingress 0.0.0.0:80, or forward port 80 to it"
+        )
+    return notices
 
 
 def open_guest_listeners(config: Config, home: Home) -> GuestListeners:
@@ -110,6 +132,8 @@ def open_guest_listeners(config: Config, home: Home) -> GuestListeners:
     stored = load_ports(home)
     notices: list[str] = []
     (mesh, gossip), address = _bind("mesh", config.listen, stored.get("mesh"), config.advertise, notices)
+    if config.domains.https is not None:
+        notices.append("--https has no effect on an untrusted node, which gets no certificates")
     gossip.close()  # it shares the number, so that nobody else's datagrams are taken for its own
     try:
         unix = _unix_listener(home.socket)
@@ -124,7 +148,8 @@ def open_guest_listeners(config: Config, home: Home) -> GuestListeners:
 def keep_addresses(config: Config, home: Home, addresses: Addresses) -> None:
     """The next start listens here again. A start that was refused keeps nothing: its ports may have given way to what
     was there for a moment, and nobody was told."""
-    kept = {name: str(address) for name, address in addresses.items()}
+    kept = {name: str(address) for name, address in addresses.items() if name != "https"}
+    remember_domain_settings(home.root, config.domains)
     save_ports(home, kept if config.advertise is None else {**kept, ADVERTISED: config.advertise})
 
 
@@ -145,6 +170,8 @@ def _bind(
             f"no free port found at or above {port}", hint=f"choose one with --{_flag(name)}", code="port.taken"
         )
     hint = f"choose another port, or omit --{_flag(name)}"
+    if name == "https":
+        hint = "choose another port with --https, or turn it off with --https off"
     if name == "mesh" and not is_loopback(f"{host}:{port}"):
         hint = "choose another port with --listen"  # without it, no other machine would reach this one
     if wanted is None:
@@ -180,6 +207,13 @@ def _try_bind(name: str, host: str, port: int) -> list[socket.socket] | None:
             one.close()
         if error.errno == errno.EADDRINUSE:
             return None
+        if error.errno == errno.EACCES and port < PRIVILEGED_BELOW:
+            raise UsageError(
+                f"cannot listen on {host}:{port}",
+                why=f"permission denied; ports below {PRIVILEGED_BELOW} need root or CAP_NET_BIND_SERVICE",
+                hint=f"run `sudo sysctl net.ipv4.ip_unprivileged_port_start={port}`, or give --{_flag(name)} "
+                f"a higher port and forward port {port} to it",
+            ) from error
         raise UsageError(
             f"cannot listen on {host}:{port}",
             why=(error.strerror or str(error)).lower(),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
 
@@ -89,19 +89,25 @@ class HttpServer:
     async def run(
         self,
         listeners: Sequence[trio.SocketListener],
+        tls_listeners: Mapping[trio.SocketListener, ssl.SSLContext] | None = None,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Serve until drained or cancelled; the listeners are closed at the end.
 
+        Args:
+            tls_listeners: Further listeners, each with its own TLS context. All listeners share the server's limits.
+
         Raises:
             OSError: A listener itself is broken.
         """
+        contexts = {**dict.fromkeys(listeners, self._tls), **(tls_listeners or {})}
+        listeners = list(contexts)
         is_public = any(listener.socket.family != socket.AF_UNIX for listener in listeners)
         with self._scope, self._admission.for_outsiders() if is_public else nullcontext():
             try:
                 async with self._reacting(), trio.open_nursery() as nursery:
-                    nursery.start_soon(self._accept_all, listeners, nursery)
+                    nursery.start_soon(self._accept_all, contexts, nursery)
                     task_status.started()
             finally:
                 for listener in listeners:
@@ -169,20 +175,22 @@ class HttpServer:
         finally:
             del self._connections[connection]
 
-    async def _accept_all(self, listeners: Sequence[trio.SocketListener], nursery: trio.Nursery) -> None:
+    async def _accept_all(
+        self, contexts: Mapping[trio.SocketListener, ssl.SSLContext | None], nursery: trio.Nursery
+    ) -> None:
         def admit(listener: trio.SocketListener, stream: trio.SocketStream) -> None:
             self._accepted += 1
-            nursery.start_soon(self._admit, stream)
+            nursery.start_soon(self._admit, stream, contexts[listener])
 
         def shedder() -> Backlog:
             return Backlog(self._limits.backlog_s, lambda: self._admission.turn_away("limit.backlog"))
 
         with self._accepting:
-            await accept_all(listeners, admit, shedder)
+            await accept_all(list(contexts), admit, shedder)
 
-    async def _admit(self, stream: trio.SocketStream) -> None:
+    async def _admit(self, stream: trio.SocketStream, tls: ssl.SSLContext | None) -> None:
         try:
-            endpoints = endpoints_of(stream.socket, "http" if self._tls is None else "https")
+            endpoints = endpoints_of(stream.socket, "http" if tls is None else "https")
         except OSError:
             stream.socket.close()
             return
@@ -196,7 +204,7 @@ class HttpServer:
         try:
             with visitor.scope:
                 try:
-                    secured = await self._secure(stream)
+                    secured = await self._secure(stream, tls)
                 except OSError:  # the kernel watches no more connections for this user
                     self._admission.turn_away("limit.descriptors")
                     return
@@ -208,12 +216,12 @@ class HttpServer:
             if not self._admission.open:
                 self._empty.set()
 
-    async def _secure(self, stream: trio.SocketStream) -> ByteStream | None:
+    async def _secure(self, stream: trio.SocketStream, tls: ssl.SSLContext | None) -> ByteStream | None:
         """The stream itself, or TLS over it; None when the handshake came to nothing."""
-        if self._tls is None:
+        if tls is None:
             return SocketByteStream.over(stream) if self.reactor is None else self.reactor.adopt(stream)
         wrapped: trio.SSLStream[trio.SocketStream] = trio.SSLStream(
-            stream, self._tls, server_side=True, https_compatible=True
+            stream, tls, server_side=True, https_compatible=True
         )
         try:
             with trio.move_on_after(self._limits.head_time_s) as scope:

@@ -6,7 +6,8 @@ Whoever asks for an app asks any node; what becomes of one request is told in `s
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+import ssl
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 import trio
@@ -76,10 +77,11 @@ class Ingress:
     async def run(
         self,
         listeners: Sequence[trio.SocketListener],
+        tls: Mapping[trio.SocketListener, ssl.SSLContext] | None = None,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Serve until drained or cancelled."""
+        """Serve until drained or cancelled. The listeners in `tls` are further ones, which speak HTTPS."""
         keeping = trio.CancelScope(shield=True)
 
         async def keep() -> None:
@@ -91,7 +93,7 @@ class Ingress:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keep)
             try:
-                await self._server.run(listeners, task_status=task_status)
+                await self._server.run(listeners, tls, task_status=task_status)
             finally:
                 keeping.cancel()  # after the last request has given back its connection
 

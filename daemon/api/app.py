@@ -175,18 +175,29 @@ class Api:
         return answer
 
     async def _websocket(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """`/v1/events` alone; the same checks as for a request, and a foreign Origin is refused (attack 30)."""
+        """Serve events or an exec session, after the same checks as for a request; a foreign Origin is refused."""
+        exec_in = app_exec.app_of_websocket(scope["path"])
         try:
             request = Request({**scope, "type": "http", "method": "GET"}, receive)
             principal = await self._principal(scope, request)
+            if exec_in is not None:
+                principal.require("admin")
+                from daemon.api.exec_websocket import serve_exec  # most nodes never need it
+
+                with self._streams.place(principal):
+                    await serve_exec(self._services, exec_in, partial(self._check_still, principal), receive, send)
+                return
             if scope["path"] != "/v1/events":
-                raise MissingError("this path does not accept WebSocket connections", why="only /v1/events does")
+                raise MissingError("this path does not accept WebSocket connections")
             principal.require("read")
             with self._streams.place(principal):
                 await events.serve_websocket(self._services, partial(self._check_still, principal), receive, send)
         except FreecloudError as error:
             self._services.refusals.add_error(error)
-            await send({"type": "websocket.close", "code": 1008})
+            if exec_in is not None:
+                await _refusal(error)(scope, receive, send)
+            else:
+                await send({"type": "websocket.close", "code": 1008})
 
     def _find(self, scope: Scope) -> tuple[Operation[Any], dict[str, str]]:
         noun = _noun_of(scope["path"])

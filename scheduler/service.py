@@ -186,15 +186,23 @@ class Scheduler:
 
         Raises:
             MissingError: No such app.
+            RefusedError: No release of the app may run yet.
             UpgradeNeeded: Some node cannot restart apps yet.
         """
         await self._ledger.read_barrier(deadline=deadline)
-        self._app(app)
+        known = self._app(app)
         if self._level() < APPS_LEVEL:
             raise UpgradeNeeded(
                 "`apps restart` needs a newer version on every trusted node",
                 why=f"the mesh is at feature level {self._level()}, and this needs {APPS_LEVEL}",
                 hint="upgrade the remaining nodes",
+            )
+        view = look(trio.current_time(), self._ledger.state, self._sights())
+        has_run = known.previous_stable or any(each.app == app for each in view.assignments.values())
+        if not has_run and is_held(view, known, self._manifest(known)):
+            why = f"the release command of release {known.current} has not succeeded"
+            raise RefusedError(
+                f"cannot restart {app}", why=why, hint=f"see `freecloud apps show {app}`", code="app.unreleased"
             )
         committed = await self._ledger.propose(for_runs(RestartApp(app)), deadline=deadline)
         await self._ledger.wait_index(committed.index, deadline=deadline)
@@ -243,7 +251,7 @@ class Scheduler:
         placed = [one for _, one in sorted(view.assignments.items()) if one.app == app]
         lines.append(f"replicas: {known.replicas} desired, {len(placed)} placed")
         lines += [_replica_line(view, assignment) for assignment in placed]
-        plan = reconcile(view)
+        plan = reconcile(replace(view, wall_ms=self._now_ms()))
         lines += [f"next: {reason.text}" for reason in plan.reasons if reason.app == app]
         lines += [f"warning: {debt}" for debt in self.debts(app)]
         troubled = [one.replica_id for one in placed if condition_of(view, one) in (Condition.BAD, Condition.FAILED)]

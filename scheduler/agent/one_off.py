@@ -25,7 +25,7 @@ from mesh.versioned import Codec
 from scheduler import ports
 from scheduler.agent.context import Surroundings, make_launch, prepare
 from scheduler.agent.disk_watch import DiskWatch
-from scheduler.agent.local_plan import may_renew
+from scheduler.agent.local_plan import may_renew, stop_reason
 from scheduler.agent.replica import START_S_MAX, STOP_GRACE_S
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.manifest.manifest import decode_manifest
@@ -138,6 +138,8 @@ class OneOff:
                 latest = self._ledger.state.runs.find(self.record.app, self.record.number)
                 if latest is None or latest.state is not RunState.PENDING:
                     return self._ended(RunState.FAILED, LOST)
+                if reason := stop_reason(self._ledger.state, self.record):
+                    return self._ended(RunState.FAILED, reason)
                 run = await self._launch()
         except ConflictError as error:
             return self._ended(RunState.SKIPPED, error.why or error.what)

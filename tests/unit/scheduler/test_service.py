@@ -6,6 +6,7 @@ import io
 import tarfile
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
+from math import inf
 from pathlib import Path
 from typing import cast
 
@@ -13,17 +14,28 @@ import pytest
 import trio
 
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_entries import AddInvite, Admit, Entry, Refused, SetApp
+from consensus.ledger.ledger_entries import (
+    AddInvite,
+    Admit,
+    ChangeMember,
+    Entry,
+    PutSecret,
+    RaiseFeatureLevel,
+    Refused,
+    RotateKey,
+    SetApp,
+)
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import Invite, ReleaseState
+from consensus.ledger.records import Invite, KeyGeneration, KeyShare, ReleaseState, SecretRecord
 from consensus.proposals.outcomes import Committed
 from gossip.members import MemberState
 from gossip.record import NodeRecord
 from gossip.view import MemberView
-from mesh.errors import Kind, ManifestError, MissingError, RefusedError, UsageError, rebuild
+from mesh.errors import Kind, ManifestError, MissingError, RefusedError, UpgradeNeeded, UsageError, rebuild
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.transfer import BundleExchange
+from scheduler.manifest.manifest import APPS_LEVEL
 from scheduler.service import DEBT_RETRY_S, Scheduler, holders_first
 from tests.unit.consensus.test_ledger_state import HOUR, NOW, Script, member
 from tests.unit.gossip.network import a_record
@@ -296,3 +308,67 @@ async def test_a_plan_tells_its_steps_and_proposes_nothing(tmp_path: Path) -> No
     assert [step.sign for step in report.steps] == ["~"]
     assert "has not reported its capacity yet" in report.reasons[0]
     assert not setting.ledger.state.apps
+
+
+async def setting_with_app_kinds(folder: Path) -> Setting:
+    setting = await setting_in(folder)
+    for node_id in setting.ledger.state.members:
+        setting.ledger.script.say(ChangeMember(node_id, None, None, None, None, None, None, None, APPS_LEVEL))
+    assert not isinstance(setting.ledger.script.say(RaiseFeatureLevel(APPS_LEVEL)), Refused)
+    return setting
+
+
+@pytest.mark.parametrize(
+    ("scale", "keys", "replicas", "notice"),
+    [
+        (5, "", 5, ""),
+        (5, "replicas: 1", 1, "scaling from 5 to 1 replica, because app.yaml sets `replicas`"),
+        (5, "exclusive: true", 1, "scaling from 5 to 1 replica, because the app is exclusive"),
+        (0, "", 0, "the app stays at 0 replicas; start it with `freecloud apps scale web --replicas 1`"),
+    ],
+)
+async def test_a_deploy_keeps_the_scale_or_reports_the_change(
+    tmp_path: Path, scale: int, keys: str, replicas: int, notice: str
+) -> None:
+    setting = await setting_in(tmp_path)
+    await setting.deploy()
+    await setting.scheduler.scale("web", scale, deadline=inf)
+    text = f"name: web\ncommand: serve\n{keys}\n"
+    planned = [step.text for step in (await setting.scheduler.plan(text, deadline=inf)).steps[1:]]
+    deployed = await setting.scheduler.deploy(text, source(), deadline=inf)
+    assert (setting.ledger.state.apps["web"].replicas, "".join(deployed.notices)) == (replicas, notice)
+    assert planned == list(deployed.notices)
+
+
+@pytest.mark.parametrize(
+    ("owner", "why"),
+    [("", "app 'shop' not found"), ("shop", "shop has no database"), ("sharer", "shop uses the database of main")],
+)
+async def test_only_an_app_with_its_own_database_can_share_it(tmp_path: Path, owner: str, why: str) -> None:
+    setting = await setting_with_app_kinds(tmp_path)
+    key = KeyGeneration(
+        "data", 1, NOW, tuple(KeyShare("data", 1, node, b"k") for node in setting.ledger.state.members), False
+    )
+    setting.ledger.script.say(RotateKey(key))
+    setting.ledger.script.say(PutSecret(SecretRecord("database:main", 1, b"sealed", 0)))
+    await setting.deploy("name: main\ncommand: serve\ndatabase: true\n")
+    if owner:
+        await setting.deploy("name: shop\ncommand: serve\n" + "database: main\n" * (owner == "sharer"))
+    with pytest.raises(MissingError) as refused:
+        await setting.deploy(TEXT + "database: shop\n")
+    assert (refused.value.why, "web" in setting.ledger.state.apps) == (why, False)
+
+
+async def test_a_restart_is_refused_until_every_node_is_upgraded(tmp_path: Path) -> None:
+    setting = await setting_in(tmp_path)
+    await setting.deploy()
+    with pytest.raises(UpgradeNeeded):
+        await setting.scheduler.restart("web", deadline=inf)
+    assert setting.ledger.state.runs.snapshot() == b""
+
+
+async def test_an_app_whose_first_release_command_has_not_succeeded_cannot_be_restarted(tmp_path: Path) -> None:
+    setting = await setting_with_app_kinds(tmp_path)
+    await setting.deploy(TEXT + "release_command: migrate\n")
+    with pytest.raises(RefusedError, match="the release command of release 1 has not succeeded"):
+        await setting.scheduler.restart("web", deadline=inf)

@@ -96,7 +96,7 @@ class Pebble:
             return x509.load_der_x509_certificate(connection.getpeercert(binary_form=True) or b"")
 
     def start(self, stack: ExitStack, lifetime_s: int) -> None:
-        _write_server_certificate(self.bundle, self._folder / "server.key")
+        write_certificate(self.bundle, self._folder / "server.key")
         config = {
             "listenAddress": f"{HOST}:{self._acme}",
             "managementListenAddress": f"{HOST}:{self._management}",
@@ -166,8 +166,8 @@ def _free_ports(count: int) -> list[int]:
         return [stack.enter_context(socket.create_server((HOST, 0))).getsockname()[1] for _ in range(count)]
 
 
-def _write_server_certificate(certificate_path: Path, key_path: Path) -> None:
-    """Write the self-signed certificate of pebble's own HTTPS server."""
+def write_certificate(certificate_path: Path, key_path: Path) -> None:
+    """Write a self-signed certificate for 127.0.0.1, and its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "test ACME server")])
     now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1)

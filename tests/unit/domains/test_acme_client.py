@@ -1,0 +1,77 @@
+"""How the ACME child process reports failures. The server here is a double; pebble has no rate limits."""
+
+from __future__ import annotations
+
+import http.server
+import json
+import os
+import ssl
+import subprocess
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from daemon.domains.issuer import PROGRAM
+from tests.e2e.pebble import write_certificate
+
+pytestmark = pytest.mark.slow
+
+
+class RateLimited(http.server.BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        is_acme = self.path == "/directory"
+        problem = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many\n\x1b[31morders"}
+        self.send_response(429 if is_acme else 200)
+        self.send_header("Retry-After", "7200")
+        self.end_headers()
+        self.wfile.write(json.dumps(problem).encode() if is_acme else b"<html>")
+
+
+@pytest.fixture
+def request_line(tmp_path: Path) -> Iterator[dict[str, Any]]:
+    certificate, key = tmp_path / "certificate", tmp_path / "key"
+    write_certificate(certificate, key)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+    with http.server.HTTPServer(("127.0.0.1", 0), RateLimited) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield {
+            "name": "shop.example.com",
+            "directory": f"https://127.0.0.1:{server.server_port}/directory",
+            "email": "",
+            "ca_bundle": certificate.read_text(),
+            "account_key": key.read_text(),
+            "seconds": 30,
+        }
+        server.shutdown()
+
+
+def run(request: dict[str, Any]) -> dict[str, Any]:
+    environment = os.environ | {"no_proxy": "127.0.0.1"}
+    with subprocess.Popen(PROGRAM, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as child:
+        assert child.stdin is not None and child.stdout is not None
+        child.stdin.write(json.dumps(request).encode() + b"\n")
+        child.stdin.flush()
+        result = dict(json.loads(child.stdout.readline()))
+        assert child.wait(60) == 0
+        return result
+
+
+def test_a_rate_limit_comes_with_its_retry_after_and_without_control_characters(request_line: dict[str, Any]) -> None:
+    result = run(request_line)
+    assert (result["problem"], result["detail"]) == ("rateLimited", "too many  [31morders")
+    assert result["retry_after_ms"] == pytest.approx(7_200_000, rel=0.01)
+
+
+def test_a_directory_that_cannot_be_verified_is_not_used(request_line: dict[str, Any]) -> None:
+    assert run(request_line | {"ca_bundle": ""})["problem"] == "untrusted"
+
+
+def test_a_url_that_is_no_acme_directory_is_named(request_line: dict[str, Any]) -> None:
+    url = request_line["directory"].removesuffix("directory")
+    result = run(request_line | {"directory": url})
+    assert (result["problem"], url in result["detail"]) == ("unreachable", True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -51,6 +52,8 @@ def run(options: argparse.Namespace) -> int:
         text = renamed(text, app)
     if path is not None and (packages := uninstalled_packages(text, source)):
         output.warn(f"the packages of {packages} will not be installed; add `install: {packages}` to {path}")
+    if not values and re.search(r"\b(database|secrets|env)\W?:", text):
+        _warn_of_conflicts(client, app, text)
     if options.plan:
         return _plan(options, client, app, text, values)
     if values:  # both refuse what the deploy would refuse, before any secret changes
@@ -152,6 +155,16 @@ def _placed(text: str, error: FreecloudError, path: Path) -> FreecloudError:
         what = f"{path}:{number}:{column}: {error.what}"
         return UsageError(what, why=error.why, hint=error.hint, code=error.stable_code)
     return error
+
+
+def _warn_of_conflicts(client: Client, app: str, text: str) -> None:
+    """Warn of variables that both the manifest and the secrets of an earlier `--env-file` set."""
+    try:
+        warnings = set_app_secrets(client, app, {}, manifest=text, dry_run=True)["warnings"]
+    except UpgradeNeeded:
+        return  # an older node stores no secrets of single apps
+    for warning in warnings:
+        output.warn(warning)
 
 
 def _store_secrets(client: Client, app: str, text: str, values: dict[str, str], *, dry_run: bool) -> None:

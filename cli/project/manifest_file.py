@@ -34,7 +34,9 @@ def renamed(text: str, name: str) -> str:
     import yaml
 
     text = text.removeprefix("\ufeff")
-    value = next(value for key, value in yaml.compose(text, yaml.BaseLoader).value if key.value == "name")
+    top = yaml.compose(text, yaml.BaseLoader)
+    assert top is not None
+    value = next(value for key, value in top.value if key.value == "name")
     start, end = value.start_mark.index, value.end_mark.index
     return text[:start] + json.dumps(name) + "\n" * text.count("\n", start, end) + text[end:]
 

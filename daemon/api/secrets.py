@@ -13,7 +13,7 @@ from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.api.string_maps import strings_of
 from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secrets
-from daemon.secrets.app_secrets import AppSecrets
+from daemon.secrets.app_secrets import AppSecrets, Variables
 from daemon.secrets.keys import DATA, seal_secret
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import MissingError, UpgradeNeeded, UsageError
@@ -102,18 +102,25 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
     values = {name: value for name, value in values.items() if name not in unusable}
     store, deadline = _app_secrets(call), change_deadline(call.services)
     if request.get("dry_run"):
-        await call.services.ledger.read_barrier(deadline=deadline)
+        if values:
+            await call.services.ledger.read_barrier(deadline=deadline)
         variables = store.preview(app, values)
     else:
         variables = await store.update(app, values, deadline=deadline)
     warnings = [f"{name} is skipped, because {why}" for name, why in unusable.items()]
-    if manifest is None:
-        warnings.append(f"app {app} is not deployed yet")
-    else:
-        warnings += [
-            f"the secret {name} overrides `env` in the manifest" for name, _ in manifest.env if name in variables
-        ]
+    warnings += _conflicts(app, variables, manifest)
     return {"app": app, "stored": sorted(values), "names": sorted(variables), "warnings": warnings}
+
+
+def _conflicts(app: str, variables: Variables, manifest: Manifest | None) -> list[str]:
+    """Describe the variables that both the app's own secrets and its manifest set."""
+    if manifest is None:
+        return [f"app {app} is not deployed yet"]
+    found = [f"the secret {name} overrides `env` in the manifest" for name, _ in manifest.env if name in variables]
+    for name, variable in sorted(variables.items()):
+        if why := _why_unusable(name, variable.value, manifest):
+            found.append(f"the app's own secret {name} is not used, because {why}")
+    return found
 
 
 def _check_supported(call: Call, app: str, manifest: Manifest | None) -> None:

@@ -127,10 +127,10 @@ def _find_entry(project: Project, sources: list[str], packages: Packages) -> Ent
     framework = created or listed
     for path in sources:
         text = project.text(path)
-        found = [(name, kind) for name, kind in _OBJECT.findall(text)]
-        found += [(name, framework) for name in _FROM_FACTORY.findall(text) if framework]
-        if found:
-            name, kind = min(found, key=lambda pair: pair[0] not in ("app", "application"))
+        objects = _OBJECT.findall(text)
+        objects += [(name, framework) for name in _FROM_FACTORY.findall(text) if framework]
+        if objects:
+            name, kind = min(objects, key=lambda pair: pair[0] not in ("app", "application"))
             return Entry(path, name, kind)
     for path in sources if framework else ():
         if factory := _FACTORY.search(project.text(path)):

@@ -50,7 +50,7 @@ def read_packages(project: Project) -> Packages:
         lines += _pyproject_requirements(document)
         if not file and (_at(document, "project") or _at(document, "tool", "poetry") or "build-system" in document):
             file = "pyproject.toml"
-    names = set()
+    names: set[str] = set()
     for found in filter(None, map(_REQUIREMENT.match, lines)):
         name = re.sub(r"[._-]+", "-", found[1]).lower()
         for key in (name, *(f"{name}[{extra.strip().lower()}]" for extra in (found[2] or "").split(","))):

@@ -164,3 +164,14 @@ def test_init_needs_no_node_and_writes_what_the_api_detects(node: Daemon, tmp_pa
     assert "\nname: site\n" in (site / "app.yaml").read_text()
     assert freecloud("init", str(site), "--name", "other", "--force").status == 0
     assert "\nname: other\n" in (site / "app.yaml").read_text()
+
+
+def test_a_manifest_that_hides_a_stored_variable_gets_a_warning(node: Daemon, tmp_path: Path) -> None:
+    node.client.post("/v1/apps/moved/secrets", {"values": {"DATABASE_URL": "postgres://db.example.test/x", "A": "1"}})
+    write(tmp_path, {"app.yaml": "name: moved\ncommand: x\ndatabase: true\nenv: {A: 2}"})
+    said = run_in(tmp_path, node, "deploy", "--plan").err
+    assert "the app's own secret DATABASE_URL is not used, because `database` in the manifest sets it" in said
+    assert "the secret A overrides `env`" in said
+    for name in own_secrets(node, "moved"):
+        node.client.delete(f"/v1/apps/moved/secrets/{name}")
+    assert own_secrets(node, "moved") == []

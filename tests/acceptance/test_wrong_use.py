@@ -27,7 +27,7 @@ NARROW = 60
 PARSERS = list(all_parsers())
 LEAVES = [(words, parser) for words, parser in PARSERS if not verbs_of(parser)]
 
-NEEDS_NO_DAEMON = {"up", "join", "doctor", "demo", "version", "completion"}
+NEEDS_NO_DAEMON = {"init", "up", "join", "doctor", "demo", "version", "completion"}
 """The only commands that do something without a daemon; each of them is tried by itself below or in another file."""
 
 NOT_YET = {("nodes", "add"), ("auth", "login"), ("auth", "logout")}
@@ -56,7 +56,7 @@ def arguments_of(parser: Parser, folder: Path) -> list[str]:
     (folder / "001_nothing.sql").write_text("SELECT 1;\n")
     words, last = [], []
     for action in parser._actions:
-        if not action.required:
+        if not action.required and action.dest != "manifest":  # without it, deploy would look in the current folder
             continue
         value = str(manifest) if action.metavar in ("FILE", "PATH") else "2" if action.type is int else "nothing"
         value = str(folder) if action.metavar == "DIR" else value

@@ -29,7 +29,7 @@ from mesh.errors import EXIT_STATUS, Kind, UsageError, error_classes
         (["db", "query"], 2, "SQL"),
         (["db", "query", "SELECT 1", "--csv", "--json"], 2, "cannot be used with"),
         (["db", "shell", "--node", "https://a:1"], 2, "db url --tcp"),
-        (["deploy"], 2, "--manifest"),
+        (["deploy", "/proc"], 2, "found no app to deploy"),
         (["deploy", "--manifest", "/nowhere.yaml"], 2, "cannot read"),
         (["nodes", "lst"], 2, "did you mean `freecloud nodes list`"),
         (["status", "--frob"], 2, "--frob"),

@@ -123,6 +123,7 @@ class Sandbox:
             "database": launch.database,
             "local_ports": list(launch.local_ports),
             "supervised": self.supervised,
+            "unix_sockets": self.rung is Rung.BUBBLEWRAP,
             "connect": numbers["connect"],
         }
 
@@ -150,7 +151,7 @@ class Sandbox:
                 outer |= {"close_from": SOCKETS_FD + 1, "cgroups": groups}
                 python = str(self.interpreter.path)
                 inner |= {"scoped": self.scoped, "sticky": [TMP, SHM]}
-                inner["seccomp"] = "base" if closed or not self.brokered else "no-unix"
+                inner["seccomp"] = "base" if self.scoped or self.own_network or not self.brokered else "no-unix"
                 return [
                     *_confine(self.shim_python, confine.__file__, outer),
                     *self._bubblewrap(launch),

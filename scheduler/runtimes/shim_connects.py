@@ -7,9 +7,12 @@ done here: on a copy of the app's descriptor, to an address that was copied firs
 own call goes on nowhere, so there is nothing left that it could change under way. What a filter would tell by the
 packet is asked of the kernel instead: an address that a socket can be bound to is this machine's.
 
-Only on rungs without unix sockets: every connection is an internet one. Other ways to begin one (`MSG_FASTOPEN`) and to
-listen (any port but the app's own, by Landlock) are closed in `confine.py`. UDP has its filter everywhere.
-Source: pidfd_getfd(2), seccomp_unotify(2).
+Other ways to begin a connection (`MSG_FASTOPEN`) and to listen (any port but the app's own, by Landlock) are closed in
+`confine.py`. UDP has its filter everywhere.
+
+Unix sockets are connected only for an app with its own file system (bubblewrap). The path is resolved inside the app's
+root, so it can name only a socket that the app can see. Abstract addresses are refused.
+Source: pidfd_getfd(2), seccomp_unotify(2), openat2(2).
 """
 
 from __future__ import annotations
@@ -22,15 +25,16 @@ import select
 
 from mesh.loop.linux_calls import process_descriptor
 from scheduler.runtimes.procfs import read_file
-from scheduler.runtimes.socket_rules import AF_INET, AF_INET6, AF_UNSPEC, host_of, is_near, port_of
+from scheduler.runtimes.socket_rules import AF_INET, AF_INET6, AF_UNIX, AF_UNSPEC, host_of, is_near, port_of
 
 TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-PIDFD_GETFD = 438
+OPENAT2, PIDFD_GETFD = 437, 438
+RESOLVE_NO_MAGICLINKS, RESOLVE_IN_ROOT = 0x02, 0x10
 IS_VALID = 0x40082102
-ADDRESS_BYTES_MAX = 28
+ADDRESS_BYTES_MAX, UNIX_ADDRESS_BYTES_MAX = 28, 110
 PENDING_MAX = 256
 
 EAGAIN, EINVAL, EAFNOSUPPORT, ECONNREFUSED, EALREADY, EINPROGRESS = 11, 22, 97, 111, 114, 115
@@ -44,6 +48,7 @@ class Connects:
         local_ports: Further ports of this machine that it may connect to, such as the SQL database's.
         answer: Tells the kernel what a request came to: its id, an errno or 0.
         watch, unwatch: Add a descriptor to the loop (with what to wait for), and take it out.
+        unix_sockets: Whether the app has its own root directory, and may connect to the unix sockets in it.
     """
 
     def __init__(
@@ -54,7 +59,9 @@ class Connects:
         answer: Callable[[int, int], None],
         watch: Callable[[int, Callable[[], object], int], None],
         unwatch: Callable[[int], None],
+        unix_sockets: bool = False,
     ) -> None:
+        self._unix_sockets = unix_sockets
         self._port = port
         self._local_ports = local_ports
         self._answer = answer
@@ -67,8 +74,12 @@ class Connects:
         """Do one request; it is answered now, or when the connection stands or has failed."""
         made = self._copy(listener, request, thread, fd)
         try:
-            address = _read_memory(thread, place, min(length, ADDRESS_BYTES_MAX))
-            error = self._refusal(made.family, address) or self._begin(made, address)
+            if made.family == AF_UNIX and self._unix_sockets:
+                address = _read_memory(thread, place, min(length, UNIX_ADDRESS_BYTES_MAX))
+                error = self._connect_unix(listener, request, thread, made, address)
+            else:
+                address = _read_memory(thread, place, min(length, ADDRESS_BYTES_MAX))
+                error = self._refusal(made.family, address) or self._begin(made, address)
         except OSError as failure:
             error = failure.errno or EINVAL
         if error in (EINPROGRESS, EALREADY) and os.get_blocking(made.fileno()):
@@ -98,6 +109,27 @@ class Connects:
         if copied < 0:
             raise OSError(ctypes.get_errno(), "descriptor")
         return _socket.socket(fileno=copied)
+
+    def _connect_unix(self, listener: int, request: int, thread: int, made: _socket.socket, address: bytes) -> int:
+        """Connect to a path inside the app's root, and return the errno."""
+        path = address[2:].partition(b"\0")[0]
+        if not path:
+            return ECONNREFUSED
+        if not path.startswith(b"/"):
+            path = os.readlink(f"/proc/{thread}/cwd".encode()) + b"/" + path  # noqa: PTH115
+        root = os.open(f"/proc/{thread}/root", os.O_PATH)
+        try:
+            fcntl.ioctl(listener, IS_VALID, request.to_bytes(8, "little"))  # the pid may have been reused
+            how = (ctypes.c_uint64 * 3)(os.O_PATH | os.O_CLOEXEC, 0, RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS)
+            target = self._libc.syscall(OPENAT2, root, path, how, ctypes.c_size_t(ctypes.sizeof(how)))
+        finally:
+            os.close(root)
+        if target < 0:
+            return ctypes.get_errno()
+        try:
+            return self._begin(made, address[:2] + f"/proc/self/fd/{target}".encode())
+        finally:
+            os.close(target)
 
     def _refusal(self, family: int, address: bytes) -> int:
         """Why not to this address; 0: go on."""

@@ -74,6 +74,7 @@ class SocketBroker:
         watch, unwatch: Add a descriptor to the loop, and take it out.
         local_ports: Further TCP ports of this machine that the app may connect to.
         note: Writes a line to the app's log.
+        unix_sockets: Whether a supervised app may connect to the unix sockets under its own root directory.
     """
 
     def __init__(
@@ -89,6 +90,7 @@ class SocketBroker:
         unwatch: Callable[[int], None],
         local_ports: Iterable[int] = (),
         note: Callable[[str], None] | None = None,
+        unix_sockets: bool = False,
     ) -> None:
         self._channel = channel
         self._owner = owner
@@ -111,7 +113,12 @@ class SocketBroker:
             from scheduler.runtimes.shim_connects import Connects  # `ctypes` weighs a megabyte
 
             self._connects = Connects(
-                port, self._local_ports, answer=self._answer_connect, watch=watch, unwatch=unwatch
+                port,
+                self._local_ports,
+                answer=self._answer_connect,
+                watch=watch,
+                unwatch=unwatch,
+                unix_sockets=unix_sockets,
             )
         watch(channel.fileno(), self._take_listener)
 

@@ -35,6 +35,7 @@ class Addresses(TypedDict):
     http: str  # API address; empty on an untrusted node
     ingress: str  # Address for requests to apps; empty on an untrusted node
     sql: str  # SQL address; empty on an untrusted node
+    https: NotRequired[str]  # Address for HTTPS requests to apps; only on a node that serves them
 
 
 class SandboxProblem(TypedDict):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from daemon.api.answers import LINES, Lines
 from daemon.api.app_logs import last_words
 from daemon.api.body import json_of
+from daemon.api.domains import check_domains
 from daemon.api.operations import ARCHIVE, Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.api.restarts import follow_restart
@@ -53,12 +54,15 @@ async def why_app(call: Call) -> AppReasons:
 
 async def check_manifest(call: Call) -> CheckedManifest:
     """The one parser's verdict, before the caller packs anything."""
-    manifest = parse_manifest((await json_of(call, MANIFEST))["manifest"])
+    text = (await json_of(call, MANIFEST))["manifest"]
+    manifest = parse_manifest(text)
+    await check_domains(call.services, manifest, text)
     return {"name": manifest.name, "source": manifest.source, "replicas": manifest.replicas}
 
 
 async def plan_app(call: Call) -> Plan:
     text = (await json_of(call, MANIFEST))["manifest"]
+    await check_domains(call.services, parse_manifest(text), text)
     plan = await call.services.scheduler.plan(text, deadline=change_deadline(call.services))
     return {"steps": [{"sign": step.sign, "text": step.text} for step in plan.steps], "reasons": list(plan.reasons)}
 

@@ -12,6 +12,7 @@ import trio
 
 from consensus.ledger.records import Assignment, Member, MemberStatus
 from daemon.api.answers import when
+from daemon.api.domains import domain_urls
 from daemon.api.run_views import cron_documents, latest_runs
 from daemon.cluster.views import with_names
 from daemon.documents.apps import App, AppSummary, Health, Release, Replica
@@ -235,7 +236,7 @@ def app_urls(services: Services, name: str) -> list[str]:
         return []
     address = services.addresses["ingress"]
     port = address.rpartition(":")[2]
-    return [f"http://{name}.localhost:{port}/", f"http://{address}/apps/{name}/"]
+    return [*domain_urls(services, name), f"http://{name}.localhost:{port}/", f"http://{address}/apps/{name}/"]
 
 
 def living_in(services: Services) -> set[NodeId]:

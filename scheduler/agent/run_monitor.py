@@ -94,7 +94,7 @@ class RunMonitor:
             await sleep.until(on_beat(gate.next_probe() - BEAT_S / 2) if is_calm else gate.next_probe())
             is_starting = gate.health is ReplicaHealth.STARTING
             failure = await probe.check(must_accept=is_starting and trio.current_time() < self._accept_until)
-            reason = await self._explain(failure) if is_starting else failure and failure.text
+            reason = await self._explain(failure) if is_starting else failure.text if failure else None
             now = trio.current_time()
             if gate.record(now, reason) or (is_starting and gate.reason != self._reason):
                 self._set(gate.health, gate.reason)
@@ -106,7 +106,7 @@ class RunMonitor:
         """Return why a starting run failed its check, and condemn the release if the run is stuck on a mistake."""
         age_s, shim_pid = trio.current_time() - self._began, self._run.facts.shim_pid
         if failure is None or age_s < INSPECT_AFTER_S:
-            return failure and failure.text
+            return failure.text if failure else None
         cause: Cause | None = explain_status(self._plan.health.path, failure.status, self._host)
         if failure.refused:
             cause = await trio.to_thread.run_sync(evidence.diagnose_no_connection, shim_pid, self._owner, self._port)

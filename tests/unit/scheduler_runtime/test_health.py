@@ -15,7 +15,7 @@ from scheduler.agent.health import HealthProbe
 
 async def probe(port: int, path: str, timeout_s: float, *, must_accept: bool = False) -> str | None:
     failure = await HealthProbe(port, path, "web.localhost", timeout_s).check(must_accept=must_accept)
-    return failure and failure.text
+    return failure.text if failure else None
 
 
 @asynccontextmanager

@@ -152,6 +152,7 @@ class Shim:
                 connect_number=int(wanted["connect"]),
                 watch=self._watch,
                 unwatch=self._unwatch,
+                unix_sockets=wanted.get("unix_sockets", False),
                 local_ports=wanted.get("local_ports", ()),
                 note=self.log.note,
             )

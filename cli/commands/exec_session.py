@@ -25,8 +25,8 @@ from mesh.errors import FailedError, FreecloudError, ProtocolError, UnreachableE
 
 PIECE_BYTES = 32 * 1024
 FIRST_INPUT_S_MAX = 5.0
-OLD_REFUSAL = "the WebSocket connection was refused"
-"""How a node without this route answers."""
+OLD_REFUSAL = "refused"
+"""The error code with which a node without this route refuses the WebSocket. Newer nodes give more specific codes."""
 
 
 class Input(Enum):
@@ -44,7 +44,7 @@ def run_session(client: Client, path: str, request: dict[str, Any], stdin: Input
     try:
         connection = open_websocket(client, path)
     except FreecloudError as error:
-        if error.what != OLD_REFUSAL:
+        if error.stable_code != OLD_REFUSAL:
             raise
         why = "the node that serves the API runs an older version"
         raise UpgradeNeeded("cannot attach to the command", why=why, hint="upgrade that node") from error

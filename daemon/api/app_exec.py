@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from consensus.ledger.records import Assignment
@@ -42,14 +43,21 @@ def choose_replica(services: Services, name: str, wanted: dict[str, Any]) -> Ass
     app_document(services, name)
     if not wanted["command"] or any("\0" in word for word in wanted["command"]):
         raise UsageError("invalid command", why="it must not be empty or contain a NUL character")
-    placed = {each.replica_id: each for each in services.ledger.state.assignments.values() if each.app == name}
+    assignments = services.ledger.state.assignments.values()
+    return _chosen(assignments, name, wanted.get("replica") or "", lambda each: _is_healthy(services, each))
+
+
+def _chosen(
+    assignments: Iterable[Assignment], name: str, named: str, is_healthy: Callable[[Assignment], bool]
+) -> Assignment:
+    placed = {each.replica_id: each for each in assignments if each.app == name}
     if not placed:
         raise MissingError(f"{name} has no replica to run the command in", hint=f"see `freecloud apps why {name}`")
-    if named := wanted.get("replica"):
+    if named:
         if named not in placed:
             raise MissingError(f"{name} has no replica {named!r}", hint=f"see `freecloud apps show {name}`")
         return placed[named]
-    return min(placed.values(), key=lambda each: (not _is_healthy(services, each), each.replica_id))
+    return min(placed.values(), key=lambda each: (not is_healthy(each), each.replica_id))
 
 
 def _is_healthy(services: Services, assignment: Assignment) -> bool:

@@ -57,16 +57,18 @@ async def test_a_node_that_no_command_can_be_sent_to_is_told_by_its_name() -> No
         raise AssertionError(f"nothing ran, and it said {line}")
 
     with pytest.raises(UnreachableError) as told:
-        await _execute(cast(Services, cast(Any, services)), ExecRequest("web-1", ("true",)), emit)
+        await _execute(cast(Services, cast(Any, services)), THERE, ExecRequest("web-1", ("true",)), emit)
     assert str(told.value) == "attic cannot be reached: nobody has heard of attic"
 
 
 def test_a_command_runs_beside_the_replica_that_was_named_or_any() -> None:
     placed = [Assignment(f"web-{number}", "web", 1, THERE, 7, 0, "") for number in (2, 1)]
-    assert [_chosen(placed, "web", wanted) for wanted in ("", "web-2")] == ["web-1", "web-2"]
+    chosen = [_chosen(placed, "web", wanted, lambda each: True).replica_id for wanted in ("", "web-2")]
+    assert chosen == ["web-1", "web-2"]
+    assert _chosen(placed, "web", "", lambda each: each.replica_id == "web-2").replica_id == "web-2"
     for assignments, wanted, says in (
         (placed, "web-9", "no replica 'web-9'"),
         ([], "", "no replica to run the command"),
     ):
         with pytest.raises(MissingError, match=says):
-            _chosen(assignments, "web", wanted)
+            _chosen(assignments, "web", wanted, lambda each: True)

@@ -48,7 +48,7 @@ class ReplicaReport:
     detail: str  # last reason, at most 120 characters
 
 
-@RECORD.message("gossip.record")
+@RECORD.message("gossip.record", version=2, upgrades={1: lambda fields: [*fields, []]})
 @dataclass(frozen=True, slots=True)
 class NodeRecord:
     node_id: NodeId
@@ -70,6 +70,7 @@ class NodeRecord:
     leader: str  # whom it takes for the leader of the ledger; "" when it knows none
     bundles: tuple[str, ...]  # first 16 hex digits of each bundle it holds (at most 64)
     replicas: tuple[ReplicaReport, ...]
+    programs: tuple[str, ...] = ()  # the well-known interpreters that its apps can run; empty: unknown
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +80,7 @@ class SignedRecord:
     node_id: NodeId
     boot_counter: int
     version: int
-    record: bytes  # RECORD.encode(NodeRecord)
+    record: bytes  # RECORD.encode_oldest(NodeRecord)
     signature: bytes  # Ed25519 over SIGNING_DOMAIN + record
 
 
@@ -190,7 +191,7 @@ class RecordBook:
         self._version = (boot_counter, version)
         record = replace(self._pending, boot_counter=boot_counter, version=version)
         self._pending, self._due, self._issued_at = None, inf, now
-        encoded = RECORD.encode(record)
+        encoded = RECORD.encode_oldest(record)
         signature = self._sign(SIGNING_DOMAIN, encoded)
         signed = SignedRecord(self._me, boot_counter, version, encoded, signature)
         self._held[self._me] = HeldRecord(signed, record, now)
@@ -232,7 +233,7 @@ class RecordBook:
 
 
 def fitted(record: NodeRecord) -> NodeRecord:
-    """The record made to fit: details go first, then bundles, from the last one on (others ask instead).
+    """The record made to fit: details go first, then bundles, from the last one on (others ask instead), then programs.
 
     Raises:
         ExhaustedError: The replicas alone are too many.
@@ -248,6 +249,8 @@ def fitted(record: NodeRecord) -> NodeRecord:
         record = replace(record, bundles=record.bundles[: len(record.bundles) // 2])
         if len(RECORD.encode(record)) <= room:
             return record
+    if record.programs:
+        return fitted(replace(record, programs=()))
     raise ExhaustedError(
         f"this node's gossip record exceeds {RECORD_BYTES_MAX} bytes",
         why=f"it runs {len(record.replicas)} replicas",

@@ -8,6 +8,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
+import trio
+
 from consensus.ledger.ledger import Ledger
 from daemon.config.config import Config
 from daemon.documents.status import Addresses
@@ -17,7 +19,10 @@ from gossip.service import Gossip
 from mesh.errors import ExhaustedError
 from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
+from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.bundles.bundles import BundleStore
+from scheduler.manifest.manifest import APPS_LEVEL
+from scheduler.runtimes.sandbox import Rung
 from scheduler.service import needed_bundles
 
 REFRESH_S = 10.0
@@ -64,6 +69,8 @@ class OwnRecord:
         self.too_large = 0
         """How often the record could not be published."""
         self._last: NodeRecord | None = None
+        self._programs: tuple[str, ...] = ()
+        self._path_seen: tuple[int, ...] | None = None
         self._sleep = Sleep(patient=True)
 
     def changed(self) -> None:
@@ -73,11 +80,18 @@ class OwnRecord:
     async def run(self) -> None:
         """Publish whatever is new, at once when told, and every ten seconds."""
         while True:
+            await self._find_programs()
             record = self._build()
             if record != self._last:
                 self._last = record
                 self._publish(record)
             await self._sleep.until(next_beat(REFRESH_S))
+
+    async def _find_programs(self) -> None:
+        """Notice an interpreter that the owner installs or removes while the daemon runs."""
+        if (fingerprint := path_fingerprint()) != self._path_seen:
+            self._path_seen, rung = fingerprint, Rung(self._sandbox.partition(",")[0])
+            self._programs = await trio.to_thread.run_sync(visible_programs, rung, Path(self._config.home))
 
     def _publish(self, record: NodeRecord) -> None:
         """A node that runs more than a record can tell of goes on, and says why the others see it as it was."""
@@ -111,6 +125,8 @@ class OwnRecord:
             leader=leader or "",
             bundles=self._bundles_to_tell(),
             replicas=self._reports(),
+            # Older nodes cannot read a record that has this field.
+            programs=self._programs if state.mesh and state.mesh.feature_level >= APPS_LEVEL else (),
         )
         # Of the last five minutes: what is placed by it runs for hours.
         load_percent = 100 * os.getloadavg()[1] / record.cpus

@@ -15,6 +15,7 @@ HOME/
   bundles/           releases' sources by content address
   chunks/            pieces of files, sealed, by their hashes
   apps/ logs/        what runs here, and what it wrote
+  builds/ venvs/     apps' build results, download caches and Python environments
   run/daemon.sock    the API for this machine's owner (0600, peer credentials)
   sql/               the SQL database's socket for this machine's owner, by the name that PostgreSQL's clients look for
   ports.json         the ports in use, kept across restarts

@@ -6,7 +6,9 @@ Programs do so in good faith (Go makes its modules read-only), and a hostile one
 from __future__ import annotations
 
 import os
+import secrets
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 
@@ -25,16 +27,21 @@ def open_up(folder: str) -> None:
 
 def remove_tree(folder: Path) -> None:
     """Remove a folder and all that is in it, as far as that is possible; follows no link."""
-    shutil.rmtree(folder, ignore_errors=True)
+    with suppress(RecursionError):
+        shutil.rmtree(folder, ignore_errors=True)
     if not folder.is_dir() or folder.is_symlink():
         return
-    waiting = [str(folder)]
+    # What remains is closed or nested too deeply: open every directory, and move it to the top.
+    waiting = [folder]
     while waiting:
         place = waiting.pop()
-        try:
-            open_up(place)
+        with suppress(OSError):  # another user's, or a failing disk's
+            open_up(str(place))
             with os.scandir(place) as found:
-                waiting += [entry.path for entry in found if entry.is_dir(follow_symlinks=False)]
-        except OSError:
-            continue  # another user's, or a failing disk's
-    shutil.rmtree(folder, ignore_errors=True)
+                below = [Path(entry.path) for entry in found if entry.is_dir(follow_symlinks=False)]
+            for path in below:
+                with suppress(OSError):
+                    open_up(str(path))
+                    waiting.append(path.rename(folder / secrets.token_hex(8)))
+    with suppress(RecursionError):
+        shutil.rmtree(folder, ignore_errors=True)

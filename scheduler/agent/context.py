@@ -14,10 +14,10 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError
 from scheduler.agent import replica_files
-from scheduler.agent.dependencies import Dependencies
-from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
+from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders
+from scheduler.builds.builder import Builder
 from scheduler.manifest.manifest import DATABASE, STATIC
-from scheduler.planning.model import FETCHING, INSTALLING
+from scheduler.planning.model import FETCHING
 from scheduler.runtimes.command import shell_command
 from scheduler.runtimes.logs import log_path
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
@@ -48,7 +48,7 @@ class Surroundings:
     sandbox: Sandbox
     folders: RunnerFolders
     bundles: Bundles
-    dependencies: Dependencies
+    builder: Builder
     open_secrets: Callable[[tuple[str, ...]], Awaitable[Mapping[str, str]]]
     entitled: Callable[[], float]  # boottime at which the leader was last heard
     confirm: Callable[[ReplicaPlan], Awaitable[float]]  # by asking now; raises unless it belongs here
@@ -65,6 +65,7 @@ class Surroundings:
 class Prepared:
     """The result of `prepare`, for `make_launch`."""
 
+    built: Built
     venv: Path | None
     command: tuple[str, ...]
     readable: tuple[Path, ...]
@@ -87,17 +88,31 @@ async def prepare(
     Raises:
         FailedError: With the code BUILD_FAILED if the release is at fault.
     """
+
+    async def fetch(into: Path) -> None:
+        await around.bundles.unpack(plan.bundle, into, deadline=trio.current_time() + FETCH_S_MAX)
+
     await trio.to_thread.run_sync(replica_files.make_folder, folder, around.sandbox, plan.replica_id)
-    if await trio.to_thread.run_sync(replica_files.clear_unfinished, folder):
+    built = Built(plan.app, key="")
+    if plan.install or plan.build:
+        built = await around.builder.provide(plan, folder, fetch, on_stage)
+    elif await trio.to_thread.run_sync(replica_files.clear_unfinished, folder):
         on_stage(FETCHING)
-        await around.bundles.unpack(plan.bundle, folder.unpacking, deadline=trio.current_time() + FETCH_S_MAX)
+        await fetch(folder.unpacking)
         await trio.to_thread.run_sync(replica_files.finish_unpacking, folder, around.sandbox, plan)
-    if plan.install:
-        on_stage(INSTALLING)
-    venv = await dependencies_of(plan, around, folder)
-    if plan.runtime != STATIC:
-        return Prepared(venv, shell_command(plan.command), ())
-    return Prepared(venv, *await trio.to_thread.run_sync(_static_server, plan, folder, around.sandbox))
+    return await trio.to_thread.run_sync(_add_programs, plan, around, folder, built)
+
+
+def _add_programs(plan: ReplicaPlan, around: Surroundings, folder: ReplicaFolder, built: Built) -> Prepared:
+    """Give the replica the programs that lie outside its source and the system's directories."""
+    node = replica_files.node_for(plan, around.sandbox, around.folders.apps.parent)
+    node.link(folder.programs)
+    venv = around.folders.venvs / built.venv if built.venv else None
+    command, readable = shell_command(plan.command), (*node.readable, *([venv] if venv is not None else []))
+    if plan.runtime == STATIC:
+        command, server = _static_server(plan, folder, around.sandbox)
+        readable += server
+    return Prepared(built, venv, command, readable)
 
 
 def _static_server(
@@ -111,13 +126,6 @@ def _static_server(
         raise FailedError(error.what, why=error.why, hint=error.hint, code=BUILD_FAILED) from error
 
 
-async def dependencies_of(plan: ReplicaPlan, around: Surroundings, folder: ReplicaFolder) -> Path | None:
-    """The replica's environment of packages, made if need be; None when it asks for none."""
-    if not plan.install:
-        return None
-    return await around.dependencies.ensure(plan, folder, log_path(around.folders.logs, plan.app, plan.replica_id))
-
-
 async def make_launch(
     plan: ReplicaPlan,
     around: Surroundings,
@@ -125,14 +133,11 @@ async def make_launch(
     *,
     run_id: str,
     port: int,
-    prepared: Prepared | None = None,
-    venv: Path | None = None,
+    prepared: Prepared,
     secret_values: Mapping[str, str],
     entitled: float,
 ) -> Launch:
     """The launch of this replica's own command. Its secrets are written here, and removed by the run at its end."""
-    prepared = prepared or Prepared(venv, shell_command(plan.command), ())
-    venv = prepared.venv
     owner = around.sandbox.owner_of(plan.replica_id)
     secrets_folder = await trio.to_thread.run_sync(replica_files.write_secrets, secret_values, owner)
     private_tmp = around.sandbox.private_tmp()
@@ -145,7 +150,8 @@ async def make_launch(
             plan,
             folder,
             port=port,
-            venv=venv,
+            built=prepared.built,
+            venv=prepared.venv,
             secret_values=secret_values,
             secrets_folder=secrets_folder,
             private_tmp=private_tmp,
@@ -154,7 +160,7 @@ async def make_launch(
         work=folder.work,
         run_folder=folder.run,
         log=log_path(around.folders.logs, plan.app, plan.replica_id),
-        readable=(folder.programs, *prepared.readable, *([venv] if venv is not None else [])),
+        readable=(folder.programs, *prepared.readable),
         writable=() if private_tmp else (folder.tmp,),
         secrets_folder=secrets_folder,
         limits=around.allowance.limits(plan.cpu, plan.memory_bytes, plan.disk_bytes),

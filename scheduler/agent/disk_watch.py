@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from scheduler.agent.closed_folders import open_up
+from scheduler.agent.replica_files import read_built
 
 NOISE_BYTES = 1024 * 1024
 """While the file system's free space has changed by less, nobody can have written more: not worth a walk."""
@@ -34,7 +35,7 @@ class DiskWatch:
     """Measures some folders, as rarely as it can.
 
     Args:
-        folders: What counts.
+        folders: What counts. If the first is a replica's copy of a build, what the build added is not counted.
         limit_bytes: What they may hold together.
         processes: The app's, who may have open what they removed from there.
     """
@@ -42,6 +43,7 @@ class DiskWatch:
     folders: tuple[Path, ...]
     limit_bytes: int
     processes: Callable[[], Iterable[int]] = tuple
+    entries_max: int = ENTRIES_MAX
     _free_bytes: int = -1
     _walked_at: float = -1e9
     _walk_s: float = 0.0
@@ -59,21 +61,24 @@ class DiskWatch:
     def look(self) -> str | None:
         """None while it is well, else what is wrong, for people. It blocks: it belongs into a worker thread."""
         now, free_bytes = time.monotonic(), self._free()
-        used_bytes, entries = measure(self.folders)
+        built = read_built(self.folders[0].parent)
+        added_bytes, added_files = (built.added_bytes, built.added_files) if built is not None else (0, 0)
+        used_bytes, entries = measure(self.folders, self.entries_max + added_files)
+        used_bytes, entries = used_bytes - added_bytes, entries - added_files
         used_bytes += removed_and_open(self.processes(), {folder.stat().st_dev for folder in self.folders})
         self._free_bytes, self._walked_at, self._walk_s = free_bytes, now, time.monotonic() - now
-        if entries > ENTRIES_MAX:
-            return f"file limit exceeded: more than {ENTRIES_MAX} files"
+        if entries > self.entries_max:
+            return f"file limit exceeded: more than {self.entries_max} files"
         if used_bytes > self.limit_bytes:
             return f"disk limit exceeded: {used_bytes >> 20} MiB of disk used, {self.limit_bytes >> 20} MiB allowed"
         return None
 
 
-def measure(folders: tuple[Path, ...]) -> tuple[int, int]:
+def measure(folders: tuple[Path, ...], entries_max: int = ENTRIES_MAX) -> tuple[int, int]:
     """Bytes on disk and entries below these folders, following no link; stops early when there are far too many."""
     used_bytes = entries = 0
     waiting = [str(folder) for folder in folders]
-    while waiting and entries <= ENTRIES_MAX:
+    while waiting and entries <= entries_max:
         try:
             with _look_into(waiting.pop()) as found:
                 for entry in found:

@@ -4,29 +4,32 @@ apps/<replica>/           0700, or 0711 where the app has a uid of its own
     record.bin            what it is and which run is the newest (the daemon's; the app cannot read it)
     run/                  0700: the shim's record and control socket
     work/                 the unpacked source: the app's, writable
-    requirements.txt      as delivered, where dependencies are to be installed
+    build.json            the build that work/ was copied from, which keeps that build from being pruned
     tmp/                  the app's, where the sandbox gives it no /tmp of its own
-    bin/                  `python` and `python3`: the interpreter that this sandbox has
+    bin/                  `python` and `python3`: the interpreter that this sandbox has; Node.js, if not in /usr
 logs/<app>/<replica>.log  outlives the replica
 """
 
 from __future__ import annotations
 
+import json
 import os
 import secrets
 import shutil
 from collections.abc import Mapping
+from dataclasses import asdict
 from pathlib import Path
 
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.runtimes.messages import BUILD_FAILED, RUNTIME, ReplicaPlan, ReplicaRecord
+from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, find_node, has_system_program
+from scheduler.runtimes.messages import RUNTIME, ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.sandbox import Sandbox
 
 MEMORY_FOLDERS = ("/dev/shm", "/run")  # noqa: S108 - checked to be memory before use
 SECRET_NAME_BYTES_MAX = 200
-REQUIREMENTS_BYTES_MAX = 256 * 1024
+BUILD_RECORD = "build.json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +39,24 @@ class RunnerFolders:
     apps: Path
     logs: Path
     venvs: Path
+
+    @property
+    def builds(self) -> Path:
+        return self.venvs.with_name("builds")
+
+
+@dataclass(frozen=True, slots=True)
+class Built:
+    """The result of an install and a build. Directories are relative to the source."""
+
+    app: str
+    key: str
+    venv: str = ""  # name of its Python environment; "": it has none
+    interpreter: str = ""  # the Python that the environment was made with
+    import_path: tuple[str, ...] = ()  # for PYTHONPATH
+    programs: tuple[str, ...] = ()  # for PATH
+    added_bytes: int = 0  # what the install and the build added to the source
+    added_files: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +75,7 @@ class ReplicaFolder:
 
     @property
     def requirements(self) -> Path:
+        """Exists only in a folder that a version without builds prepared."""
         return self.path / "requirements.txt"
 
     @property
@@ -86,15 +108,44 @@ def make_folder(folder: ReplicaFolder, sandbox: Sandbox, replica_id: str) -> Non
     folder.tmp.mkdir(mode=0o700, exist_ok=True)
     folder.programs.mkdir(exist_ok=True)
     folder.programs.chmod(0o755)
-    for name in ("python", "python3"):
-        link = folder.programs / name
-        if not link.is_symlink() or link.readlink() != sandbox.interpreter.path:
-            link.unlink(missing_ok=True)
-            link.symlink_to(sandbox.interpreter.path)
+    link_python(folder.programs, sandbox)
     for place in (folder.tmp, folder.work):
         wanted = os.getuid() if owner is None else owner
         if place.exists() and place.lstat().st_uid != wanted:
-            _give(place, wanted)
+            give_tree(place, wanted)
+
+
+def link_python(programs: Path, sandbox: Sandbox) -> None:
+    """Make `python` and `python3` in this directory the sandbox's interpreter."""
+    for name in ("python", "python3"):
+        link = programs / name
+        if not link.is_symlink() or link.readlink() != sandbox.interpreter.path:
+            link.unlink(missing_ok=True)
+            link.symlink_to(sandbox.interpreter.path)
+
+
+def node_for(plan: ReplicaPlan, sandbox: Sandbox, home: Path) -> NodeInstallation:
+    """Return the Node.js of the daemon's PATH. An app that builds nothing prefers the system's, if there is one."""
+    if not plan.installs_node and not plan.build and has_system_program("node", sandbox.rung):
+        return NodeInstallation()
+    return find_node(sandbox.rung, home)
+
+
+def read_built(folder: Path) -> Built | None:
+    """Read the build record of a replica or a result; None if it is missing or damaged."""
+    try:
+        stored = json.loads((folder / BUILD_RECORD).read_bytes())
+        stored |= {name: tuple(value) for name, value in stored.items() if isinstance(value, list)}
+        return Built(**stored)
+    except (FileNotFoundError, NotADirectoryError, ValueError, TypeError, AttributeError):
+        return None
+
+
+def write_built(folder: Path, built: Built) -> None:
+    fresh = folder / "build.new"
+    fresh.touch(mode=0o600)
+    fresh.write_text(json.dumps(asdict(built)))
+    fresh.rename(folder / BUILD_RECORD)
 
 
 def clear_unfinished(folder: ReplicaFolder) -> bool:
@@ -106,26 +157,11 @@ def clear_unfinished(folder: ReplicaFolder) -> bool:
 
 
 def finish_unpacking(folder: ReplicaFolder, sandbox: Sandbox, plan: ReplicaPlan) -> None:
-    """Turn what was unpacked into the app's folder: whole or not at all, whatever happens in between.
-
-    The requirements file is kept apart, as it was delivered: the app can change its own copy (attack 37).
-    """
-    if plan.install:
-        source = folder.unpacking / plan.install
-        if not source.resolve().is_relative_to(folder.unpacking.resolve()) or not source.is_file():
-            raise FailedError(
-                f"install file {plan.install} not found in the source of {plan.app}",
-                hint="check `install` in app.yaml",
-                code=BUILD_FAILED,
-            )
-        if source.stat().st_size > REQUIREMENTS_BYTES_MAX:
-            raise FailedError(f"{plan.install} is larger than {REQUIREMENTS_BYTES_MAX} bytes")
-        folder.requirements.write_bytes(source.read_bytes())
-        folder.requirements.chmod(0o644)  # the app's own user installs from it
+    """Turn what was unpacked into the app's folder: whole or not at all, whatever happens in between."""
     owner = sandbox.owner_of(plan.replica_id)
     folder.unpacking.chmod(0o700)
     if owner is not None:
-        _give(folder.unpacking, owner)
+        give_tree(folder.unpacking, owner)
     folder.unpacking.rename(folder.work)
 
 
@@ -183,7 +219,7 @@ def write_secrets(values: Mapping[str, str], owner: int | None) -> Path | None:
             with os.fdopen(fd, "wb") as file:
                 file.write(value.encode())
         if owner is not None:
-            _give(folder, owner)
+            give_tree(folder, owner)
     except BaseException:
         shutil.rmtree(folder, ignore_errors=True)  # else each further start would leave another
         raise
@@ -202,11 +238,33 @@ def memory_folder() -> Path:
     raise FailedError("this node has no in-memory file system to hold secrets", hint="mount a tmpfs on /dev/shm")
 
 
+def default_environment(home: Path, tmp: Path) -> dict[str, str]:
+    """Return the variables that apps and builds start from."""
+    return {
+        "LANG": "C.UTF-8",
+        "HOME": str(home),
+        "TMPDIR": str(tmp),
+        "USER": "app",
+        "LOGNAME": "app",
+        "PYTHONUNBUFFERED": "1",
+    }
+
+
+def python_variables(built: Built, work: Path, venv: Path | None, chosen: Mapping[str, str]) -> dict[str, str]:
+    """Return VIRTUAL_ENV, and PYTHONPATH with the build's directories after those that the app has chosen."""
+    variables = {} if venv is None else {"VIRTUAL_ENV": str(venv)}
+    if built.import_path:
+        paths = [chosen.get("PYTHONPATH", ""), *(str(work / folder) for folder in built.import_path)]
+        variables["PYTHONPATH"] = ":".join(filter(None, paths))
+    return variables
+
+
 def environment_of(
     plan: ReplicaPlan,
     folder: ReplicaFolder,
     *,
     port: int,
+    built: Built,
     venv: Path | None,
     secret_values: Mapping[str, str],
     secrets_folder: Path | None,
@@ -214,16 +272,12 @@ def environment_of(
     node: Mapping[str, str],
 ) -> dict[str, str]:
     """The app's environment: ours first, then the manifest's, then secrets, then what nobody may override."""
-    path = [str(venv / "bin")] if venv is not None else []
-    path += [str(folder.programs), "/usr/local/bin", "/usr/bin", "/bin", "/usr/local/sbin", "/usr/sbin", "/sbin"]
+    path = [venv / "bin"] if venv is not None else []
+    path += [*(folder.work / programs for programs in built.programs), folder.programs]
     environment = {
-        "PATH": ":".join(path),
-        "LANG": "C.UTF-8",
-        "HOME": str(folder.work),
-        "TMPDIR": "/tmp" if private_tmp else str(folder.tmp),  # noqa: S108 - the sandbox's own
-        "USER": "app",
-        "LOGNAME": "app",
-        "PYTHONUNBUFFERED": "1",
+        **default_environment(folder.work, Path("/tmp") if private_tmp else folder.tmp),  # noqa: S108 - its own
+        "PATH": ":".join([*map(str, path), *SYSTEM_PATH]),
+        **({"NODE_ENV": "production"} if plan.installs_node else {}),
         **dict(plan.environment),
         **{name: value for name, value in secret_values.items() if "\0" not in value},  # that one has its file
         **node,
@@ -233,14 +287,13 @@ def environment_of(
         "FREECLOUD_REPLICA": plan.replica_id,
         "FREECLOUD_ASSIGNMENT": str(plan.assignment_index),
     }
-    if venv is not None:
-        environment["VIRTUAL_ENV"] = str(venv)
+    environment |= python_variables(built, folder.work, venv, environment)
     if secrets_folder is not None:
         environment["SECRETS_DIR"] = str(secrets_folder)
     return environment
 
 
-def _give(folder: Path, owner: int) -> None:
+def give_tree(folder: Path, owner: int) -> None:
     """Make a tree that only the daemon could write so far another user's; links are given, never followed."""
     os.chown(folder, owner, owner, follow_symlinks=False)
     for place, folders, files in os.walk(folder):

@@ -30,13 +30,13 @@ from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
 from scheduler.agent import replica_files
 from scheduler.agent.context import Bundles, Surroundings
-from scheduler.agent.dependencies import Dependencies, prune_venvs, venvs_in_use
 from scheduler.agent.lease import Entitlement
 from scheduler.agent.local_plan import Running, assigned_to, belongs, decide
 from scheduler.agent.one_off_runner import OneOffRunner
 from scheduler.agent.replica import Replica
 from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
 from scheduler.agent.replica_plan import is_exclusive, plan_of
+from scheduler.builds.builder import Builder
 from scheduler.manifest.app_secrets import with_app_secrets
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.runtimes.logs import prune_logs
@@ -131,7 +131,7 @@ class Runner:
             sandbox=sandbox,
             folders=folders,
             bundles=bundles,
-            dependencies=Dependencies(folders.venvs, runtime, sandbox),
+            builder=Builder(folders, runtime, sandbox, config.allowance, open_secrets),
             open_secrets=open_secrets,
             entitled=self._entitlement.since,
             confirm=self._confirm,
@@ -157,6 +157,7 @@ class Runner:
             nursery.start_soon(self._follow_leader)
             nursery.start_soon(self._ask_for_exclusive)
             nursery.start_soon(self._prune)
+            nursery.start_soon(self._around.builder.keep_pruned, lambda: self._ledger.state.apps)
             task_status.started()
             while True:
                 gone = self._gone  # of any end from here on, though it come before the wait has begun
@@ -252,6 +253,7 @@ class Runner:
     async def _live(self, replica: Replica) -> None:
         await replica.run()
         del self._replicas[replica.plan.replica_id]
+        self._around.builder.prune_soon()
         self._gone.set()
         self._gone = trio.Event()
         self._on_change()
@@ -314,10 +316,7 @@ class Runner:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         if self._sandbox.owner_of("") is not None:
             self._folders.apps.chmod(0o711)
-        records = replica_files.read_records(self._folders)
-        in_use = venvs_in_use(self._folders.apps, records.values(), self._sandbox.interpreter.path)
-        prune_venvs(self._folders.venvs, in_use)
-        return records
+        return replica_files.read_records(self._folders)
 
     async def _forget(self, replica_id: str) -> None:
         """A folder without a readable record: never started, or damaged; what runs in it has the run's own record."""

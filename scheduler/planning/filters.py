@@ -14,6 +14,7 @@ from gossip.members import MemberState
 from gossip.record import NodeRecord
 from mesh.dataclass import dataclass
 from scheduler.manifest.manifest import Manifest, Resources, show_size
+from scheduler.planning.interpreters import needed_programs
 from scheduler.planning.model import NodeFacts
 
 
@@ -109,6 +110,14 @@ def constraints(room: NodeRoom, wish: Wish) -> str | None:
     return None
 
 
+def interpreter(room: NodeRoom, wish: Wish) -> str | None:
+    """Nodes of older versions report no programs, and are allowed."""
+    for program, key in needed_programs(wish.manifest) if room.record.programs else ():
+        if program not in room.record.programs:
+            return f"does not have `{program}` installed, which the app's `{key}` needs"
+    return None
+
+
 def cpu(room: NodeRoom, wish: Wish) -> str | None:
     has, wanted = room.record.cpus, wish.manifest.resources.cpu
     left = has - room.cpu_used
@@ -146,6 +155,7 @@ FILTERS: tuple[Filter, ...] = (
     heard,
     takes_apps,
     constraints,
+    interpreter,
     memory,
     cpu,
     disk,

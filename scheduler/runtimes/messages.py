@@ -71,6 +71,10 @@ class ReplicaPlan:
     domains: tuple[str, ...] = ()
     fails_fast: bool = False  # see `Manifest.fails_fast`
 
+    @property
+    def installs_node(self) -> bool:
+        return self.install.rpartition("/")[2] == "package.json"
+
 
 def _with_start_s_max(fields: list[Any]) -> list[Any]:
     plan, *rest = fields

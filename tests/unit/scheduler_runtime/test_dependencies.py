@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from gossip.record import ReplicaHealth
-from scheduler.agent.dependencies import MARK, VENVS_KEPT, prune_venvs, refers_to_files, venv_key
+from scheduler.builds.store import KEPT_PER_APP, MARK
 from scheduler.runtimes.logs import log_path, read_tail
 from scheduler.runtimes.sandbox import Rung
 from scheduler.runtimes.sandbox_probe import probe_rung
@@ -73,7 +73,7 @@ async def test_dependencies_are_installed_once_and_used_by_every_replica(
 async def test_what_an_app_makes_of_its_requirements_is_installed_for_nobody(
     open_home: Path, sources: Sources, which: Rung
 ) -> None:
-    """Another app that asks for the same packages gets the same environment."""
+    """The app's other replicas share the environment."""
     (open_home / "apps").mkdir()
     sandbox, why = await probe_rung(which, open_home / "apps", seed="test", groups=GROUPS)
     if sandbox is None:
@@ -117,7 +117,9 @@ async def test_a_failed_installation_is_a_reason_and_its_words_are_in_the_log(tm
         ledger.deploy(MANIFEST + "install: requirements.txt\n", "bad")
         ledger.assign("web", 1)
         reports = await node.until(lambda reports: bool(reports) and reports[0].health is ReplicaHealth.BACKING_OFF)
-        assert reports[0].detail.startswith("dependencies could not be installed: exit status 1")
+        assert reports[0].detail.startswith(
+            "cannot start: install failed: No matching distribution found for nowhere-to-be-found"
+        )
         await node.runner.stop_all(deadline=trio.current_time() + 30)
     records, _ = read_tail(log_path(tmp_path / "logs", "web", "web-1"), 100, 1 << 20)
     assert any("nowhere-to-be-found" in record.text for record in records)
@@ -133,28 +135,10 @@ async def test_a_requirements_file_outside_the_source_is_refused(tmp_path: Path)
         ledger.deploy(MANIFEST + "install: requirements.txt\n", "source")
         ledger.assign("web", 1)
         reports = await node.until(lambda reports: bool(reports) and reports[0].health is ReplicaHealth.BACKING_OFF)
-        assert reports[0].detail.startswith("install file requirements.txt not found in the source of web")
+        assert reports[0].detail.startswith(
+            "cannot start: install file requirements.txt not found in the source of web"
+        )
         await node.runner.stop_all(deadline=trio.current_time() + 30)
-
-
-def test_the_same_requirements_share_an_environment_unless_they_refer_to_files() -> None:
-    plain = b"flask==3.0\n"
-    assert venv_key(plain, "bundle-a", "/usr/bin/python3") == venv_key(plain, "bundle-b", "/usr/bin/python3")
-    assert venv_key(plain, "a", "/usr/bin/python3") != venv_key(b"flask==3.1\n", "a", "/usr/bin/python3")
-    assert venv_key(plain, "a", "/usr/bin/python3") != venv_key(plain, "a", "/usr/local/bin/python3")
-    for refers in (b"-r more.txt\n", b"./vendor/x.whl\n", b"x\n-e .\n", b"x @ file:///srv/x\n", b"--find-links v\n"):
-        assert venv_key(refers, "bundle-a", "python") != venv_key(refers, "bundle-b", "python")
-
-
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
-def test_references_to_files_are_found_after_a_byte_order_mark(encoding: str) -> None:
-    assert refers_to_files("\ufeff-r more.txt\r\n".encode(encoding))
-    assert refers_to_files("\ufeffflask\r\n./vendor/x.whl\r\n".encode(encoding))
-    assert not refers_to_files("\ufeffflask==3.0\r\n".encode(encoding))
-
-
-def test_references_to_files_are_found_in_an_encoding_that_only_pip_reads() -> None:
-    assert refers_to_files("# coding: latin-1\n# café\n-r more.txt\n".encode("latin-1"))
 
 
 async def test_an_environment_in_use_outlives_a_restart_however_many_newer_ones_there_are(
@@ -167,17 +151,14 @@ async def test_an_environment_in_use_outlives_a_restart_however_many_newer_ones_
         await node.until_healthy("web-1")
     [venv] = (tmp_path / "venvs").iterdir()
     os.utime(venv, (0, 0))
-    for number in range(VENVS_KEPT):
-        (tmp_path / "venvs" / str(number)).mkdir()
+    newer = [tmp_path / "venvs" / f"web.{number}" for number in range(KEPT_PER_APP + 1)]
+    for path in newer:
+        path.mkdir()
+        (path / MARK).touch()
+    os.utime(newer[0], (1, 1))
     async with Node(tmp_path, ledger, sources).running() as node:
         await node.until_healthy("web-1", restarts=0)
+        while newer[0].exists():  # noqa: ASYNC110 - pruning reports nothing
+            await trio.sleep(0.01)
         assert (venv / MARK).exists()
         await node.runner.stop_all(deadline=trio.current_time() + 30)
-
-
-def test_old_environments_go(tmp_path: Path) -> None:
-    for number in range(5):
-        (tmp_path / str(number)).mkdir()
-        os.utime(tmp_path / str(number), (number, number))
-    prune_venvs(tmp_path, kept=2)
-    assert sorted(path.name for path in tmp_path.iterdir()) == ["3", "4"]

@@ -1,0 +1,1 @@
+"""Installing an app's dependencies and running its build command, once per release and node."""

@@ -1,0 +1,207 @@
+"""Runs each build of a node once, gives replicas a copy of the result, and prunes what is no longer needed.
+
+A result is named by everything that went into it, so a second replica, a restart, a release command and a cron run all
+find it. The code that runs a build is imported on first use.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from pathlib import Path, PurePosixPath
+
+import trio
+
+from mesh.errors import FailedError
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, write_built
+from scheduler.builds import store
+from scheduler.builds.store import AppBuilds
+from scheduler.manifest.manifest import DATABASE, STATIC
+from scheduler.planning.model import FETCHING, INSTALLING
+from scheduler.runtimes.logs import log_path
+from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
+from scheduler.runtimes.runtime import Allowance, Runtime
+from scheduler.runtimes.sandbox import Sandbox
+
+PRUNE_EVERY_S = 3600.0
+BUILDS_AT_ONCE = max(2, (os.cpu_count() or 1) // 2)
+
+Fetch = Callable[[Path], Awaitable[None]]
+OpenSecrets = Callable[[tuple[str, ...]], Awaitable[Mapping[str, str]]]
+
+
+@dataclass(slots=True)
+class _Turns:
+    """Lets one build of an app run at a time, because they share the app's cache and user."""
+
+    lock: trio.Lock = field(default_factory=trio.Lock)
+    failure: tuple[str, FailedError] | None = None  # the last one, with its key
+
+
+class Builder:
+    """The builds of one node."""
+
+    def __init__(
+        self,
+        folders: RunnerFolders,
+        runtime: Runtime,
+        sandbox: Sandbox,
+        allowance: Allowance,
+        open_secrets: OpenSecrets,
+    ) -> None:
+        self._folders = folders
+        self._runtime = runtime
+        self._sandbox = sandbox
+        self._allowance = allowance
+        self._open_secrets = open_secrets
+        self._slots = trio.Semaphore(BUILDS_AT_ONCE)
+        self._turns: dict[str, _Turns] = {}
+        self._busy: Counter[str] = Counter()  # calls of `provide` in progress, by app
+        self._pruning = trio.Lock()
+        self._prune_wanted = trio.Event()
+
+    async def provide(
+        self, plan: ReplicaPlan, folder: ReplicaFolder, fetch: Fetch, on_stage: Callable[[str], None]
+    ) -> Built:
+        """Give a replica's folder its copy of the built source, building that first if necessary.
+
+        Args:
+            fetch: Unpacks the release's source into a new directory.
+
+        Raises:
+            FailedError: With the code BUILD_FAILED if the release is at fault.
+        """
+        if (built := await trio.to_thread.run_sync(self._already_provided, plan, folder)) is not None:
+            return built
+        on_stage(INSTALLING)
+        async with self._pruning:
+            self._busy[plan.app] += 1
+        try:
+            secret_values, key = await self._inputs(plan)
+            built = await self._result(plan, key) or await self._build_once(plan, key, secret_values, fetch, on_stage)
+            await trio.to_thread.run_sync(self._copy, plan, built, folder)
+            return built
+        finally:
+            self._busy -= Counter([plan.app])
+            if plan.app not in self._busy:
+                self._turns.pop(plan.app, None)
+                self.prune_soon()
+
+    def prune_soon(self) -> None:
+        self._prune_wanted.set()
+
+    async def keep_pruned(self, apps: Callable[[], Collection[str]]) -> None:
+        """Prune at the start, after `prune_soon`, and every hour.
+
+        Args:
+            apps: Returns the names of the apps that exist.
+        """
+        while True:
+            self._prune_wanted = trio.Event()
+            with suppress(OSError):  # a full or failing disk, which the node reports itself; the next round retries
+                await self.prune(frozenset(apps()))
+            with trio.move_on_after(PRUNE_EVERY_S):
+                await self._prune_wanted.wait()
+
+    async def prune(self, apps: frozenset[str]) -> None:
+        """Remove old results, environments and caches, but nothing that a replica or a build uses."""
+        async with self._pruning:
+            busy = frozenset(self._busy)
+            for run in await trio.to_thread.run_sync(lambda: list(self._folders.builds.glob("*/scratch/run"))):
+                if run.parent.parent.name not in busy:  # left by a daemon that was killed during a build
+                    await self._runtime.abandon(run)
+            await trio.to_thread.run_sync(store.discard_unused, self._folders, apps, busy)
+        await trio.to_thread.run_sync(remove_tree, self._folders.builds / store.TRASH, abandon_on_cancel=True)
+
+    def _already_provided(self, plan: ReplicaPlan, folder: ReplicaFolder) -> Built | None:
+        if not folder.work.exists():
+            return None
+        interpreter = self._sandbox.interpreter.path
+        if (built := store.usable_build(folder.path, self._folders, interpreter)) is not None:
+            return built
+        venv = store.older_venv(folder, plan.bundle, self._folders, interpreter)
+        return None if venv is None else Built(plan.app, "", venv.name, str(interpreter))
+
+    async def _inputs(self, plan: ReplicaPlan) -> tuple[dict[str, str], str]:
+        """Return the secrets for a build, and its key."""
+        own = tuple(name for name in plan.secrets if not name.startswith(DATABASE))
+        values = dict(await self._open_secrets(own)) if own else {}
+        interpreter = str(self._sandbox.interpreter.path)
+        key = store.digest(plan.bundle, plan.install, plan.build, plan.environment, sorted(values.items()), interpreter)
+        # Settings modules expect DATABASE_URL to be set, but it has no effect on the result.
+        if plan.build and (database := tuple(name for name in plan.secrets if name not in own)):
+            values |= await self._open_secrets(database)
+        return values, key
+
+    async def _result(self, plan: ReplicaPlan, key: str) -> Built | None:
+        result = AppBuilds(self._folders, plan.app).results / key
+        return await trio.to_thread.run_sync(store.usable_build, result, self._folders, self._sandbox.interpreter.path)
+
+    async def _build_once(
+        self, plan: ReplicaPlan, key: str, values: Mapping[str, str], fetch: Fetch, on_stage: Callable[[str], None]
+    ) -> Built:
+        """Build, unless another caller does so meanwhile; then return its result or raise its error."""
+        turns = self._turns.setdefault(plan.app, _Turns())
+        earlier = turns.failure
+        async with turns.lock:
+            if (built := await self._result(plan, key)) is not None:
+                return built
+            if turns.failure is not None and turns.failure is not earlier and turns.failure[0] == key:
+                raise FailedError(turns.failure[1].what, hint=turns.failure[1].hint, code=BUILD_FAILED)
+            builds = AppBuilds(self._folders, plan.app)
+            await self._runtime.abandon(builds.run)
+            await trio.to_thread.run_sync(_clear, builds, key)
+            on_stage(FETCHING)
+            await fetch(builds.source(key))
+            on_stage(INSTALLING)
+            try:
+                async with self._slots:
+                    return await self._build(plan, builds, key, values)
+            except FailedError as error:
+                if error.stable_code == BUILD_FAILED:
+                    turns.failure = (key, error)
+                raise
+
+    async def _build(self, plan: ReplicaPlan, builds: AppBuilds, key: str, values: Mapping[str, str]) -> Built:
+        from scheduler.builds.output import BuildLog
+        from scheduler.builds.steps import run_steps
+        from scheduler.builds.workspace import Workspace
+
+        path = log_path(self._folders.logs, plan.app, plan.replica_id)
+        with closing(BuildLog(path, self._allowance)) as log:
+            source = builds.source(key)
+            workspace = Workspace(plan, builds, source, self._runtime, self._sandbox, self._allowance, log, values)
+            return await run_steps(workspace, key)
+
+    def _copy(self, plan: ReplicaPlan, built: Built, folder: ReplicaFolder) -> None:
+        """Record the build in the folder, and copy the source unless the replica has its own already."""
+        from scheduler.builds.trees import copy_tree
+
+        write_built(folder.path, built)
+        if folder.work.exists():
+            return
+        source = AppBuilds(self._folders, plan.app).source(built.key)
+        modules, root = PurePosixPath(plan.install).with_name("node_modules") if plan.install else None, plan.root
+        # A static site needs only what it serves.
+        is_unused = plan.runtime == STATIC and modules is not None and not _overlap(modules, PurePosixPath(root))
+        remove_tree(folder.unpacking)
+        owner = self._sandbox.owner_of(plan.replica_id)
+        copy_tree(source, folder.unpacking, owner, without=source / modules if modules and is_unused else None)
+        folder.unpacking.rename(folder.work)
+
+
+def _overlap(first: PurePosixPath, second: PurePosixPath) -> bool:
+    return first.is_relative_to(second) or second.is_relative_to(first)
+
+
+def _clear(builds: AppBuilds, key: str) -> None:
+    """Remove the remains of an earlier attempt, and create the directories that the build's user passes through."""
+    for folder in (builds.scratch, builds.results / key):
+        remove_tree(folder)
+    for folder in (builds.folders.builds, builds.path, builds.results, builds.results / key):
+        folder.mkdir(mode=0o700, exist_ok=True)
+        folder.chmod(0o711)

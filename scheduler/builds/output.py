@@ -1,0 +1,88 @@
+"""A build's output: written to the replica's log without credentials, and searched for the cause of a failure."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import deque
+from collections.abc import Iterable
+from pathlib import Path
+
+from scheduler.runtimes.logs import LOG_FILES, LogRecord, escape_controls
+from scheduler.runtimes.runtime import Allowance
+from scheduler.runtimes.shim_log import RotatedLog
+
+LINES_KEPT = 200
+CAUSE_CHARACTERS_MAX = 200
+SECRET_CHARACTERS_MIN = 8
+"""Shorter values, such as "true" or "8080", occur in ordinary output."""
+
+_URL_CREDENTIALS = re.compile(r"://[^/\s]{1,1000}@")
+_TERMINAL_CODES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+_NPM_ERROR = re.compile(r"npm (?:error|ERR!) ?(?:(?:\d{3}|notarget|network|enoent)\b)? *")
+_ERROR = re.compile(r"error|\bERR_|not found|no such file|cannot |could not |failed", re.IGNORECASE)
+_NOISE = re.compile(
+    r"\W*$|at |code:? |errno |syscall |path |A complete log|command failed|note: |hint: |info Visit|Node\.js v|"
+    r"npm (warn|notice)|WARNING: |\[notice\]|errors: |error: (subprocess-exited|metadata-generation)|"
+    r"error Command failed|ELIFECYCLE|ERROR: ResolutionImpossible|× |╰─>"
+)
+
+
+class BuildLog(RotatedLog):
+    """A replica's log, opened for one build."""
+
+    def __init__(self, path: Path, allowance: Allowance) -> None:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        super().__init__(
+            str(path), file_bytes_max=allowance.log_file_bytes, files=LOG_FILES, line_bytes_max=allowance.log_line_bytes
+        )
+        self.recent: deque[str] = deque(maxlen=LINES_KEPT)
+        self._hidden: list[str] = []
+
+    def hide(self, values: Iterable[str]) -> None:
+        """Mask these values from now on."""
+        lines = {line for value in values for line in value.splitlines() if len(line) >= SECRET_CHARACTERS_MIN}
+        self._hidden = sorted({*self._hidden, *lines}, key=len, reverse=True)
+
+    def masked(self, text: str) -> str:
+        text = _URL_CREDENTIALS.sub("://****@", text)
+        for value in self._hidden:
+            text = text.replace(value, "****")
+        return text
+
+    def note(self, text: str) -> None:
+        super().note(" ".join(self.masked(text).splitlines()))
+
+    def relay(self, record: LogRecord) -> None:
+        """Write a line of the step's own log. Of a line that redraws itself, only the last state is kept."""
+        if record.stream == "freecloud":
+            if not record.text.startswith(("started, ", "stopping: ", "ended: ")):  # these would read as the app's
+                self.note(record.text)
+            return
+        text = self.masked(_TERMINAL_CODES.sub("", record.text).rstrip("\r").rpartition("\r")[2])
+        if "is ignored: it is neither a file nor a directory" in text:
+            return  # pip says this for every package that a local extra index lacks
+        self.recent.append(text)
+        self.feed("o" if record.stream == "stdout" else "e", text.encode() + b"\n")
+
+    def close(self) -> None:
+        if self._fd >= 0:
+            os.close(self._fd)
+
+
+def failure_cause(output: Iterable[str]) -> str:
+    """Pick the line that best explains why a command failed; "" if no line looks like an error."""
+    own, from_npm = list[str](), list[str]()
+    for line in map(str.strip, output):
+        prefix = _NPM_ERROR.match(line)
+        text = line[prefix.end() :] if prefix else line
+        if not _NOISE.match(text):
+            (from_npm if prefix else own).append(text)
+    errors = [index for index, line in enumerate(own) if _ERROR.search(line)]
+    if errors:
+        # A line that ends with a colon introduces the next one.
+        at = errors[-1] + (own[errors[-1]].endswith(":") and errors[-1] + 1 < len(own))
+        cause = own[at].removeprefix("ERROR: ")
+    else:
+        cause = from_npm[0] if from_npm else ""
+    return escape_controls(cause)[:CAUSE_CHARACTERS_MAX]

@@ -1,0 +1,212 @@
+"""Installing Python dependencies, from a requirements file or pyproject.toml, into a virtual environment."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from dataclasses import field
+from pathlib import Path, PurePosixPath
+
+import trio
+
+from mesh.dataclass import dataclass
+from mesh.errors import FailedError
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.builds.pyproject import locked_versions, read_project
+from scheduler.builds.store import MARK, digest, venv_is_ready
+from scheduler.builds.trees import seal
+from scheduler.builds.workspace import Workspace, build_error, read_source_file
+from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, STEP_END
+
+PROJECT_FOLDER = ".freecloud-project"
+"""Receives the project's own package, so that the environment depends only on the dependencies."""
+
+INCLUDED_FILES_MAX = 50
+
+USES_PIP = re.compile(r"\bpip3?\b|\bspacy download\b")
+"""Matches a build command that adds packages to the environment."""
+
+_AFFECTS_INSTALL = re.compile(r"PIP_|CMAKE_|CC$|CXX$|\w*FLAGS$")
+_INCLUDE = re.compile(r"(?:-[rc]|--requirement|--constraint)[ =]*+(\S+)$")
+_EDITABLE = re.compile(r"(?:-e|--editable)[ =]*+([^\s\[:]+)(?:\[.*\])?$")
+_LOCAL = re.compile(r"(?:^|[\s=@])(?:\.|file:|[^\s:=@]*(?:/|\.(?:whl|zip|tgz|tar\.\w+)(?:[\s;\[]|$)))")
+_LOCAL_OPTION = re.compile(r"(?:-[fe]|--find-links|--editable)(?![ =]*[\w+]+://)")
+
+# The interpreter's own pip can install into an environment without one, which saves the seconds of unpacking pip.
+# -I keeps the app's files from shadowing venv, pip or the standard library. The apps' Python may be too old for -P.
+SCRIPT = """
+set -e
+python=$1 venv=$2 mode=$3
+shift 3
+if [ "$mode" != with-pip ] &&
+    "$python" -I -c 'import pip; raise SystemExit(int(pip.__version__.split(".")[0]) < 23)' 2>/dev/null; then
+    [ "$mode" = existing ] || "$python" -I -m venv --without-pip "$venv"
+    exec "$python" -I -m pip --python "$venv/bin/python" install "$@"
+fi
+[ "$mode" = existing ] || "$python" -I -m venv "$venv"
+[ $# = 0 ] || exec "$venv/bin/python" -I -m pip install "$@"
+"""
+
+
+@dataclass(slots=True)
+class Requirements:
+    """What an `install` file asks for."""
+
+    texts: list[str] = field(default_factory=list)  # of the requirements, and of every file that they include
+    uses_source: bool = False  # the result depends on other files of the source
+    generated: dict[str, str] = field(default_factory=dict)  # the contents of files to give to pip, by option
+    lock: str = ""
+    import_path: list[str] = field(default_factory=list)  # directories of the source for PYTHONPATH
+    project: str = ""  # the directory of a package to install after the dependencies
+
+
+@dataclass(frozen=True, slots=True)
+class PythonEnvironment:
+    venv: Path
+    is_private: bool  # belongs to this build alone, which may write to it
+    import_path: tuple[str, ...]
+    programs: tuple[str, ...]
+
+
+def refers_to_files(line: str) -> bool:
+    """Check whether a line of a requirements file names a local file or directory."""
+    return bool(_LOCAL_OPTION.match(line) or _LOCAL.search(re.sub(r"\b(?!file:)[\w+]{1,20}://\S+", "", line)))
+
+
+def read_requirements(source: Path, install: str) -> Requirements:
+    """Read the `install` file and the files that it includes. Blocks."""
+    if PurePosixPath(install).name == "pyproject.toml":
+        return _read_pyproject(source, install)
+    found, waiting = Requirements(), [install]
+    while waiting:
+        name = waiting.pop()
+        text = read_source_file(source, name)
+        if text is None or len(found.texts) >= INCLUDED_FILES_MAX:  # pip fetches it, or reports that it is missing
+            found.uses_source = True
+            break
+        found.texts.append(text)
+        for written in re.sub(r"\\\r?\n", "", text).splitlines():
+            line = re.sub(r"(^|\s)#.*", "", written).strip()
+            if included := _INCLUDE.match(line):
+                waiting.append(posixpath.join(posixpath.dirname(name), included[1]))
+            elif refers_to_files(line):
+                found.uses_source = True
+                if editable := _EDITABLE.match(line):
+                    folder = posixpath.normpath(editable[1])
+                    found.import_path.append(f"{folder}/src" if (source / folder / "src").is_dir() else folder)
+    return found
+
+
+def _read_pyproject(source: Path, install: str) -> Requirements:
+    folder, name = PurePosixPath(install).parent, install
+    found = Requirements()
+    try:
+        project = read_project(read_source_file(source, install) or "", folder)
+        found.generated["-r"] = "".join(f"{line}\n" for line in project.requirements)
+        for name in (str(folder / "uv.lock"), str(folder / "poetry.lock")):
+            if (text := read_source_file(source, name)) is not None:
+                found.generated["-c"], found.lock = "".join(f"{pin}\n" for pin in locked_versions(text)), name
+                break
+    except (ValueError, RecursionError) as error:
+        raise build_error(f"cannot use {name}: {error}") from error
+    found.texts = list(found.generated.values())
+    found.uses_source = any(map(refers_to_files, project.requirements))
+    has_src = (source / folder / "src").is_dir()
+    if has_src:
+        found.import_path.append(str(folder / "src"))
+    module = re.sub(r"\W+", "_", project.name).lower()
+    # Templates declare a build system even for a flat main.py, which no backend can package.
+    if project.is_package and (project.has_scripts or has_src or (source / folder / module).is_dir()):
+        found.project = f"./{folder}"
+    return found
+
+
+async def install_python(workspace: Workspace, install: str, key: str) -> PythonEnvironment:
+    """Create the app's environment, or reuse one that was made from the same requirements.
+
+    Args:
+        install: The file to install from; "" for an empty environment.
+        key: The build's key, which names a private environment. The caller seals that one after the build.
+    """
+    plan, python = workspace.plan, str(workspace.sandbox.interpreter.path)
+    wanted = await trio.to_thread.run_sync(read_requirements, workspace.source, install) if install else Requirements()
+    variables = workspace.install_variables(*wanted.texts)
+    variables = {name: value for name, value in variables.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
+    named = set(re.findall(r"\$\{(\w+)", "".join(wanted.texts)))
+    relevant = sorted(item for item in variables.items() if _AFFECTS_INSTALL.match(item[0]) or item[0] in named)
+    with_pip = bool(USES_PIP.search(plan.build))
+    is_private = with_pip or wanted.uses_source or bool(variables.keys() & {"PIP_FIND_LINKS", "PIP_CONSTRAINT"})
+    venv = workspace.builds.venv(key if is_private else digest(wanted.texts, python, relevant))
+    if not is_private:
+        variables["HOME"] = str(workspace.tmp)  # a later build reuses the environment, but not this source
+    script = ("/bin/sh", "-c", SCRIPT, "sh", python, str(venv))
+    title = f"Installing dependencies from {install}" if install else "Creating a Python environment"
+    title += f", with the versions in {wanted.lock}" if wanted.lock else ""
+    if not is_private and await trio.to_thread.run_sync(venv_is_ready, venv):
+        workspace.log.note(STEP_BEGIN + title)
+        workspace.log.note(f"{STEP_END}install skipped: the dependencies have not changed")
+    else:
+        arguments = await trio.to_thread.run_sync(_prepare, workspace, venv, wanted, install)
+        command = (*script, "with-pip" if with_pip else "new", *arguments)
+        await workspace.run("install", title, command, variables, writable=[venv])
+        if not is_private:
+            await trio.to_thread.run_sync(seal_venv, venv, workspace.owner)
+    if wanted.project and await _install_project(workspace, script, wanted.project, variables, venv):
+        return PythonEnvironment(venv, is_private, (*wanted.import_path, PROJECT_FOLDER), (f"{PROJECT_FOLDER}/bin",))
+    return PythonEnvironment(venv, is_private, tuple(wanted.import_path), ())
+
+
+async def _install_project(
+    workspace: Workspace, script: tuple[str, ...], project: str, variables: dict[str, str], venv: Path
+) -> bool:
+    """Install the project itself, for its scripts and metadata. Most apps run without that, so it may fail."""
+    options = ("--no-deps", "--ignore-requires-python", "--upgrade", "--target", PROJECT_FOLDER, project)
+    try:
+        await workspace.run(
+            "project install", "Installing the project", (*script, "existing", *options), variables, readable=[venv]
+        )
+    except FailedError as error:
+        if error.stable_code != BUILD_FAILED:
+            raise
+        workspace.log.note("continuing with the dependencies only; the project runs from its source directory")
+        return False
+    return True
+
+
+def _prepare(workspace: Workspace, venv: Path, wanted: Requirements, install: str) -> list[str]:
+    """Create the environment's directory and the generated files; return pip's arguments."""
+    remove_tree(venv)
+    venv.mkdir(mode=0o700)
+    if workspace.owner is not None:
+        os.chown(venv, workspace.owner, workspace.owner)
+        venv.parent.chmod(0o711)
+    arguments = []
+    for option, text in wanted.generated.items():
+        path = workspace.tmp / ("pyproject-dependencies.txt" if option == "-r" else "locked-versions.txt")
+        path.write_text(text, encoding="utf-8")
+        if workspace.owner is not None:
+            os.chown(path, workspace.owner, workspace.owner)
+        arguments += [option, str(path)]
+    return arguments or (["-r", install] if install else [])
+
+
+def seal_venv(venv: Path, builder: int | None) -> None:
+    """Make an environment read-only for apps, and mark it as complete. Blocks."""
+    seal(venv, builder)
+    remove_tree(venv / MARK)
+    (venv / MARK).unlink(missing_ok=True)  # a link that an install script left must not be followed
+    (venv / MARK).touch()
+
+
+def editable_paths(venv: Path, source: Path) -> list[str]:
+    """Return the directories of the source that a sealed environment's .pth files name. Blocks.
+
+    Replicas cannot read the build's source, so they need the same directories of their own copy on PYTHONPATH.
+    """
+    found = []
+    for file in sorted(venv.glob("lib/*/site-packages/*.pth")):
+        if file.is_file() and file.resolve().is_relative_to(venv.resolve()) and file.stat().st_size < 64 * 1024:
+            paths = [Path(line) for line in file.read_text(errors="replace").splitlines()]
+            found += [str(path.relative_to(source)) for path in paths if path.is_relative_to(source)]
+    return found

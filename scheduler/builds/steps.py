@@ -1,0 +1,101 @@
+"""The steps of one build, from the unpacked source to a sealed result."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path, PurePosixPath
+
+import trio
+
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.agent.disk_watch import measure
+from scheduler.agent.replica_files import Built, python_variables, write_built
+from scheduler.builds.node_install import install_node
+from scheduler.builds.python_install import USES_PIP, PythonEnvironment, editable_paths, install_python, seal_venv
+from scheduler.builds.trees import seal
+from scheduler.builds.workspace import FILES_MAX, Workspace, build_error
+
+TITLE_CHARACTERS_MAX = 200
+
+
+async def run_steps(workspace: Workspace, key: str) -> Built:
+    """Install, build, and record the result.
+
+    Raises:
+        FailedError: With the code BUILD_FAILED if the release is at fault.
+    """
+    plan, source = workspace.plan, workspace.source
+    if plan.install and not await trio.Path(source / plan.install).is_file():
+        raise build_error(
+            f"install file {plan.install} not found in the source of {plan.app}", "check `install` in app.yaml"
+        )
+    before = await trio.to_thread.run_sync(measure, (source,))
+    try:
+        await trio.to_thread.run_sync(workspace.create)
+        python = None
+        if (plan.install and not plan.installs_node) or USES_PIP.search(plan.build):
+            python = await install_python(workspace, "" if plan.installs_node else plan.install, key)
+        if plan.installs_node:
+            await install_node(workspace)
+        if plan.build:
+            await _run_build(workspace, python, key)
+        return await trio.to_thread.run_sync(_finish, workspace, python, key, before)
+    finally:
+        with trio.CancelScope(shield=True):
+            await trio.to_thread.run_sync(_clean_up, workspace)
+
+
+async def _run_build(workspace: Workspace, python: PythonEnvironment | None, key: str) -> None:
+    plan, source = workspace.plan, workspace.source
+    built = _describe(workspace, python, key)
+    path = [source / folder for folder in built.programs]
+    variables = {**dict(plan.environment), **workspace.secret_values}
+    readable, writable = list[Path](), list[Path]()
+    if python is not None:
+        path.insert(0, python.venv / "bin")
+        (writable if python.is_private else readable).append(python.venv)
+    variables |= python_variables(built, source, python.venv if python else None, variables)
+    title = f"Running build: {plan.build.strip()}"[:TITLE_CHARACTERS_MAX]
+    command = ("/bin/sh", "-e", "-c", plan.build)
+    await workspace.run("build", title, command, variables, path=path, readable=readable, writable=writable)
+
+
+def _describe(workspace: Workspace, python: PythonEnvironment | None, key: str) -> Built:
+    plan = workspace.plan
+    programs = list(python.programs) if python else []
+    if plan.installs_node:
+        programs.append(str(PurePosixPath(plan.install).with_name("node_modules") / ".bin"))
+    if plan.build:  # it may run npm itself
+        programs.append("node_modules/.bin")
+    return Built(
+        app=plan.app,
+        key=key,
+        venv=python.venv.name if python else "",
+        interpreter=str(workspace.sandbox.interpreter.path),
+        import_path=python.import_path if python else (),
+        programs=tuple(dict.fromkeys(programs)),
+    )
+
+
+def _finish(workspace: Workspace, python: PythonEnvironment | None, key: str, before: tuple[int, int]) -> Built:
+    source, built = workspace.source, _describe(workspace, python, key)
+    if source.is_symlink() or not source.is_dir():
+        raise build_error("the build removed its own source directory")
+    source.parent.chmod(0o700)  # sealing makes the files readable, and only the daemon needs them from now on
+    seal(source, workspace.owner)
+    import_path = built.import_path
+    if python is not None and python.is_private:
+        seal_venv(python.venv, workspace.owner)
+        import_path = tuple(dict.fromkeys([*editable_paths(python.venv, source), *import_path]))
+    size, entries = measure((source,), FILES_MAX)
+    built = replace(
+        built, import_path=import_path, added_bytes=max(0, size - before[0]), added_files=max(0, entries - before[1])
+    )
+    write_built(source.parent, built)
+    return built
+
+
+def _clean_up(workspace: Workspace) -> None:
+    builds = workspace.builds
+    remove_tree(builds.scratch)
+    builds.cache_size.write_text(str(measure((builds.cache,), FILES_MAX)[0]))

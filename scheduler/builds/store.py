@@ -1,0 +1,181 @@
+"""The directories that hold builds, and the rules for pruning them. Every function blocks.
+
+    builds/APP/results/KEY/source/      the source after the install and the build; replicas start from a copy
+    builds/APP/results/KEY/build.json   written last, so a result without it is incomplete
+    builds/APP/cache/                   the package managers' downloads
+    builds/APP/scratch/                 temporary files of the build in progress
+    venvs/APP.KEY/                      a Python environment, which replicas share read-only
+    venvs/KEY/                          the same, made by a version that shared them between apps
+
+Apps share nothing here, so one app's install scripts cannot affect another app.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import secrets
+import stat
+import time
+from collections.abc import Container, Iterator
+from pathlib import Path
+
+from mesh.dataclass import dataclass
+from scheduler.agent.replica_files import BUILD_RECORD, Built, ReplicaFolder, RunnerFolders, read_built
+
+MARK = ".complete"
+TRASH = ".trash"
+
+KEPT_PER_APP = 2
+"""Results and environments that an app keeps besides those in use: the current release's, and one to roll back to."""
+
+UNUSED_S_MAX = 45 * 24 * 3600
+"""Longer than a month, so that a monthly cron job finds its build."""
+
+CACHE_BYTES_MAX = 1 << 30
+ALL_CACHES_BYTES_MAX = 4 << 30
+
+
+@dataclass(frozen=True, slots=True)
+class AppBuilds:
+    """The build directories of one app."""
+
+    folders: RunnerFolders
+    app: str
+
+    @property
+    def path(self) -> Path:
+        return self.folders.builds / self.app
+
+    @property
+    def results(self) -> Path:
+        return self.path / "results"
+
+    @property
+    def cache(self) -> Path:
+        return self.path / "cache"
+
+    @property
+    def cache_size(self) -> Path:
+        return self.path / "cache.size"
+
+    @property
+    def scratch(self) -> Path:
+        return self.path / "scratch"
+
+    @property
+    def run(self) -> Path:
+        return self.scratch / "run"
+
+    def source(self, key: str) -> Path:
+        return self.results / key / "source"
+
+    def venv(self, key: str) -> Path:
+        return self.folders.venvs / f"{self.app}.{key}"
+
+
+def digest(*parts: object) -> str:
+    """Hash values that JSON can hold into a directory name."""
+    return hashlib.blake2b(json.dumps(parts).encode(), digest_size=16).hexdigest()
+
+
+def venv_is_ready(venv: Path) -> bool:
+    """Check that an environment is complete and readable by apps' users; if so, mark it as recently used."""
+    if not (venv / MARK).exists():
+        return False
+    status = venv.stat()
+    if status.st_uid != os.getuid() or not status.st_mode & stat.S_IROTH:  # as after `chmod -R go-rw`
+        return False
+    os.utime(venv)
+    return True
+
+
+def usable_build(folder: Path, folders: RunnerFolders, interpreter: Path) -> Built | None:
+    """Return the build that a result's or a replica's directory records, unless its environment is unusable."""
+    built = read_built(folder)
+    if built is None:
+        return None
+    if built.venv and not (built.interpreter == str(interpreter) and venv_is_ready(folders.venvs / built.venv)):
+        return None
+    os.utime(folder)
+    return built
+
+
+def older_venv(replica: ReplicaFolder, bundle: str, folders: RunnerFolders, interpreter: Path) -> Path | None:
+    """Find the environment of a replica that a version without builds prepared."""
+    if not replica.requirements.exists():
+        return None
+    for suffix in (bundle.encode(), b""):
+        parts = [replica.requirements.read_bytes(), str(interpreter).encode(), suffix]
+        venv = folders.venvs / hashlib.blake2b(b"\0".join(parts), digest_size=16).hexdigest()
+        if venv_is_ready(venv):
+            return venv
+    return None
+
+
+def discard_unused(folders: RunnerFolders, apps: Container[str], busy: Container[str]) -> None:
+    """Move everything that is not needed into the trash directory, which is much faster than deleting it.
+
+    Args:
+        apps: The apps that exist. Others keep only what a replica still uses.
+        busy: Apps whose directories are being written or copied. They are left alone.
+    """
+    for path in list(_unused(folders, apps, busy)):
+        trash = folders.builds / TRASH
+        trash.mkdir(mode=0o700, exist_ok=True)
+        path.chmod(0o700)  # moving a directory needs write access to it
+        path.rename(trash / secrets.token_hex(8))
+
+
+def _unused(folders: RunnerFolders, apps: Container[str], busy: Container[str]) -> Iterator[Path]:
+    replicas = [*folders.apps.glob("[!.]*"), *folders.apps.glob(".runs/*")]
+    needed = [built for built in map(read_built, replicas) if built is not None]
+    in_use = {(built.app, built.key) for built in needed}
+    idle = [AppBuilds(folders, path.name) for path in folders.builds.glob("[!.]*") if path.name not in busy]
+    for builds in idle:
+        if builds.app not in apps and not any(app == builds.app for app, _ in in_use):
+            yield builds.path
+            continue
+        results = list(builds.results.glob("*"))
+        recent = _recent([path for path in results if (path / BUILD_RECORD).exists()])
+        for path in results:
+            if path not in recent and (builds.app, path.name) not in in_use:
+                yield path
+            elif (built := read_built(path)) is not None:
+                needed.append(built)
+        if builds.scratch.exists():
+            yield builds.scratch
+    yield from _caches_over_limit([builds for builds in idle if builds.app in apps])
+    by_app: dict[str, list[Path]] = {}
+    for path in folders.venvs.glob("*"):
+        by_app.setdefault(path.name.rpartition(".")[0], []).append(path)
+    if any(ReplicaFolder(path).requirements.exists() for path in replicas):
+        by_app.pop("", None)
+    names = {built.venv for built in needed}
+    for app, venvs in by_app.items():
+        if app not in busy:
+            recent = _recent([path for path in venvs if (path / MARK).exists()]) if app in apps else []
+            yield from (path for path in venvs if path not in recent and path.name not in names)
+
+
+def _recent(paths: list[Path]) -> list[Path]:
+    newest = sorted(paths, key=lambda path: path.lstat().st_mtime, reverse=True)[:KEPT_PER_APP]
+    return [path for path in newest if time.time() - path.lstat().st_mtime < UNUSED_S_MAX]
+
+
+def _caches_over_limit(apps: list[AppBuilds]) -> Iterator[Path]:
+    """Yield the caches that are too large, too old, or the least recently used beyond the node's total."""
+    measured = []
+    for builds in apps:
+        if builds.cache.exists():
+            try:
+                measured.append((builds.cache_size.stat().st_mtime, int(builds.cache_size.read_text()), builds.cache))
+            except (FileNotFoundError, ValueError):  # the daemon was killed before it measured the cache
+                yield builds.cache
+    total = 0
+    for used_at, size, cache in sorted(measured, reverse=True):
+        if size > CACHE_BYTES_MAX or total + size > ALL_CACHES_BYTES_MAX or time.time() - used_at > UNUSED_S_MAX:
+            yield cache
+        else:
+            total += size

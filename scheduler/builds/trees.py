@@ -1,0 +1,96 @@
+"""Taking over and copying directory trees that a build wrote. No function follows a link, and every one blocks."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import stat
+from pathlib import Path
+
+from scheduler.agent.closed_folders import open_up
+
+CHUNK_BYTES = 1 << 30
+NO_RANGE_COPY = (errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL, errno.EPERM)
+
+
+def seal(root: Path, builder: int | None) -> None:
+    """Make a tree the daemon's and writable by nobody else, after the build's last process has ended.
+
+    Sockets, pipes and hard links to other users' files are removed. Absolute links into the tree become relative, so
+    that they work in a copy.
+
+    Args:
+        builder: The build's user; None if that is the daemon's.
+    """
+    uid, gid = os.getuid(), os.getgid()
+    waiting = [str(root)]
+    taken: set[int] = set()  # files with several names, which have the daemon as owner after the first
+    while waiting:
+        folder = waiting.pop()
+        open_up(folder)
+        os.chown(folder, uid, gid)
+        with os.scandir(folder) as listing:
+            entries = [(Path(entry.path), entry.stat(follow_symlinks=False)) for entry in listing]
+        for path, status in entries:
+            if stat.S_ISDIR(status.st_mode):
+                waiting.append(str(path))
+            elif stat.S_ISLNK(status.st_mode):
+                if (target := path.readlink()).is_relative_to(root):
+                    path.unlink()
+                    path.symlink_to(os.path.relpath(target, folder))
+                os.chown(path, uid, gid, follow_symlinks=False)
+            elif stat.S_ISREG(status.st_mode) and (builder in (None, status.st_uid) or status.st_ino in taken):
+                if status.st_nlink > 1:
+                    taken.add(status.st_ino)
+                path.chmod(0o755 if status.st_mode & stat.S_IXUSR else 0o644)
+                os.chown(path, uid, gid)
+            else:
+                path.unlink()
+        Path(folder).chmod(0o755)
+
+
+def copy_tree(source: Path, target: Path, owner: int | None, *, without: Path | None = None) -> None:
+    """Copy a sealed tree for one replica. Files share their blocks on file systems with reflinks (Btrfs, XFS).
+
+    Args:
+        target: Created here, with mode 0700.
+        owner: The replica's user; None if that is the daemon's.
+        without: A directory of `source` to leave out.
+    """
+    target.mkdir(mode=0o700)
+    waiting, skipped = [(str(source), target)], str(without)
+    while waiting:
+        folder, into = waiting.pop()
+        with os.scandir(folder) as listing:
+            for entry in listing:
+                if entry.path == skipped:
+                    continue
+                copy = into / entry.name
+                if entry.is_symlink():
+                    copy.symlink_to(Path(entry.path).readlink())
+                elif entry.is_dir():
+                    copy.mkdir()
+                    copy.chmod(0o755)
+                    waiting.append((entry.path, copy))
+                else:
+                    _copy_file(entry.path, copy)
+                if owner is not None:
+                    os.chown(copy, owner, owner, follow_symlinks=False)
+    if owner is not None:
+        os.chown(target, owner, owner)
+
+
+def _copy_file(source: str, target: Path) -> None:
+    with open(source, "rb", buffering=0) as reader, target.open("xb") as writer:  # noqa: PTH123
+        status = os.fstat(reader.fileno())
+        try:
+            while os.copy_file_range(reader.fileno(), writer.fileno(), CHUNK_BYTES):
+                continue
+        except OSError as error:
+            if error.errno not in NO_RANGE_COPY:
+                raise
+            shutil.copyfileobj(reader, writer)
+            writer.flush()
+        os.fchmod(writer.fileno(), stat.S_IMODE(status.st_mode))
+        os.utime(writer.fileno(), ns=(status.st_atime_ns, status.st_mtime_ns))  # bytecode caches compare these

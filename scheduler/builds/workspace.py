@@ -1,0 +1,303 @@
+"""The sandbox of one build, in which its steps run one after another."""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import trio
+
+from mesh.errors import FailedError
+from mesh.text_files import decode_text
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.agent.disk_watch import DiskWatch
+from scheduler.agent.replica_files import default_environment, give_tree, link_python, node_for
+from scheduler.builds.output import BuildLog, failure_cause
+from scheduler.builds.owner_settings import OwnerSettings
+from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation
+from scheduler.builds.store import AppBuilds
+from scheduler.runtimes.logs import LogPosition, read_on
+from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, STEP_END, ReplicaPlan
+from scheduler.runtimes.procfs import boottime
+from scheduler.runtimes.runtime import (
+    RENEW_EVERY_S,
+    RENEWAL_LIMIT_S,
+    Allowance,
+    Launch,
+    ResourceLimits,
+    Run,
+    RunExit,
+    Runtime,
+)
+from scheduler.runtimes.sandbox import Sandbox
+
+STEP_S_MAX = 900.0
+START_S_MAX = 20.0
+RELAY_EVERY_S = 0.2
+RELAY_BYTES = 256 * 1024
+
+CPU = 2.0
+MEMORY_BYTES = 2 << 30
+MEMORY_BYTES_MIN = 512 << 20
+DISK_BYTES = 16 << 30
+FILES_MAX = 1_000_000
+PIDS = 1024
+DESCRIPTORS = 16384
+SOURCE_FILE_BYTES_MAX = 8 << 20
+
+CACHES = {
+    "PIP_CACHE_DIR": "pip", "UV_CACHE_DIR": "uv", "NPM_CONFIG_CACHE": "npm", "YARN_CACHE_FOLDER": "yarn",
+    "COREPACK_HOME": "corepack", "GOCACHE": "go-build", "GOMODCACHE": "go-modules",
+}  # fmt: skip
+NON_INTERACTIVE = {
+    "NO_COLOR": "1", "GIT_TERMINAL_PROMPT": "0", "PIP_NO_INPUT": "1", "PIP_PROGRESS_BAR": "off",
+    "PIP_DISABLE_PIP_VERSION_CHECK": "1", "PIP_ROOT_USER_ACTION": "ignore", "NPM_CONFIG_PROGRESS": "false",
+    "NPM_CONFIG_UPDATE_NOTIFIER": "false", "NPM_CONFIG_AUDIT": "false", "NPM_CONFIG_FUND": "false",
+    "COREPACK_ENABLE_DOWNLOAD_PROMPT": "0",
+}  # fmt: skip
+
+
+def build_error(what: str, hint: str = "") -> FailedError:
+    """Make the error for a failure that the release itself caused."""
+    return FailedError(what, hint=hint, code=BUILD_FAILED)
+
+
+def read_source_file(source: Path, name: str) -> str | None:
+    """Read a text file of the source before any step has run; None if there is no such file."""
+    if "\0" in name:
+        return None
+    path = (source / name).resolve()
+    if not path.is_relative_to(source.resolve()) or not path.is_file():
+        return None
+    if path.stat().st_size > SOURCE_FILE_BYTES_MAX:
+        raise build_error(f"{name} is larger than {SOURCE_FILE_BYTES_MAX >> 20} MiB")
+    content = path.read_bytes()
+    try:
+        return decode_text(content)
+    except ValueError:  # pip also honours a `# coding:` line, and each tool reports a file that it cannot read
+        return content.decode(errors="replace")
+
+
+@dataclass(slots=True)
+class Workspace:
+    """One build of one app.
+
+    Args:
+        source: The unpacked source, which the steps change in place.
+        secret_values: The app's secrets by name.
+    """
+
+    plan: ReplicaPlan
+    builds: AppBuilds
+    source: Path
+    runtime: Runtime
+    sandbox: Sandbox
+    allowance: Allowance
+    log: BuildLog
+    secret_values: Mapping[str, str]
+    node: NodeInstallation = field(init=False)
+    _settings: OwnerSettings = field(init=False)
+
+    @property
+    def owner(self) -> int | None:
+        """The build's user. It is the same for every build of the app, because it owns the app's cache."""
+        return self.sandbox.owner_of(self._name)
+
+    @property
+    def tmp(self) -> Path:
+        return self.builds.scratch / "tmp"
+
+    @property
+    def programs(self) -> Path:
+        return self.builds.scratch / "bin"
+
+    @property
+    def _name(self) -> str:
+        return f"{self.plan.app}.build"
+
+    def create(self) -> None:
+        """Create the scratch directories and load the owner's settings. Blocks."""
+        builds, home = self.builds, self.builds.folders.apps.parent
+        uid = os.getuid() if self.owner is None else self.owner
+        if builds.cache.exists() and builds.cache.lstat().st_uid != uid:  # the node has another sandbox now
+            remove_tree(builds.cache)
+        self._settings = OwnerSettings(builds.scratch / "settings", self.sandbox.rung, home)
+        for folder in (builds.scratch, builds.cache, builds.run, self.tmp, self.programs, self._settings.folder):
+            folder.mkdir(mode=0o700, exist_ok=True)
+        builds.scratch.chmod(0o711)
+        self.programs.chmod(0o755)
+        link_python(self.programs, self.sandbox)
+        self.node = node_for(self.plan, self.sandbox, home)
+        self.node.link(self.programs)
+        self._settings.load(os.environ, self.node)
+        self.log.hide([*self._settings.credentials, *self.secret_values.values()])
+        if self.owner is not None:
+            os.chown(builds.cache, uid, uid)
+            for folder in (self.source, self.tmp, self._settings.folder):
+                give_tree(folder, uid)
+
+    def install_variables(self, *texts: str) -> dict[str, str]:
+        """Return the manifest's `env` and the secrets that an installer needs.
+
+        Those are its own settings and the variables that these files name as ${NAME}. Install scripts are third-party
+        code, so they get no other secret.
+        """
+        named = {name for text in texts for name in re.findall(r"\$\{(\w+)", text)}
+        values = dict(self.plan.environment)
+        values |= {
+            name: value
+            for name, value in self.secret_values.items()
+            if name in named or re.match(r"PIP_|NPM_CONFIG_|YARN_|HTTPS?_PROXY$", name.upper())
+        }
+        return {name: value for name, value in values.items() if name != "PATH"}
+
+    async def run(
+        self,
+        kind: str,
+        title: str,
+        command: Sequence[str],
+        variables: Mapping[str, str],
+        *,
+        path: Sequence[Path] = (),
+        readable: Sequence[Path] = (),
+        writable: Sequence[Path] = (),
+    ) -> None:
+        """Run one step in the source directory, and relay its output.
+
+        Args:
+            kind: What the log and the error call the step, such as "install".
+            variables: Override the owner's settings.
+            path: Directories to put first on PATH.
+
+        Raises:
+            FailedError: With the code BUILD_FAILED if the step failed or reached a limit.
+        """
+        started = trio.current_time()
+        launch = self._launch(command, self._environment(variables, path), readable, writable)
+        self.log.recent.clear()
+        self.log.note(STEP_BEGIN + title)
+        while self._settings.notes:
+            self.log.note(self._settings.notes.pop(0))
+        try:
+            await trio.to_thread.run_sync(self._clear_run_folder)
+            run = await self.runtime.start(launch, deadline=started + START_S_MAX)
+            self._check(kind, await self._follow(run, launch))
+        except BaseException as error:
+            self.log.note(STEP_END + (error.what if isinstance(error, FailedError) else f"{kind} was interrupted"))
+            raise
+        self.log.note(f"{STEP_END}{kind} finished in {trio.current_time() - started:.1f} s")
+
+    def _clear_run_folder(self) -> None:
+        remove_tree(self.builds.run)
+        self.builds.run.mkdir(mode=0o700)
+
+    def _environment(self, variables: Mapping[str, str], path: Sequence[Path]) -> dict[str, str]:
+        environment = {
+            **default_environment(self.source, self.tmp),
+            "PATH": ":".join([*map(str, path), str(self.programs), *SYSTEM_PATH]),
+        }
+        caches = {name: str(self.builds.cache / folder) for name, folder in CACHES.items()}
+        for layer in (self._settings.environment, NON_INTERACTIVE | caches, variables):
+            # npm and the proxy variables are read in either case, so a later layer must replace both spellings.
+            replaced = {name.upper() for name in layer if re.match(r"NPM_CONFIG_|\w+_PROXY$", name.upper())}
+            environment = {name: value for name, value in environment.items() if name.upper() not in replaced}
+            environment |= {name: value for name, value in layer.items() if "\0" not in value}
+        return environment | {"FREECLOUD_APP": self.plan.app}
+
+    def _launch(
+        self, command: Sequence[str], environment: Mapping[str, str], readable: Sequence[Path], writable: Sequence[Path]
+    ) -> Launch:
+        half_of_machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") // 2 >> 20 << 20
+        memory = max(MEMORY_BYTES_MIN, min(MEMORY_BYTES, half_of_machine))
+        settings = self._settings
+        return Launch(
+            replica_id=self._name,
+            run_id=secrets.token_hex(8),
+            group=f"build.{self.plan.app}",
+            command=tuple(command),
+            environment=environment,
+            work=self.source,
+            run_folder=self.builds.run,
+            log=self.builds.run / "output.log",
+            readable=(self.programs, settings.folder, *self.node.readable, *settings.readable, *readable),
+            writable=(self.tmp, self.builds.cache, *writable),
+            secrets_folder=None,
+            limits=ResourceLimits(
+                cpu=max(self.plan.cpu, CPU),
+                memory_bytes=max(self.plan.memory_bytes, memory),
+                disk_bytes=max(self.plan.disk_bytes, DISK_BYTES),
+                pids=max(self.allowance.pids, PIDS),
+                descriptors=max(self.allowance.descriptors, DESCRIPTORS),
+            ),
+            exclusive=False,
+            renewal_limit_s=RENEWAL_LIMIT_S,
+            entitled=boottime(),
+            local_ports=tuple(sorted(settings.local_ports)),
+            memory_advice="set resources.memory above that in app.yaml",
+        )
+
+    async def _follow(self, run: Run, launch: Launch) -> RunExit | str:
+        """Relay output until the step ends; return its exit, or the limit that it reached. Cancelling stops it."""
+        watch = DiskWatch((self.source, *launch.writable), launch.limits.disk_bytes, entries_max=FILES_MAX)
+        outcome: RunExit | str = f"timed out after {STEP_S_MAX:g} s"
+        position = LogPosition(0, 0)
+
+        async def supervise(scope: trio.CancelScope) -> None:
+            nonlocal outcome, position
+            renewed = trio.current_time()
+            while True:
+                await trio.sleep(RELAY_EVERY_S)
+                with trio.CancelScope(shield=True):  # a lost position would repeat lines
+                    position = await trio.to_thread.run_sync(self._relay, launch.log, position)
+                if trio.current_time() - renewed > RENEW_EVERY_S / 2:
+                    renewed = trio.current_time()
+                    await run.renew(boottime())
+                    if exceeded := await trio.to_thread.run_sync(_look, watch):
+                        outcome = exceeded
+                        scope.cancel()
+
+        try:
+            with trio.move_on_after(STEP_S_MAX) as scope:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(supervise, scope)
+                    outcome = await run.wait_exit()
+                    scope.cancel()
+        finally:
+            with trio.CancelScope(shield=True):
+                if run.facts.exit is None:
+                    await run.stop(0.0)
+                await trio.to_thread.run_sync(self._relay, launch.log, position)
+        return outcome
+
+    def _relay(self, path: Path, position: LogPosition) -> LogPosition:
+        for _ in range(128):  # enough for all of a step's log files
+            records, after = read_on(path, position, RELAY_BYTES)
+            for record in records:
+                self.log.relay(record)
+            if after == position:
+                break
+            position = after
+        return position
+
+    def _check(self, kind: str, outcome: RunExit | str) -> None:
+        if isinstance(outcome, str) or outcome.out_of_memory:
+            raise build_error(f"{kind} failed: {outcome}")
+        if outcome.code == 0:
+            return
+        cause = failure_cause(self.log.recent).replace(f"{self.source}/", "")
+        if outcome.reason != "exited":
+            raise FailedError(f"{kind} was interrupted: {outcome}")
+        if "no space left on device" in cause.lower():
+            raise FailedError(f"{kind} failed: this node's disk is full")
+        raise build_error(f"{kind} failed: {cause or outcome}")
+
+
+def _look(watch: DiskWatch) -> str | None:
+    try:
+        return watch.look() if watch.is_due() else None
+    except FileNotFoundError:  # the step removed one of its own directories
+        return None

@@ -1,0 +1,37 @@
+"""Which well-known interpreters a manifest certainly needs from its node. In case of doubt it needs none."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+
+from scheduler.manifest.manifest import Manifest
+
+INTERPRETERS = (
+    "bun", "bundle", "cargo", "deno", "dotnet", "go", "java", "mix", "node", "npm", "npx", "perl", "php", "pnpm",
+    "ruby", "yarn",
+)  # fmt: skip
+"""The programs that nodes report. A node that does not know a name never lists it, so adding one needs a new level."""
+
+FROM_NPM = ("bun", "deno", "pnpm", "yarn")
+"""Interpreters that an app can install into node_modules/.bin."""
+
+_FIRST_PROGRAM = re.compile(r"\s*(?:cd\s+[\w./-]+\s*&&\s*)?(?:\w+=[^\s'\"\\`(]*[ \t]+)*(?:exec\s+)?([a-z]+)(?:\s|$)")
+_MAY_DO_WITHOUT = re.compile(r"[;|&\n]|\bPATH=")
+
+
+@lru_cache(maxsize=256)
+def needed_programs(manifest: Manifest) -> tuple[tuple[str, str], ...]:
+    """Return each program that the node must have, with the manifest key that uses it."""
+    is_node = manifest.install.rpartition("/")[2] == "package.json"
+    needed = [("node", "install")] if is_node else []
+    has_python_packages = (bool(manifest.install) and not is_node) or bool(re.search(r"\bpip3?\b", manifest.build))
+    if has_python_packages or "PATH" in dict(manifest.env) or "PATH" in manifest.secrets:
+        return tuple(needed)  # PyPI has packages that provide node, deno, go and java
+    provided = FROM_NPM if is_node or manifest.build else ()
+    for key, command in (("build", manifest.build), ("command", manifest.command)):
+        first = _FIRST_PROGRAM.match(command)
+        is_certain = not _MAY_DO_WITHOUT.search(command.strip().replace("&&", " "))
+        if first and is_certain and first[1] in INTERPRETERS and first[1] not in provided:
+            needed.append((first[1], key))
+    return tuple(needed)

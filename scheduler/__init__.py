@@ -11,6 +11,7 @@ Folders:
     bundles/   App source archives and their transfer between nodes
     planning/  Placement and rollout decisions, made by the leader without I/O
     agent/     The node agent, which runs and health-checks the replicas assigned to this node
+    builds/    Installing an app's dependencies and running its build command
     ingress/   HTTP routing and load balancing to replicas
     runtimes/  Sandboxed processes and the shim that supervises them
     static/    The file server behind `runtime: static`, which runs inside the sandbox

@@ -89,6 +89,6 @@ def retry_domain(options: argparse.Namespace) -> int:
 
 
 def _path(name: str) -> str:
-    if "/" in name:
+    if not name or "/" in name:
         raise UsageError(f"invalid domain {name!r}", why="give the host name only, without a scheme or path")
     return f"/v1/domains/{segment(name)}"

@@ -99,9 +99,9 @@ async def add_domain(call: Call) -> Domain:
 async def remove_domain(call: Call) -> DomainRemoved:
     ledger, deadline = call.services.ledger, change_deadline(call.services)
     name, app = await _find(call, deadline)
-    if _source(ledger.state, name, app) != "command":
+    if (source := _source(ledger.state, name, app)) != "command":
         hint = _how_to_free(ledger.state, name, app)
-        why = "it was not added with `domains add`, or the app's manifest lists it too"
+        why = f"the manifest of app {app} lists it" if source == "manifest" else "it comes from a wildcard suffix"
         raise RefusedError(f"cannot remove domain {name}", why=why, hint=hint, code="domain.configured")
     await ledger.propose(for_domains(DropDomain(name, ledger.state.domains.records[name].index)), deadline=deadline)
     return {"name": name, "app": app}
@@ -147,7 +147,7 @@ def _how_to_free(state: LedgerState, name: str, app: str) -> str:
     return {
         "manifest": f"remove it from the app.yaml of {app} and deploy that app again",
         "command": f"run `freecloud domains remove {name}` first",
-        "suffix": f"it is the name of app {app} under the domain_suffix setting",
+        "suffix": f"to free it, remove app {app} or change --domain-suffix",
     }[_source(state, name, app)]
 
 
@@ -182,7 +182,7 @@ def _certificate(services: Services, name: str, issued: Mapping[str, Issued]) ->
         found["state"] = "valid" if wall_ms() < stored.not_after_ms else "expired"
         if order is None:
             found["next_attempt_at"] = when(stored.renew_ms)
-    elif len(issued) >= CERTIFICATES_MAX:
+    elif order is None and len(issued.keys() | services.ledger.state.domains.orders.keys()) >= CERTIFICATES_MAX:
         found["state"], found["hint"] = "failed", "remove a domain or an app that is not used"
         found["error"] = f"the mesh has reached its limit of {CERTIFICATES_MAX} certificates"
     else:

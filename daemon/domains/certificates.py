@@ -8,9 +8,10 @@ from __future__ import annotations
 import logging
 import os
 import ssl
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from functools import lru_cache
+from functools import cache, lru_cache
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import SecretRecord
@@ -77,6 +78,7 @@ class Certificates:
     def listener_context(self) -> ssl.SSLContext:
         """Make the context of the HTTPS listener. It has no certificate until the client names a host."""
         context = _server_context()
+        _ignore_undecodable_names()
         context.sni_callback = self._select
         return context
 
@@ -106,6 +108,18 @@ class Certificates:
 
     def _decrypt(self, record: SecretRecord) -> StoredCertificate:
         return STORED.decode(self._sealed.plain(record.name), StoredCertificate)
+
+
+@cache
+def _ignore_undecodable_names() -> None:
+    """Keep clients from filling the log: `ssl` refuses a server name that is not ASCII, and prints a traceback."""
+    report = sys.unraisablehook
+
+    def hook(unraisable: sys.UnraisableHookArgs) -> None:
+        if not (unraisable.exc_type is UnicodeDecodeError and isinstance(unraisable.object, bytes)):
+            report(unraisable)
+
+    sys.unraisablehook = hook
 
 
 def _server_context() -> ssl.SSLContext:

@@ -17,9 +17,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_domains import Order, SetChallenge, for_domains
 from consensus.ledger.ledger_entries import Entry, PutSecret
+from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from daemon.api.clock import deadline_in
 from daemon.child_env import child_env
-from daemon.domains.certificates import ACCOUNT_KEY, Certificates, StoredCertificate
+from daemon.domains.certificates import ACCOUNT_KEY, PREFIX, Certificates, StoredCertificate
 from daemon.domains.renewal import ATTEMPT_MS, Authority, Issued, failure
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import FailedError, FreecloudError
@@ -50,6 +51,7 @@ class Issuer:
             FreecloudError: The failure could not be recorded.
         """
         try:
+            self._check_room(order.name)
             result = await self._run_client(order, authority)
             if "pem" in result:
                 issued = Issued(authority.directory, result["not_before_ms"], result["not_after_ms"])
@@ -60,6 +62,12 @@ class Issuer:
         except FreecloudError as error:
             failed = failure(order, "failed", str(error))
         await self._propose(for_domains(failed))
+
+    def _check_room(self, name: str) -> None:
+        """A certificate that cannot be stored would still count against the authority's rate limits."""
+        if len(self._ledger.state.secrets.keys() | {PREFIX + name, ACCOUNT_KEY}) > LEDGER_LIMITS.secrets:
+            what = f"the mesh has reached its limit of {LEDGER_LIMITS.secrets} secrets"
+            raise FailedError(what, hint="remove secrets or domains that are not used")
 
     async def _run_client(self, order: Order, authority: Authority) -> dict[str, Any]:
         request = {

@@ -8,7 +8,7 @@ Source: Let's Encrypt allows 5 failed validations per name and hour, and 300 new
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 
 from consensus.ledger.ledger_domains import (
     ATTEMPTS_KEPT,
@@ -90,7 +90,7 @@ def plan(
 ) -> Plan:
     """Decide what is due for these public names, given the stored certificates and the open orders."""
     unwanted = tuple(sorted(name for name in issued if name not in names))
-    needed = {} if authority is None else _needed_from(names, issued, authority.directory)
+    needed = {} if authority is None else _needed_from(names, issued, part.orders, authority.directory)
     finished = tuple(
         DropOrder(name, order.index)
         for name, order in sorted(part.orders.items())
@@ -112,14 +112,15 @@ def plan(
     return Plan(finished, unwanted, begin, None)
 
 
-def _needed_from(names: Collection[str], issued: Mapping[str, Issued], directory: str) -> dict[str, int]:
+def _needed_from(
+    names: Collection[str], issued: Mapping[str, Issued], ordered: Container[str], directory: str
+) -> dict[str, int]:
     """Map each name to the time from which it needs a new certificate. Names beyond the limit are left out."""
     needed = {
         name: issued[name].renew_ms if issued[name].directory == directory else 0 for name in names if name in issued
     }
-    if len(needed) < CERTIFICATES_MAX:
-        needed.update({name: 0 for name in names if name not in issued})
-    return needed
+    new = sorted((name for name in names if name not in issued), key=lambda name: (name not in ordered, name))
+    return needed | dict.fromkeys(new[: max(0, CERTIFICATES_MAX - len(needed))], 0)
 
 
 def backoff_ms(attempts: int) -> int:

@@ -17,7 +17,7 @@ from daemon.config.config import split_address
 from daemon.config.domain_settings import DomainSettings
 from daemon.documents.status import Addresses
 from daemon.domains.certificates import PREFIX, Certificates
-from daemon.domains.ownership import node_records, public_names, reconcile_records, wildcard_suffixes
+from daemon.domains.ownership import listed_domains, node_records, public_names, reconcile_records, wildcard_suffixes
 from daemon.domains.renewal import Authority, Issued, choose_authority, cure, plan
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import FreecloudError
@@ -66,6 +66,7 @@ class Domains:
         self._settings = _for_ledger(settings, addresses)
         self._http_port = split_address(addresses["ingress"])[1]
         self._names: Mapping[str, str] = {}
+        self._names_at = -1
         self._catching_up = 0
         self._is_ordering = False
         self._woken = trio.Event()
@@ -92,8 +93,10 @@ class Domains:
         return choose_authority(node_records(self._ledger.state))
 
     def names_of(self, app: str) -> list[str]:
-        """Return an app's public names, its custom domains first."""
-        return [name for name, owner in self._names.items() if owner == app]
+        """Return an app's public names: those of its manifest in their order, other domains, then suffix names."""
+        state, names = self._ledger.state, self._public_names()
+        candidates = dict.fromkeys((*listed_domains(state, state.apps[app]), *names))
+        return [name for name in candidates if names.get(name) == app]
 
     def url(self, name: str) -> str:
         """Return the URL of a public name: HTTPS once it has a certificate, with this node's port if possible."""
@@ -106,12 +109,17 @@ class Domains:
 
     # --- on every node --------------------------------------------------------------------------------------
 
+    def _public_names(self) -> Mapping[str, str]:
+        state = self._ledger.state
+        if self._names_at != state.news:
+            self._names, self._names_at = public_names(state), state.news
+        return self._names
+
     def _refresh(self) -> dict[tuple[str, str, object], tuple[str, str]]:
         """Give the ingress the current names. Return the facts that are events when they are new."""
         state, issued = self._ledger.state, self.certificates.issued()
-        self._names = public_names(state)
-        https_port = self._settings.https_port
-        hosts = {name: Asked(app, b"", bool(https_port) and name in issued) for name, app in self._names.items()}
+        names, https_port = self._public_names(), self._settings.https_port
+        hosts = {name: Asked(app, b"", bool(https_port) and name in issued) for name, app in names.items()}
         suffixes = tuple(dict.fromkeys(filter(None, (self._settings.suffix, *wildcard_suffixes(state)))))
         self._publish(PublicNames(hosts, suffixes, https_port, self._answer_challenge))
         return self._facts(issued)
@@ -177,7 +185,7 @@ class Domains:
                 await self._propose(for_domains(change))
             return 0.0
         authority, now_ms = self.authority(), wall_ms()
-        due = plan(now_ms, public_names(state), self.certificates.issued(), state.domains, authority)
+        due = plan(now_ms, self._public_names(), self.certificates.issued(), state.domains, authority)
         # Each of these is decided again after the one before, because a name can come back in between.
         if due.drop_orders:
             await self._propose(for_domains(due.drop_orders[0]))

@@ -180,6 +180,17 @@ def test_many_names_stay_within_the_hourly_limit_and_the_limit_of_certificates()
     assert mesh.begin_next() in mesh.issued, "the next order is a renewal"
 
 
+def test_names_that_keep_failing_do_not_block_renewals() -> None:
+    mesh = Mesh(SHOP)
+    mesh.succeed(mesh.begin_next())
+    mesh.names.update(f"app{number}.example.com" for number in range(CERTIFICATES_MAX + 10))
+    for _ in range(CERTIFICATES_MAX + 10):
+        mesh.fail(mesh.begin_next())
+    assert len(mesh.part.orders) == CERTIFICATES_MAX - 1
+    mesh.now_ms = mesh.issued[SHOP].renew_ms
+    assert mesh.begin_next() == SHOP
+
+
 @pytest.mark.parametrize("seed", range(simulator_seeds()))
 def test_certificates_stay_valid_while_orders_fail_and_leaders_die(seed: int) -> None:
     rng = random.Random(seed)

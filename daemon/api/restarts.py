@@ -7,7 +7,7 @@ import trio
 from daemon.api.answers import Emit
 from daemon.api.clock import deadline_in
 from daemon.api.views import observed, replica_document, report_of
-from daemon.documents.apps import RestartLine
+from daemon.documents.apps import Replica, RestartLine
 from daemon.services import Services
 from mesh.errors import MissingError
 from scheduler.manifest.manifest import decode_manifest
@@ -34,12 +34,16 @@ class _Progress:
         self.is_preparing = any(report is not None and is_preparing(report) for report in reports)
         self.patience_s = manifest.rollout.deadline_s + (EXCLUSIVE_WAIT_S if manifest.exclusive else 0.0)
         self.causes = [
-            f"{replica['detail'] or replica['health']} ({replica['id']} on {replica['node']})"
+            f"{_cause(replica)} ({replica['id']} on {replica['node']})"
             for replica in replicas
             if replica["health"] != "healthy"
         ]
         hopeless = [replica["detail"].startswith(CANNOT_START) for replica in replicas]
         self.cannot_start = manifest.fails_fast and bool(hopeless) and all(hopeless)
+
+
+def _cause(replica: Replica) -> str:
+    return replica["detail"].removeprefix(CANNOT_START).partition("; restarting in ")[0] or replica["health"]
 
 
 async def follow_restart(services: Services, name: str, index: int, emit: Emit[RestartLine]) -> None:

@@ -33,7 +33,9 @@ def run_documents(state: LedgerState, name: str) -> list[Run]:
 
 def latest_runs(state: LedgerState, name: str) -> list[Run]:
     """List the latest run of each job, newest first. If it was skipped, the last one that was not is listed too."""
-    found, complete, skipped = [], set(), set()
+    found = []
+    complete: set[str] = set()
+    skipped: set[str] = set()
     for run in reversed(state.runs.of(name).runs):
         seen = skipped if run.state is RunState.SKIPPED else complete
         if run.job not in complete and run.job not in seen:

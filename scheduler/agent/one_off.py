@@ -25,10 +25,12 @@ from mesh.versioned import Codec
 from scheduler import ports
 from scheduler.agent.context import Surroundings, make_launch, prepare
 from scheduler.agent.disk_watch import DiskWatch
+from scheduler.agent.evidence import diagnose_exit
 from scheduler.agent.local_plan import may_renew, stop_reason
 from scheduler.agent.replica import START_S_MAX, STOP_GRACE_S
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.manifest.manifest import decode_manifest
+from scheduler.runtimes.logs import log_path
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.process import read_record
 from scheduler.runtimes.procfs import boottime
@@ -43,8 +45,6 @@ T = TypeVar("T")
 RELEASE_TIMEOUT_S = 600.0
 LEDGER_S = 5.0
 RETRY_S = 1.0
-NOT_FOUND = 127
-"""The shell's exit status for a command that does not exist."""
 
 LOST = "was lost when its node restarted, and its result is unknown"
 
@@ -112,6 +112,7 @@ class OneOff:
         self._ledger = ledger
         self._around = around
         self._plan_for = plan_for
+        self._plan: ReplicaPlan | None = None  # unknown for an adopted command
         self._before_start = trio.CancelScope()
         self._stop = trio.Event()
         self._stop_reason = ""
@@ -156,7 +157,8 @@ class OneOff:
             ConflictError: The ledger refused the claim.
         """
         around, folder = self._around, self._folder
-        plan, timeout_s = self._plan()
+        plan, timeout_s = self._make_plan()
+        self._plan = plan
         await trio.to_thread.run_sync(_make_parent, folder)
         prepared = await prepare(plan, around, folder)
         values = await around.open_secrets(plan.secrets) if plan.secrets else {}
@@ -176,9 +178,10 @@ class OneOff:
                 secret_values=values,
                 entitled=entitled,
             )
-            return await around.runtime.start(launch, deadline=trio.current_time() + START_S_MAX)
+            run = await around.runtime.start(launch, deadline=trio.current_time() + START_S_MAX)
+        return run  # noqa: RET504 - mypy assumes that the cancel scope may swallow the return
 
-    def _plan(self) -> tuple[ReplicaPlan, float]:
+    def _make_plan(self) -> tuple[ReplicaPlan, float]:
         """Return the release's plan with this run's command, and the time limit."""
         run = self.record
         release = self._ledger.state.releases.get((run.app, run.release))
@@ -217,7 +220,18 @@ class OneOff:
             nursery.start_soon(self._watch_disk, run, started.disk_bytes)
             ended = await run.wait_exit()
             nursery.cancel_scope.cancel()
-        return self._exited(ended or await run.stop(self._grace_s))
+        ended = ended or await run.stop(self._grace_s)
+        return self._exited(ended, await self._diagnose(ended))
+
+    async def _diagnose(self, ended: RunExit) -> str:
+        """Name a missing program or module, with the cure; return "" if the log shows neither."""
+        if self._plan is None or not ended.code:
+            return ""
+        log = log_path(self._around.folders.logs, self.record.app, self.record.run_id)
+        cause = await trio.to_thread.run_sync(diagnose_exit, self._plan, ended, log, self._folder.work, False)
+        if not cause.explained or "$PORT" in cause.text:  # advice about the port is meant for servers
+            return ""
+        return cause.text.replace("`command`", "`cron`" if self.record.job else "`release_command`")
 
     async def _renew(self, run: Run) -> None:
         """Extend the command's lease while the leader confirms the run, so that a run reported as lost has ended."""
@@ -235,16 +249,14 @@ class OneOff:
                 if watch.is_due() and (wrong := await trio.to_thread.run_sync(watch.look)):
                     self.stop(f"was stopped: {wrong}")
 
-    def _exited(self, ended: RunExit) -> EndRun:
+    def _exited(self, ended: RunExit, cause: str = "") -> EndRun:
         """Describe the result. A command that exits with 0 after SIGTERM has not succeeded."""
         if ended.reason == "exited" and ended.code == 0:
             return self._ended(RunState.SUCCEEDED, "", 0)
         if ended.reason == "stopped":
             detail = self._stop_reason or "was stopped"
-        elif ended.reason == "exited" and ended.code == NOT_FOUND:
-            detail = f"exited with status {NOT_FOUND} (command not found)"
-        elif ended.reason == "exited" and ended.code is not None:
-            detail = f"exited with status {ended.code}"
+        elif ended.reason == "exited" and ended.code is not None and not ended.out_of_memory:
+            detail = f"exited with status {ended.code}" + (f": {cause}" if cause else "")
         else:
             detail = f"was {ended}" if str(ended).startswith("killed") else f"ended: {ended}"
         return self._ended(RunState.FAILED, detail, ended.code)

@@ -25,7 +25,8 @@ def scale_notice(app: App | None, manifest: Manifest) -> str:
     replicas = replicas_after(app, manifest)
     if replicas != app.replicas:
         because = "app.yaml sets `replicas`" if manifest.replicas_set else "the app is exclusive"
-        return f"scaling from {app.replicas} to {replicas} replica{'s' * (replicas != 1)}, because {because}"
+        when = " once the release command succeeds" if manifest.release_command else ""
+        return f"scaling from {app.replicas} to {replicas} replica{'s' * (replicas != 1)}{when}, because {because}"
     if replicas == 0 and not manifest.replicas_set:
         return f"the app stays at 0 replicas; start it with `freecloud apps scale {app.name} --replicas 1`"
     return ""

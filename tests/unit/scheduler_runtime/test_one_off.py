@@ -65,7 +65,7 @@ async def test_a_run_has_the_source_and_the_secrets_of_its_release(tmp_path: Pat
 @pytest.mark.parametrize(
     ("command", "timeout", "bundle", "detail"),
     [
-        ("no-such-program", "10m", "source", "exited with status 127"),
+        ("no-such-program", "10m", "source", "exited with status 127: command not found: no-such-program"),
         ('trap "exit 0" TERM; sleep 100 & wait', "1s", "source", "timed out after 1 s"),
         ("true", "10m", "missing", "could not start: nobody has the bundle missing"),
     ],

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from consensus.ledger.ledger_entries import (
+    NO_SECRET,
     OpenSession,
     PutApiToken,
     PutSecret,
@@ -58,7 +59,7 @@ def revoke_api_token(facts: Facts, entry: RevokeApiToken, context: Context) -> R
 def put_secret(facts: Facts, entry: PutSecret, context: Context) -> Result:
     secret = entry.secret
     known = facts.secrets.get(secret.name)
-    if entry.instead_of and (known is None or known.mark != entry.instead_of):
+    if entry.instead_of and entry.instead_of != (NO_SECRET if known is None else known.mark):
         return conflict(f"the secret {secret.name} was not sealed anew", "it was set or removed meanwhile")
     if ("data", secret.generation) not in facts.keys:
         return conflict("the data key was rotated meanwhile", f"generation {secret.generation} is gone")

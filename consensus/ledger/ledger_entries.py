@@ -268,6 +268,10 @@ class RevokeApiToken:
     token_id: str
 
 
+NO_SECRET = b"absent"
+"""As `PutSecret.instead_of`: store the secret only if it does not exist. It needs feature level 13."""
+
+
 @LEDGER.message("ledger.put-secret", version=2, upgrades={1: lambda fields: [*fields, b""]})
 @dataclass(frozen=True, slots=True)
 class PutSecret:

@@ -49,6 +49,7 @@ class Cause:
     certain: bool = False  # another attempt would fail in the same way
     crash: bool = False  # the app ended by itself; several in a row are the release's fault
     explained: bool = False  # `text` says more than the exit status
+    before_run: bool = False  # the node could not get as far as starting the command
 
 
 def children_out_of_memory(count: int, oom_message: str) -> str:
@@ -61,7 +62,7 @@ def explain_error(error: Exception) -> Cause:
     if isinstance(error, FreecloudError) and error.stable_code == BUILD_FAILED:
         brief = f"{error.what}: {error.why}" if error.why else error.what
         return Cause(str(error) if len(str(error)) <= CAUSE_CHARACTERS_MAX else brief, certain=True, explained=True)
-    return Cause(str(error))
+    return Cause(str(error), before_run=True)
 
 
 def explain_exit(

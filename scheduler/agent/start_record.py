@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from gossip.record import ReplicaHealth, ReplicaReport
 from scheduler.agent.diagnosis import Cause
-from scheduler.planning.model import is_preparing
+from scheduler.planning.model import FETCHING, PREPARING_STEPS
 from scheduler.planning.rollout import CANNOT_START
 
 DETAIL_CHARACTERS_MAX = 120
 CRASHES_MAX = 3
 
-_STAGES = ("preparing", "start", "reattached", "cannot connect to port", "the app listens but")
+_STAGES = (*PREPARING_STEPS, "preparing", "start", "reattached", "cannot connect to port", "the app listens but")
 
 STUCK_S = 6.0
 BUSY_CORES = 0.05
@@ -34,6 +34,7 @@ class StartRecord:
         self._crashes = 0
         self._previous = ""
         self._verdict = ""
+        self._only_node_faults = True
 
     def healthy(self) -> None:
         """Forget all failures."""
@@ -42,6 +43,7 @@ class StartRecord:
     def failed(self, cause: Cause, *, at_start: bool) -> None:
         """Record a failed start, or the end of a run."""
         self._previous = cause.text
+        self._only_node_faults &= cause.before_run and not cause.certain
         if not at_start:
             return
         self._crashes = self._crashes + 1 if cause.crash else 0
@@ -59,7 +61,8 @@ class StartRecord:
 
     def starting(self, stage: str) -> str:
         """Return the detail of a replica that is starting. A cure is never cut off to make room for the stage."""
-        if self._verdict or not self._previous:
+        is_first_build = self._only_node_faults and stage in PREPARING_STEPS and stage != FETCHING
+        if self._verdict or not self._previous or is_first_build:  # the bare stage holds the rollout's deadline
             return self._verdict or stage
         texts = (f"{stage}; previous run: {self._previous}", f"starting; previous run: {self._previous}")
         return next((text for text in texts if len(text) <= DETAIL_CHARACTERS_MAX), self._previous)
@@ -82,7 +85,7 @@ def problem_of(report: ReplicaReport) -> str:
     _, has_previous, previous = text.partition("; previous run: ")
     if has_previous:
         return previous
-    is_stage = report.health is ReplicaHealth.STARTING and (is_preparing(report) or text.startswith(_STAGES))
+    is_stage = report.health is ReplicaHealth.STARTING and text.startswith(_STAGES)
     return "" if is_stage or report.health is ReplicaHealth.STOPPING else text
 
 

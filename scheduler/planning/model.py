@@ -146,13 +146,18 @@ class ClusterView:
 
 
 FETCHING, INSTALLING, BUILDING = "fetching its source", "installing dependencies", "building"
+PREPARING_STEPS = (FETCHING, INSTALLING, BUILDING)
+PREPARING_RETRIES_MAX = 4
 
 
 def is_preparing(report: ReplicaReport) -> bool:
     """Whether its node has not come to start it yet, for the first time: that takes what the network takes, and says
-    nothing of the release. Each step has a limit of its own, after which it counts as a failed start."""
-    steps = (FETCHING, INSTALLING, BUILDING)
-    return report.health is ReplicaHealth.STARTING and not report.restarts and report.detail in steps
+    nothing of the release. Each step has a limit of its own, after which it counts as a failed start.
+
+    After a failure the detail is more than the step, unless the failure was the node's, such as an unreachable source.
+    """
+    is_early = report.health is ReplicaHealth.STARTING and report.restarts <= PREPARING_RETRIES_MAX
+    return is_early and report.detail in PREPARING_STEPS
 
 
 class Condition(Enum):

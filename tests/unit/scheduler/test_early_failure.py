@@ -8,9 +8,12 @@ import pytest
 
 from consensus.ledger.records import ReleaseState
 from gossip.record import ReplicaHealth
+from mesh.errors import MissingError
+from scheduler.agent.diagnosis import explain_error
+from scheduler.agent.start_record import StartRecord
 from scheduler.manifest.manifest import Resources
 from scheduler.planning.dry_run import forecast_deploy
-from scheduler.planning.model import LONG_SEEN
+from scheduler.planning.model import INSTALLING, LONG_SEEN, PREPARING_RETRIES_MAX
 from tests.unit.scheduler.cluster import GIB, Cluster
 from tests.unit.scheduler.test_reconcile import WEB, cluster_of, running
 
@@ -52,6 +55,19 @@ def test_a_fault_of_the_node_does_not_fail_the_release() -> None:
     cluster.restarts["web-4"] = 4
     report(cluster, "[Errno 28] No space left on device; restarting in 8 s", "web-4")
     assert cluster.state("web") is ReleaseState.ROLLING
+
+
+@pytest.mark.parametrize(("faults", "current"), [(1, 2), (PREPARING_RETRIES_MAX + 1, 1)])
+def test_a_long_build_after_a_few_faults_of_the_node_holds_the_deadline(faults: int, current: int) -> None:
+    cluster, record = running(), StartRecord(fails_fast=True)
+    cluster.deploy(WEB)
+    cluster.act()
+    record.failed(explain_error(MissingError("no node has the source")), at_start=True)
+    cluster.restarts["web-4"], cluster.details["web-4"] = faults, record.starting(INSTALLING)
+    for _ in range(2):
+        cluster.act()
+        cluster.now += WEB.rollout.deadline_s + 1
+    assert cluster.facts.apps["web"].current == current
 
 
 def test_one_replica_of_three_is_not_enough_but_two_are() -> None:

@@ -13,7 +13,7 @@ from daemon.api.answers import LINES, Emit, Lines, when
 from daemon.api.app_logs import LAST_LOG_LINES, log_tail
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
-from daemon.api.deploy_logs import SEARCHED_LINES, OutputRelay, error_line, failure_log
+from daemon.api.deploy_logs import SEARCHED_LINES, OutputRelay, error_line, failure_log, readable
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.api.views import app_document, observed, replica_document, report_of
@@ -27,7 +27,7 @@ from scheduler.agent.diagnosis import OUT_OF_MEMORY
 from scheduler.agent.start_record import problem_of
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.model import is_preparing
-from scheduler.runtimes.logs import escape_controls, first_note
+from scheduler.runtimes.logs import first_note
 from scheduler.runtimes.messages import LogLine
 from scheduler.service import parse_manifest
 
@@ -83,7 +83,7 @@ def _line(
         "urls": list(urls),
         "debts": warnings,
         "warnings": warnings,
-        "log": [escape_controls(line.text) for line in log[-LAST_LOG_LINES:]],
+        "log": [readable(line.text) for line in log[-LAST_LOG_LINES:]],
         "log_at": [when(line.at_ms) for line in log[-LAST_LOG_LINES:]],
         "output": list(output),
     }
@@ -145,7 +145,8 @@ class _Rollout:
             if summary != last or is_working or was_working:
                 deadline, last = deadline_in(limit_s), summary
             was_working = is_working
-            text = held or "; ".join(filter(None, (summary, _obstacle(services, app))))
+            obstacle = "" if held else _obstacle(services, app)
+            text = f"{summary.partition(' (')[0]}; {obstacle}" if obstacle else summary
             if text != self._text:
                 self._text = text
                 await self._send([])
@@ -194,7 +195,7 @@ class _Rollout:
         await self._relay.drain()
         log = await self._failure_log()
         why = app.reason or f"release {release} did not become healthy"
-        if _UNEXPLAINED.search(why) and (error := error_line(log)):
+        if _UNEXPLAINED.search(why) and (error := error_line(log)) and error[-40:] not in why:
             why += f"; last error: {error}"
         if app.current != release:
             is_held = self._release_run() is not None and not self._tried
@@ -232,7 +233,8 @@ def _progress(services: Services, app: App) -> str:
     stages = []
     for assignment in _placed(services, app.name, app.current):
         health, (report, _) = replica_document(services, assignment)["health"], report_of(services, assignment)
-        stages.append(report.detail if health == "starting" and report and is_preparing(report) else health)
+        stage = report.detail if health == "starting" and report and is_preparing(report) else health
+        stages.append("starting" if stage == "assigned" else stage)
     others = sorted(set(stages) - {"healthy"})
     return f"{stages.count('healthy')} of {app.replicas} replicas healthy" + (
         f" ({', '.join(others)})" if others else ""

@@ -14,6 +14,7 @@ from daemon.api.app_logs import LAST_LOG_LINES, log_tail
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
 from daemon.api.deploy_logs import SEARCHED_LINES, OutputRelay, error_line, failure_log, readable
+from daemon.api.domains import check_domains
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.api.views import app_document, observed, replica_document, report_of
@@ -44,7 +45,8 @@ _UNEXPLAINED = re.compile(r"(?:exit|exited with) status [1-9]\d*(?: \(|;|$)")
 
 async def deploy_app(call: Call) -> Lines[DeployLine]:
     wanted = await json_of(call, DEPLOY)
-    parse_manifest(wanted["manifest"])  # a mistake is a plain 400, not a line in a stream
+    manifest = parse_manifest(wanted["manifest"])  # a mistake is a plain 400, not a line in a stream
+    await check_domains(call.services, manifest, wanted["manifest"])
     return Lines(lambda emit: _deploy(call.services, wanted["manifest"], wanted["bundle"], emit))
 
 

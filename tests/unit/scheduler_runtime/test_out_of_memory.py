@@ -33,9 +33,8 @@ def launch_shell(folder: Path, python: object, script: str, **changes: Any) -> L
     return replace(launch, limits=replace(launch.limits, memory_bytes=64 << 20))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("enforcer", [pytest.param("cgroups", marks=needs_cgroups), "shim"])
-@pytest.mark.parametrize("script", ["hungry; exit $?", "hungry || exit 1"])
+@pytest.mark.parametrize("script", ["hungry; exit $?", pytest.param("hungry || exit 1", marks=pytest.mark.soak)])
 async def test_the_exit_and_the_log_name_the_limit(enforcer: str, script: str, home: Path) -> None:
     sandbox = await rung(Rung.BUBBLEWRAP, home)
     launch = launch_shell(home / "apps" / "web-1", sandbox.interpreter.path, script)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import os
+import time
 import zlib
 from collections import OrderedDict
 from collections.abc import Iterator
@@ -14,7 +15,8 @@ from scheduler.static.site import File
 DIGESTS_MAX = 20_000
 GZIP_FILE_BYTES_MIN = 256
 GZIP_FILE_BYTES_MAX = 16 << 20
-GZIP_CACHE_BYTES_MAX = 24 << 20
+GZIP_CACHE_BYTES_MAX = 32 << 20
+GZIP_KEEP_S = 60.0
 ENTRY_OVERHEAD_BYTES = 512
 INLINE_BYTES_MAX = 256 << 10
 """Larger files are hashed in a thread, so that they do not delay other requests."""
@@ -25,23 +27,26 @@ READ_BYTES = 256 << 10
 class Compressed:
     """The gzip copy of a file. It stays in the cache, and counts against its limit, while it has readers."""
 
-    def __init__(self, content: bytes) -> None:
+    def __init__(self, content: bytearray) -> None:
         self.content = content
         self.readers = 0
+        self.used_at = 0.0
 
     def close(self) -> None:
         self.readers -= 1
 
 
 class FileCache:
-    """Least-recently-used caches. At most one thread hashes and one compresses, which bounds their memory."""
+    """Least-recently-used caches. Locks keep concurrent requests for a file from repeating the work."""
 
-    def __init__(self, gzip_bytes_max: int = GZIP_CACHE_BYTES_MAX) -> None:
+    def __init__(self, gzip_bytes_max: int = GZIP_CACHE_BYTES_MAX, keep_s: float = GZIP_KEEP_S) -> None:
+        self._keep_s = keep_s
         self._digests: OrderedDict[object, str] = OrderedDict()
         self._compressed: OrderedDict[object, Compressed] = OrderedDict()
         self._free_bytes = gzip_bytes_max
         self._hashing = asyncio.Lock()
-        self._compressing = asyncio.Lock()
+        self._compressing_small = asyncio.Lock()
+        self._compressing_large = asyncio.Lock()
 
     async def digest(self, file: File) -> str:
         """Return a hash of the content. Unlike a modification time, it is the same on every replica."""
@@ -60,23 +65,33 @@ class FileCache:
         return self._digests[file.version]
 
     async def gzip(self, file: File) -> Compressed | None:
-        """Return the gzip copy, which the caller closes, or None if responses in progress leave no room for it."""
-        if file.version not in self._compressed:
-            async with self._compressing:
-                if file.version not in self._compressed:
+        """Return the gzip copy, which the caller closes, or None if the cache has no room for it."""
+        if file.version in self._compressed:
+            return self._use(file)
+        async with self._compressing_small if file.size <= INLINE_BYTES_MAX else self._compressing_large:
+            if file.version not in self._compressed:
+                if not self._reserve(file.size + ENTRY_OVERHEAD_BYTES):
+                    return None
+                try:
                     content = await asyncio.get_running_loop().run_in_executor(None, _compress, file)
-                    if not self._reserve(len(content) + ENTRY_OVERHEAD_BYTES):
-                        return None
-                    self._compressed[file.version] = Compressed(content)
+                finally:
+                    self._free_bytes += file.size + ENTRY_OVERHEAD_BYTES
+                self._free_bytes -= len(content) + ENTRY_OVERHEAD_BYTES
+                self._compressed[file.version] = Compressed(content)
+        return self._use(file)
+
+    def _use(self, file: File) -> Compressed:
         self._compressed.move_to_end(file.version)
         entry = self._compressed[file.version]
         entry.readers += 1
+        entry.used_at = time.monotonic()
         return entry
 
     def _reserve(self, size: int) -> bool:
+        """Make room. Copies used lately stay, or a site larger than the cache would be compressed on every request."""
         evicted, free = [], self._free_bytes
         for version, entry in self._compressed.items():
-            if free >= size:
+            if free >= size or time.monotonic() - entry.used_at < self._keep_s:
                 break
             if not entry.readers:
                 evicted.append(version)
@@ -101,7 +116,10 @@ def _hash(file: File) -> str:
     return digest.hexdigest()
 
 
-def _compress(file: File) -> bytes:
+def _compress(file: File) -> bytearray:
     compressor = zlib.compressobj(6, zlib.DEFLATED, 16 + zlib.MAX_WBITS)  # 16 selects the gzip format
-    parts = [compressor.compress(block) for block in _blocks(file)]
-    return b"".join([*parts, compressor.flush()])
+    content = bytearray()
+    for block in _blocks(file):
+        content += compressor.compress(block)
+    content += compressor.flush()
+    return content

@@ -18,7 +18,7 @@ PRECOMPRESSED = (("br", ".br"), ("gzip", ".gz"))
 class Response(NamedTuple):
     status: int
     headers: dict[str, str]
-    body: bytes | File
+    body: bytes | bytearray | File
     span: range  # the bytes of `body` to send
 
 

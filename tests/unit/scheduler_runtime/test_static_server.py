@@ -358,17 +358,20 @@ def test_an_idle_connection_is_closed(tmp_path: Path) -> None:
     assert asyncio.run(run()) == b""
 
 
-def test_the_gzip_cache_evicts_only_copies_that_are_not_being_sent(tmp_path: Path) -> None:
+def test_the_gzip_cache_evicts_only_copies_that_are_neither_being_sent_nor_recent(tmp_path: Path) -> None:
     write_files(tmp_path, {"a.js": VIDEO[:6000], "b.js": VIDEO[6000:12000]})
 
     async def run() -> None:
-        cache, files = FileCache(gzip_bytes_max=10_000), Site(str(tmp_path))
+        cache, files = FileCache(gzip_bytes_max=10_000, keep_s=0), Site(str(tmp_path))
         with closing(files.open("a.js")) as first, closing(files.open("b.js")) as second:
             sending = await cache.gzip(first)
             assert await cache.gzip(second) is None
             sending.close()
             assert gzip.decompress((await cache.gzip(second)).content) == VIDEO[6000:12000]
             assert await cache.gzip(first) is None
+            cache = FileCache(gzip_bytes_max=10_000, keep_s=600)
+            (await cache.gzip(first)).close()
+            assert await cache.gzip(second) is None
 
     asyncio.run(run())
 

@@ -269,3 +269,27 @@ for _ in range(2):
     launch = app(sandbox, home, code, environment={"PORT": str(free_port(random.Random()))})
     assert await result_of(sandbox, launch) == {"refused": True}
     assert [line for line in log_of(launch) if WRONG_PORT in line] == [f"{WRONG_PORT}3000, but must listen on $PORT"]
+
+
+async def test_a_supervised_app_connects_to_its_own_unix_sockets_and_no_others(home: Path) -> None:
+    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    if not sandbox.scoped:
+        pytest.skip("this kernel's Landlock has no scopes")
+    sandbox = replace(sandbox, supervised=True, own_network=False)
+    outside, abstract = str(home / "outside.sock"), f"\0test-{secrets.token_hex(8)}"
+    code = f"""
+import multiprocessing
+with multiprocessing.Manager() as manager:
+    shared = list(manager.list([1, 2]))
+own = socket.create_server("own.sock", family=socket.AF_UNIX)
+os.symlink({outside!r}, "link.sock")
+others = [{outside!r}, "link.sock", "../" * 8 + {outside!r}, "/proc/self/root" + {outside!r}, {abstract!r}]
+def reaches(path):
+    return socket.socket(socket.AF_UNIX).connect_ex(path) == 0
+tell(shared=shared, own=reaches("own.sock"), others=list(filter(reaches, others)))
+"""
+    with (
+        socket.create_server(outside, family=socket.AF_UNIX),
+        socket.create_server(abstract, family=socket.AF_UNIX),
+    ):
+        assert await result_of(sandbox, app(sandbox, home, code)) == {"shared": [1, 2], "own": True, "others": []}

@@ -55,6 +55,7 @@ async def result_of(sandbox: Sandbox, launch: Launch) -> dict[str, Any]:
         return await caller.hear()
 
 
+@pytest.mark.soak_except("bubblewrap", "landlock")
 @every_level
 async def test_python_has_a_user_a_host_name_and_multiprocessing(which: Rung, home: Path) -> None:
     sandbox = await with_mounts(which, home)
@@ -153,6 +154,7 @@ def can(action):
 """
 
 
+@pytest.mark.soak_except("bubblewrap", "landlock$")
 @pytest.mark.parametrize(
     ("which", "own_mounts"),
     [*((which, True) for which in LADDER), (Rung.LANDLOCK, False)],

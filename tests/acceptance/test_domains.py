@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from mesh.errors import UsageError
 from tests.e2e.canaries import found_on_disk
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
 from tests.e2e.opened_home import OpenedHome
@@ -143,6 +144,10 @@ def test_a_domain_of_another_app_is_refused_with_its_line_and_changes_nothing(me
     done = deploy(node, "rival", "database: true\ndomains:\n  - free.example.com\n  - SHOP.example.com")
     assert done.status == 2
     assert f"app.yaml:6:5: domain {SHOP} belongs to app shop" in done.err
+    text = f"name: rival\ncommand: run\ndomains: [{SHOP}]"
+    for path, body in (("/v1/apps", {"manifest": text, "bundle": "0" * 64}), ("/v1/apps/plan", {"manifest": text})):
+        with pytest.raises(UsageError, match="belongs to app shop"):
+            node.client.call("POST", path, body=body)
     assert "free.example.com" not in owners(node)
     assert "rival" not in [app["name"] for app in node.client.get("/v1/apps")["apps"]]
     invalid = node.run("domains", "add", "https://a.example.com/", "--app", "shop")

@@ -172,7 +172,7 @@ def test_a_new_release_takes_over_once_it_is_healthy(app: App) -> None:
 def test_every_node_tells_what_became_of_it(mesh: Cluster, app: App) -> None:
     worked(app.deploy("first", replicas=2))
     app.until_settled(2, release=1)
-    worked(app.deploy("second"))
+    worked(app.deploy("second", replicas=1))
     app.until_settled(1, release=2)
     worked(app.apps("remove"))
 

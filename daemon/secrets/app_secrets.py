@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
+from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
 from daemon.api.clock import wall_ms
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError, ExhaustedError, FailedError, FreecloudError, MissingError
@@ -119,7 +119,7 @@ class AppSecrets:
             variables = change(known)
             if variables == known:
                 return variables
-            entry = PutSecret(self._sealed.seal(name, _encode(app, variables)), record.mark if record else b"")
+            entry = PutSecret(self._sealed.seal(name, _encode(app, variables)), record.mark if record else NO_SECRET)
             try:
                 committed = await self._ledger.propose(entry, deadline=deadline)
             except ConflictError:

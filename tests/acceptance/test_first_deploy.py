@@ -6,6 +6,7 @@ import json
 import shutil
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -175,3 +176,14 @@ def test_a_manifest_that_hides_a_stored_variable_gets_a_warning(node: Daemon, tm
     for name in own_secrets(node, "moved"):
         node.client.delete(f"/v1/apps/moved/secrets/{name}")
     assert own_secrets(node, "moved") == []
+
+
+def test_concurrent_changes_to_an_apps_secrets_are_all_kept(node: Daemon) -> None:
+    def store(name: str) -> None:
+        node.client.post("/v1/apps/busy/secrets", {"values": {name: "x"}})
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(store, "ABCD"))
+    assert own_secrets(node, "busy") == list("ABCD")
+    for name in "ABCD":
+        node.client.delete(f"/v1/apps/busy/secrets/{name}")

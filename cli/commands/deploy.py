@@ -122,7 +122,7 @@ def _detected(options: argparse.Namespace, client: Client, folder: Path, values:
         if _has_own_database(client, without["name"], without["manifest"], values):
             found = without
     if not options.json:
-        report(found, f"found {found['summary']} without an app.yaml; `freecloud init` saves these settings:")
+        report(found, f"no app.yaml; found {found['summary']} and chose these settings (`freecloud init` saves them):")
     else:
         for warning in found["warnings"]:
             output.warn(warning)
@@ -213,12 +213,10 @@ def _follow(options: argparse.Namespace, client: Client, request: dict[str, Any]
     progress = output.Progress()
     event: DeployLine
     final: DeployLine | None = None
-    warnings: dict[str, None] = {}
     shown = ""
     try:
         for event in client.lines("POST", "/v1/apps", body=request):
             final = event
-            warnings |= dict.fromkeys(event.get("warnings", ()))
             if options.json:
                 output.result(event)
                 continue
@@ -237,7 +235,7 @@ def _follow(options: argparse.Namespace, client: Client, request: dict[str, Any]
         raise FailedError("the daemon did not report the result of the deploy", hint="see `freecloud apps list`")
     if not options.json:
         _report(final)
-        for warning in warnings:
+        for warning in final.get("warnings", ()):  # those of earlier lines are repeated here, or resolved
             output.warn(warning)
     return 0 if final["outcome"] == "healthy" else 1
 

@@ -27,6 +27,9 @@ _FACTORY_NAME = r"(?:create|make|get|build|init)_app(?:lication)?"
 _FROM_FACTORY = re.compile(rf"{_ASSIGNED}(?:\w++\.)?{_FACTORY_NAME}\(", re.MULTILINE)
 _FACTORY = re.compile(rf"^def ({_FACTORY_NAME})\(", re.MULTILINE)
 _CREATED = re.compile(rf"\b({_CLASSES})\(")
+_REQUIRED_KEY = re.compile(
+    r"""^SECRET_KEY *= *[\w.]++[(\[]["'](\w+)["'](?:, *["']{2})?[)\]]""", re.MULTILINE | re.ASCII
+)
 _MODULE_PATH = re.compile(r"(?:[\w-]+/)*[\w-]+\.py", re.ASCII)
 
 GUNICORN = "gunicorn {} --bind 127.0.0.1:$PORT --workers 2 --threads 4"
@@ -177,9 +180,9 @@ def _serve(project: Project, draft: Draft, packages: Packages, entry: Entry) -> 
 
 def _django(project: Project, draft: Draft, packages: Packages, manage: str) -> None:
     draft.summary = "a Django app"
-    draft.reserve("512Mi", "enough for two Django worker processes")
+    draft.reserve("512Mi", "enough for Django")
     base = manage.removesuffix("manage.py")
-    named = re.search(r"""DJANGO_SETTINGS_MODULE["']\s*[,\]]\s*=?\s*["']([\w.]+)""", project.text(manage), re.ASCII)
+    named = re.search(r"""DJANGO_SETTINGS_MODULE["']\s*+[,\]][\s=]*+["']([\w.]+)""", project.text(manage), re.ASCII)
     package = base + (named[1].partition(".")[0] if named else "")
     files = sorted(path for path in project.paths if path.startswith(package) and re.search(r"settings.*\.py$", path))
     project.need(files[:10])
@@ -199,6 +202,11 @@ def _django(project: Project, draft: Draft, packages: Packages, manage: str) -> 
         )
     if re.search(r"^STATIC_ROOT\b", settings, re.MULTILINE):
         draft.choose("build", f"python {manage} collectstatic --noinput", "the settings have a STATIC_ROOT")
+    if key := _REQUIRED_KEY.search(settings):
+        draft.warnings.append(
+            f"Django needs the variable {key[1]}; if the app does not have it yet, set it with `--env-file` or "
+            f"`freecloud secrets set {key[1]} --app NAME`"
+        )
     if re.search(r"^ALLOWED_HOSTS *= *\[\]", settings, re.MULTILINE):
         draft.warnings.append(
             "ALLOWED_HOSTS is empty in Django's settings; add the app's host name before you go public"

@@ -128,6 +128,15 @@ def test_django_with_a_database_url_gets_a_database_and_a_release_command() -> N
 
 
 @pytest.mark.parametrize(
+    ("value", "is_needed"),
+    [("os.environ['KEY']", True), ("os.getenv('KEY', '')", True), ("os.getenv('KEY', 'dev')", False), ("'x'", False)],
+)
+def test_a_secret_key_without_a_default_gets_a_warning(value: str, is_needed: bool) -> None:
+    files = {**DJANGO, "requirements.txt": "django\ngunicorn", "site_/settings.py": f"SECRET_KEY = {value}"}
+    assert any("needs the variable KEY" in warning for warning in detected(files)["warnings"]) == is_needed
+
+
+@pytest.mark.parametrize(
     ("files", "command", "build"),
     [
         (package("express", scripts={"start": "node ./bin/www"}), "npm start", ""),

@@ -24,9 +24,7 @@ PROJECT_FOLDER = ".freecloud-project"
 
 INCLUDED_FILES_MAX = 50
 
-USES_PIP = re.compile(r"\bpip3?\b|\bspacy download\b")
-"""Matches a build command that adds packages to the environment."""
-
+_USES_PIP = re.compile(r"(?<![\w/.-])pip3?[ \t]+[a-z-]|\bspacy download\b")
 _AFFECTS_INSTALL = re.compile(r"PIP_|CMAKE_|CC$|CXX$|\w*FLAGS$")
 _INCLUDE = re.compile(r"(?:-[rc]|--requirement|--constraint)[ =]*+(\S+)$")
 _EDITABLE = re.compile(r"(?:-e|--editable)[ =]*+([^\s\[:]+)(?:\[.*\])?$")
@@ -72,6 +70,12 @@ class PythonEnvironment:
 def refers_to_files(line: str) -> bool:
     """Check whether a line of a requirements file names a local file or directory."""
     return bool(_LOCAL_OPTION.match(line) or _LOCAL.search(re.sub(r"\b(?!file:)[\w+]{1,20}://\S+", "", line)))
+
+
+def build_uses_pip(source: Path, command: str) -> bool:
+    """Check whether a build command, or a shell script that it names, adds packages to the environment. Blocks."""
+    scripts = [word for word in command.split() if word.endswith(".sh")][:INCLUDED_FILES_MAX]
+    return any(_USES_PIP.search(text or "") for text in (command, *(read_source_file(source, one) for one in scripts)))
 
 
 def read_requirements(source: Path, install: str) -> Requirements:
@@ -122,20 +126,20 @@ def _read_pyproject(source: Path, install: str) -> Requirements:
     return found
 
 
-async def install_python(workspace: Workspace, install: str, key: str) -> PythonEnvironment:
+async def install_python(workspace: Workspace, install: str, key: str, *, with_pip: bool) -> PythonEnvironment:
     """Create the app's environment, or reuse one that was made from the same requirements.
 
     Args:
         install: The file to install from; "" for an empty environment.
         key: The build's key, which names a private environment. The caller seals that one after the build.
+        with_pip: Make a private environment that has pip in it.
     """
-    plan, python = workspace.plan, str(workspace.sandbox.interpreter.path)
+    python = str(workspace.sandbox.interpreter.path)
     wanted = await trio.to_thread.run_sync(read_requirements, workspace.source, install) if install else Requirements()
     variables = workspace.install_variables(*wanted.texts)
     variables = {name: value for name, value in variables.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
     named = set(re.findall(r"\$\{(\w+)", "".join(wanted.texts)))
     relevant = sorted(item for item in variables.items() if _AFFECTS_INSTALL.match(item[0]) or item[0] in named)
-    with_pip = bool(USES_PIP.search(plan.build))
     is_private = with_pip or wanted.uses_source or bool(variables.keys() & {"PIP_FIND_LINKS", "PIP_CONSTRAINT"})
     venv = workspace.builds.venv(key if is_private else digest(wanted.texts, python, relevant))
     if not is_private:

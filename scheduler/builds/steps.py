@@ -11,7 +11,7 @@ from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.disk_watch import measure
 from scheduler.agent.replica_files import Built, python_variables, write_built
 from scheduler.builds.node_install import install_node
-from scheduler.builds.python_install import USES_PIP, PythonEnvironment, editable_paths, install_python, seal_venv
+from scheduler.builds.python_install import PythonEnvironment, build_uses_pip, editable_paths, install_python, seal_venv
 from scheduler.builds.trees import seal
 from scheduler.builds.workspace import FILES_MAX, Workspace, build_error
 
@@ -29,12 +29,13 @@ async def run_steps(workspace: Workspace, key: str) -> Built:
         raise build_error(
             f"install file {plan.install} not found in the source of {plan.app}", "check `install` in app.yaml"
         )
+    with_pip = await trio.to_thread.run_sync(build_uses_pip, source, plan.build)
     before = await trio.to_thread.run_sync(measure, (source,))
     try:
         await trio.to_thread.run_sync(workspace.create)
         python = None
-        if (plan.install and not plan.installs_node) or USES_PIP.search(plan.build):
-            python = await install_python(workspace, "" if plan.installs_node else plan.install, key)
+        if (plan.install and not plan.installs_node) or with_pip:
+            python = await install_python(workspace, "" if plan.installs_node else plan.install, key, with_pip=with_pip)
         if plan.installs_node:
             await install_node(workspace)
         if plan.build:

@@ -1,0 +1,1 @@
+"""Installs and builds, as far as they need no sandbox."""

@@ -13,6 +13,7 @@ from consensus.ledger.records import Assignment
 from daemon.api.app_logs import LOG_LINES_MAX, replica_tails
 from daemon.services import Services
 from mesh.names import NodeId
+from scheduler.agent.diagnosis import abridged
 from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, RUN_ENDED, RUN_STARTED, escape_controls
 from scheduler.runtimes.messages import LogLine, LogsRequest
 
@@ -133,6 +134,15 @@ async def failure_log(services: Services, tried: Sequence[Assignment]) -> list[L
 
     logged = [assignment for assignment in tried if tails.get(assignment.replica_id)]
     return tails[max(logged, key=rank).replica_id] if logged else []
+
+
+def with_full_cause(reason: str, log: Sequence[LogLine]) -> str:
+    """Restore a failed build's cause, which gossip may have shortened, from the log."""
+    for line in log:
+        if line.stream == "freecloud" and line.text.startswith(BUILD_STOPPED):
+            cause = line.text.removeprefix(BUILD_STOPPED)
+            reason = reason.replace(abridged(cause), readable(cause))
+    return reason
 
 
 def error_line(log: Sequence[LogLine]) -> str:

@@ -13,7 +13,7 @@ from daemon.api.answers import LINES, Emit, Lines, when
 from daemon.api.app_logs import LAST_LOG_LINES, log_tail
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
-from daemon.api.deploy_logs import SEARCHED_LINES, OutputRelay, error_line, failure_log, readable
+from daemon.api.deploy_logs import SEARCHED_LINES, OutputRelay, error_line, failure_log, readable, with_full_cause
 from daemon.api.domains import check_domains
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
@@ -196,7 +196,7 @@ class _Rollout:
             return _line(app.name, release, text, "healthy", urls=told["urls"], debts=[*told["debts"], *kills])
         await self._relay.drain()
         log = await self._failure_log()
-        why = app.reason or f"release {release} did not become healthy"
+        why = with_full_cause(app.reason, log) or f"release {release} did not become healthy"
         if _UNEXPLAINED.search(why) and (error := error_line(log)) and error[-40:] not in why:
             why += f"; last error: {error}"
         if app.current != release:

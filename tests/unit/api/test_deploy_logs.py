@@ -12,12 +12,14 @@ import trio
 
 from consensus.ledger.records import Assignment
 from daemon.api.app_logs import own_lines
-from daemon.api.deploy_logs import LINE_CHARACTERS_MAX, OUTPUT_CHARACTERS_MAX, OutputRelay, error_line
+from daemon.api.deploy_logs import LINE_CHARACTERS_MAX, OUTPUT_CHARACTERS_MAX, OutputRelay, error_line, with_full_cause
 from daemon.services import Services
+from mesh.errors import FailedError
 from mesh.names import NodeId
+from scheduler.agent.diagnosis import explain_error
 from scheduler.app_logs import NodeLogs
-from scheduler.runtimes.logs import BUILD_DONE, first_note
-from scheduler.runtimes.messages import LogLine, LogLines
+from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, first_note
+from scheduler.runtimes.messages import BUILD_FAILED, LogLine, LogLines
 
 NODE = NodeId("a" * 52)
 PLACED = Assignment("web-1", "web", 1, NODE, 7, 1000, "")
@@ -87,3 +89,11 @@ def test_without_the_note_the_times_decide() -> None:
 def test_the_error_line_is_found_among_the_noise(log: list[str], error: int) -> None:
     lines = [*(line(text, "stderr") for text in log), line("ended: exit status 1 (exited)", "freecloud")]
     assert error_line(lines) == log[error]
+
+
+def test_a_long_cause_of_a_failed_build_is_shown_whole() -> None:
+    error = FailedError(f"install failed: {'conflict ' * 20}found", code=BUILD_FAILED)
+    reason = f"release 1 failed: {explain_error(error).text} (web-1 on n1)"
+    assert reason.endswith("... (web-1 on n1)")
+    log = [line(f"{BUILD_STOPPED}{error}", "freecloud")] * 2
+    assert with_full_cause(reason, log) == f"release 1 failed: {error} (web-1 on n1)"

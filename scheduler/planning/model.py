@@ -44,6 +44,7 @@ class Progress:
     release: int
     healthy_max: int
     at: float
+    preparing: bool = False  # a node was fetching or building at `at`
 
 
 @dataclass(frozen=True, slots=True)

@@ -82,9 +82,9 @@ def _progress(before: Sightings, view: ClusterView) -> Mapping[str, Progress]:
         last = before.progress.get(name)
         count = healthy.get(name, 0)
         if last is None or last.release != app.current or count > last.healthy_max:
-            last = Progress(app.current, count, view.now)
-        elif name in preparing:
-            last = Progress(app.current, last.healthy_max, view.now)
+            last = Progress(app.current, count, view.now, name in preparing)
+        elif name in preparing or last.preparing:  # the build may have lasted until just now
+            last = Progress(app.current, last.healthy_max, view.now, name in preparing)
         found[name] = last
     return found
 

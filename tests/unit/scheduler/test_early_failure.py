@@ -70,6 +70,17 @@ def test_a_long_build_after_a_few_faults_of_the_node_holds_the_deadline(faults: 
     assert cluster.facts.apps["web"].current == current
 
 
+def test_the_whole_deadline_remains_after_a_build() -> None:
+    cluster, deadline_s = running(), WEB.rollout.deadline_s
+    cluster.deploy(WEB)
+    cluster.act()
+    for detail, current in ((INSTALLING, 2), ("started", 2), ("started", 2), ("started", 1)):
+        cluster.details["web-4"] = detail
+        cluster.act()
+        assert cluster.facts.apps["web"].current == current
+        cluster.now += deadline_s - 1
+
+
 def test_one_replica_of_three_is_not_enough_but_two_are() -> None:
     cluster = cluster_of(3)
     cluster.deploy(WEB)

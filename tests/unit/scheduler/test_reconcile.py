@@ -240,6 +240,7 @@ def test_packages_that_take_longer_than_the_deadline_fail_no_release_but_those_t
         cluster.act()
         assert (cluster.facts.apps["web"].current, cluster.state("web")) == (2, ReleaseState.ROLLING)
     cluster.restarts[replica_id], cluster.details[replica_id] = 1, f"{INSTALLING}; previous run: install failed"
+    cluster.act()
     cluster.now += WEB.rollout.deadline_s + 1
     cluster.act()
     assert cluster.facts.apps["web"].current == 1

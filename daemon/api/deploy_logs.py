@@ -13,7 +13,6 @@ from consensus.ledger.records import Assignment
 from daemon.api.app_logs import LOG_LINES_MAX, replica_tails
 from daemon.services import Services
 from mesh.names import NodeId
-from scheduler.agent.diagnosis import abridged
 from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, RUN_ENDED, RUN_STARTED, escape_controls
 from scheduler.runtimes.messages import LogLine, LogsRequest
 
@@ -31,6 +30,7 @@ _ERRORS = (
     re.compile(r"^(?:ERROR|error|fatal|panic): "),
     re.compile(r"^npm (?:error|ERR!) (?:Missing script|notarget |404 |Could not )"),
 )
+_EARLY_REASON = re.compile(r"(release \d+ failed: )(.*?)(?:\.\.\.)?( \(\S+ on \S+\))")
 _COLOURS = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -137,11 +137,12 @@ async def failure_log(services: Services, tried: Sequence[Assignment]) -> list[L
 
 
 def with_full_cause(reason: str, log: Sequence[LogLine]) -> str:
-    """Restore a failed build's cause, which gossip may have shortened, from the log."""
-    for line in log:
-        if line.stream == "freecloud" and line.text.startswith(BUILD_STOPPED):
-            cause = line.text.removeprefix(BUILD_STOPPED)
-            reason = reason.replace(abridged(cause), readable(cause))
+    """Restore a failed build's cause and hint, which gossip may have shortened, from the log."""
+    match = _EARLY_REASON.fullmatch(reason)
+    for line in reversed(log):
+        cause = line.text.removeprefix(BUILD_STOPPED)
+        if match and line.stream == "freecloud" and cause != line.text and cause.startswith(match[2]):
+            return f"{match[1]}{readable(cause)}{match[3]}"
     return reason
 
 

@@ -61,12 +61,12 @@ def explain_error(error: Exception) -> Cause:
     """Explain why a run could not be started. Only a failed build is the release's fault; the rest is the node's."""
     if isinstance(error, FreecloudError) and error.stable_code == BUILD_FAILED:
         brief = f"{error.what}: {error.why}" if error.why else error.what
-        text = str(error) if len(str(error)) <= CAUSE_CHARACTERS_MAX else abridged(brief)
+        text = str(error) if len(str(error)) <= CAUSE_CHARACTERS_MAX else _abridged(brief)
         return Cause(text, certain=True, explained=True)
     return Cause(str(error), before_run=True)
 
 
-def abridged(text: str) -> str:
+def _abridged(text: str) -> str:
     """Shorten a cause to what a replica's report has room for."""
     return text if len(text) <= CAUSE_CHARACTERS_MAX else f"{text[: CAUSE_CHARACTERS_MAX - 3]}..."
 

@@ -14,6 +14,7 @@ from scheduler.runtimes.runtime import RunExit
 from scheduler.runtimes.shim_memory import descendants
 
 LOG_LINES_MAX, LOG_BYTES_MAX = 300, 64 * 1024
+WAITING_SHARE = 0.1
 
 
 def diagnose_exit(plan: ReplicaPlan, ended: RunExit, log: Path, work: Path, was_healthy: bool) -> Cause:
@@ -30,9 +31,13 @@ def diagnose_no_connection(shim_pid: int, owner: int | None, port: int) -> Cause
 
 
 def cpu_seconds(shim_pid: int) -> float:
-    """Return the CPU time of the processes under this shim, including that of children that they have reaped."""
-    ticks = 0
+    """Return the CPU time of the processes under this shim, including that of children that they have reaped.
+
+    A share of their time in the run queue is added, so that a busy app on an overloaded node does not look idle.
+    """
+    ticks = waited_ns = 0
     for pid in descendants(shim_pid):
         fields = read_file(f"/proc/{pid}/stat").rpartition(b")")[2].split()
         ticks += sum(int(field) for field in fields[11:15])  # utime, stime, cutime, cstime; see proc_pid_stat(5)
-    return ticks / os.sysconf("SC_CLK_TCK")
+        waited_ns += sum(int(field) for field in read_file(f"/proc/{pid}/schedstat").split()[1:2])
+    return ticks / os.sysconf("SC_CLK_TCK") + WAITING_SHARE * waited_ns / 1e9

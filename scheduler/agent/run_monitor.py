@@ -13,7 +13,7 @@ from scheduler.agent import evidence
 from scheduler.agent.diagnosis import Cause, children_out_of_memory, explain_status
 from scheduler.agent.health import Failure, HealthProbe
 from scheduler.agent.health_gate import HealthGate
-from scheduler.agent.start_record import CRASHES_MAX, StartRecord, StuckTimer
+from scheduler.agent.start_record import CRASHES_MAX, STUCK_S, IdleTimer, StartRecord
 from scheduler.runtimes.logs import wall_s
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.runtime import Run
@@ -21,8 +21,10 @@ from scheduler.runtimes.runtime import Run
 WORKER_HEALTHY_AFTER_S = 5.0
 
 INSPECT_AFTER_S = 1.0
-HINT_AFTER_S = 5.0
-"""Most apps are healthy before their sockets are inspected, and before a guess at their mistake is shown."""
+"""Most apps are healthy before their sockets are inspected."""
+
+HINT_AFTER_IDLE_S, HINT_AFTER_S = 3.0, 45.0
+"""A mere guess at the mistake is shown only once the app does not seem to be loading."""
 
 ACCEPT_S_MAX = 15.0
 """Gunicorn and other pre-fork servers open their port before they load the app, so a connection succeeds even if the
@@ -57,7 +59,7 @@ class RunMonitor:
         self._began = trio.current_time()
         self._accept_until = self._began + (ACCEPT_S_MAX if plan.fails_fast and not is_proven else 0.0)
         self._host = plan.domains[0] if plan.domains else f"{plan.app}.localhost"
-        self._stuck = StuckTimer()
+        self._idle = IdleTimer()
         self._health, self._reason = ReplicaHealth.STARTING, ""
         self._kills = ""
         self.healthy_since: float | None = None
@@ -110,12 +112,15 @@ class RunMonitor:
         cause: Cause | None = explain_status(self._plan.health.path, failure.status, self._host)
         if failure.refused:
             cause = await trio.to_thread.run_sync(evidence.diagnose_no_connection, shim_pid, self._owner, self._port)
-        is_certain = cause is not None and cause.certain
-        cpu_s = await trio.to_thread.run_sync(evidence.cpu_seconds, shim_pid) if is_certain else 0.0
-        if self._stuck.is_stuck(trio.current_time(), cause, cpu_s) and cause is not None:
+        cpu_s = await trio.to_thread.run_sync(evidence.cpu_seconds, shim_pid) if cause else 0.0
+        idle_s = self._idle.observe(trio.current_time(), cause.text if cause else "", cpu_s)
+        if cause is None:
+            return failure.text
+        if cause.certain and idle_s >= STUCK_S:
             self._starts.condemn(cause.text)
             self._report(ReplicaHealth.STARTING, cause.text)
-        return cause.text if cause is not None and (is_certain or age_s >= HINT_AFTER_S) else failure.text
+        is_likely = cause.certain or idle_s >= HINT_AFTER_IDLE_S or age_s >= HINT_AFTER_S
+        return cause.text if is_likely else failure.text
 
     def _set(self, health: ReplicaHealth, reason: str) -> None:
         if health is ReplicaHealth.HEALTHY and self.healthy_since is None:

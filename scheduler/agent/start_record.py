@@ -89,16 +89,16 @@ def problem_of(report: ReplicaReport) -> str:
     return "" if is_stage or report.health is ReplicaHealth.STOPPING else text
 
 
-class StuckTimer:
-    """Measures how long an idle run has shown the same mistake."""
+class IdleTimer:
+    """Measures how long a run has been idle while it showed the same problem."""
 
     def __init__(self) -> None:
-        self._text = ""
+        self._problem = ""
         self._since = self._cpu_s = 0.0
 
-    def is_stuck(self, now: float, cause: Cause | None, cpu_s: float) -> bool:
-        """Record an observation, with the CPU time that the run has used so far."""
-        text = cause.text if cause is not None and cause.certain else ""
-        if text != self._text or cpu_s - self._cpu_s > BUSY_CORES * max(now - self._since, STUCK_S):
-            self._text, self._since, self._cpu_s = text, now, cpu_s
-        return bool(text) and now - self._since >= STUCK_S
+    def observe(self, now: float, problem: str, cpu_s: float) -> float:
+        """Record the problem ("" for none) and the run's CPU time so far, and return the idle time."""
+        is_busy = cpu_s - self._cpu_s > BUSY_CORES * max(now - self._since, STUCK_S)
+        if not problem or problem != self._problem or is_busy:
+            self._problem, self._since, self._cpu_s = problem, now, cpu_s
+        return now - self._since

@@ -12,7 +12,7 @@ from mesh.errors import FailedError, MissingError
 from mesh.names import NodeId
 from scheduler.agent.diagnosis import Cause, explain_error, explain_exit, explain_no_connection, explain_status
 from scheduler.agent.replica_plan import plan_of
-from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, STUCK_S, StartRecord, StuckTimer, problem_of
+from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, STUCK_S, IdleTimer, StartRecord, problem_of
 from scheduler.manifest.manifest import Manifest, encode_manifest
 from scheduler.planning.rollout import CANNOT_START
 from scheduler.runtimes.logs import LogRecord
@@ -132,9 +132,17 @@ def test_a_refused_connection_is_explained(listening: list[tuple[str, int]], tex
     assert (cause.text[: len(text)], cause.certain) == (text, certain)
 
 
-def test_only_an_idle_run_that_repeats_a_mistake_is_stuck() -> None:
-    cause = explain_status("/health", 404, "web.localhost")
-    idle, busy, loading = StuckTimer(), StuckTimer(), StuckTimer()
-    assert [idle.is_stuck(now, cause, 1.0) for now in (0, STUCK_S - 1, STUCK_S)] == [False, False, True]
-    assert not any(busy.is_stuck(now, cause, now * 0.25) for now in range(60))
-    assert not any(loading.is_stuck(now, explain_status("/health", 503, "web.localhost"), 1.0) for now in range(60))
+def test_only_a_rejected_request_is_a_mistake_of_the_health_path() -> None:
+    causes = [explain_status("/health", status, "web.localhost") for status in (400, 404, 503)]
+    assert [cause and cause.text for cause in causes] == [
+        "GET /health returned 400; allow the host web.localhost (Django: ALLOWED_HOSTS)",
+        "GET /health returned 404; set health.path in app.yaml to a path that the app serves",
+        None,
+    ]
+
+
+def test_only_an_idle_run_that_repeats_a_problem_is_stuck() -> None:
+    idle, busy, changing = IdleTimer(), IdleTimer(), IdleTimer()
+    assert [idle.observe(now, "404", 1.0 + now / 100) for now in (0, 2, 60)] == [0, 2, 60]
+    assert max(busy.observe(now, "404", now * 0.25) for now in range(60)) < STUCK_S
+    assert max(changing.observe(now, ("404", "")[now // 3 % 2], 1.0) for now in range(60)) < STUCK_S

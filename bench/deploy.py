@@ -1,111 +1,157 @@
-"""Claim: whereami is healthy within 5 s of `freecloud deploy` with its dependencies at hand, within 30 s without.
+"""Claim: the Flask and Express examples are healthy within 30 s of a first `freecloud deploy`, and whereami within 5 s.
 
-Three nodes, three replicas, `install: requirements.txt` naming one package. Without: a fresh environment each time,
-on every node. The peer is the least that it could take: the same program started by hand until it answers.
+Three nodes, three replicas, so every node installs the dependencies. Cold: a new mesh with empty caches. Cached: the
+next deploy, with a changed source file and the same dependencies; it includes replacing the replicas one by one. The
+peer is the least that it could take: one copy of the same program, installed and started by hand until it answers.
 """
 
 from __future__ import annotations
 
 import http.client
-import itertools
 import os
+import shutil
+import signal
 import subprocess
 import sys
 import time
+from dataclasses import dataclass
 from pathlib import Path
 
 from bench.etcd import free_port
-from bench.harness import Claim, Run, Sample, alternate, main
-from bench.meshes import APP, MANIFEST, app, deploy, manifest_with, mesh, moment, pinned, scratch
+from bench.harness import Claim, Run, alternate, main
+from bench.machine import ROOT
+from bench.meshes import MANIFEST, deploy, mesh, moment, scratch
 from bench.samples import NotMeasuredError
-from mesh.errors import MissingError
-from tests.e2e.cluster import Daemon
 
 NODES = 3
-CACHED_TARGET_S = 5.0
-FRESH_TARGET_S = 30.0
-PACKAGE = "blake3"
+PLAIN_TARGET_S = 5.0
+COLD_TARGET_S = 30.0
+INSTALL_S_MAX = 300
 BY_HAND = "by hand"
 
 
+@dataclass(frozen=True, slots=True)
+class Project:
+    """An example, and the shell commands that install and start it by hand."""
+
+    folder: str
+    changed_file: str
+    install: str
+    start: str
+
+
+PROJECTS = {
+    "flask": Project(
+        "flask",
+        "app.py",
+        '"$PYTHON" -m venv .venv && .venv/bin/pip install -q --no-cache-dir -r requirements.txt',
+        "exec .venv/bin/gunicorn --bind 127.0.0.1:$PORT app:app",
+    ),
+    "express": Project("express", "server.js", "npm install --no-audit --no-fund --cache .npm", "exec npm start"),
+}
+
+
 def measure(run: Run) -> None:
-    requirement = pinned(PACKAGE)
-    with scratch() as folder, mesh(folder, NODES) as ours:
-        node = ours.nodes[0]
-        cached = manifest_with(folder, "cached", {"install": "requirements.txt"}, files(requirement))
-        fresh = (
-            manifest_with(folder, "fresh", {"install": "requirements.txt"}, files(f"{requirement}\n# {number}"))
-            for number in itertools.count()
-        )
+    if "whereami" in run.parts:
+        ours, by_hand = alternate(run.count, [deploy_whereami, start_whereami])
+        run.medians("whereami, no dependencies", ours, target=PLAIN_TARGET_S, peer=(BY_HAND, by_hand))
+    for name, project in PROJECTS.items():
+        if name not in run.parts:
+            continue
         try:
-            deploy_and_remove(node, cached, "cached")
+            deployed, started = alternate(
+                run.count, [lambda p=project: deploy_twice(p), lambda p=project: run_twice(p)]
+            )
         except NotMeasuredError as error:
-            run.skip(f"with dependencies: {error}")
-            plain: list[Sample] = [lambda: deploy_and_remove(node, MANIFEST, APP), start_by_hand]
-            without, by_hand = alternate(run.count, plain)
-            run.medians("deploy without dependencies until healthy", without, peer=(BY_HAND, by_hand))
-            return
-        sides: list[Sample] = [
-            lambda: deploy_and_remove(node, cached, "cached"),
-            lambda: deploy_and_remove(node, next(fresh), "fresh"),
-            start_by_hand,
-        ]
-        at_hand, anew, by_hand = alternate(run.count, sides)
-    run.medians("deploy until healthy, dependencies cached", at_hand, target=CACHED_TARGET_S, peer=(BY_HAND, by_hand))
-    run.medians("deploy until healthy, dependencies fetched", anew, target=FRESH_TARGET_S, peer=(BY_HAND, by_hand))
+            run.skip(f"{name}: {error}")
+            continue
+        (cold, cached), (cold_by_hand, cached_by_hand) = zip(*deployed, strict=True), zip(*started, strict=True)
+        run.medians(f"{name}, cold", cold, target=COLD_TARGET_S, peer=(BY_HAND, cold_by_hand))
+        run.medians(f"{name}, cached", cached, peer=(BY_HAND, cached_by_hand))
 
 
-def files(requirements: str) -> dict[str, str]:
-    return {"requirements.txt": requirements + "\n"}
+def deploy_whereami() -> float:
+    with scratch() as folder, mesh(folder, NODES) as ours:
+        return deploy(ours.nodes[0])
 
 
-def deploy_and_remove(node: Daemon, manifest: Path, name: str) -> float:
-    """One first deployment; how long it took."""
-    took_s = deploy(node, manifest)
-    done = node.run("apps", "remove", name)
-    if done.status != 0:
-        raise NotMeasuredError(f"{name} was not removed: {done.err.strip()}")
-    moment(f"{name} to be gone", lambda: is_gone(node, name))
-    return took_s
+def start_whereami() -> float:
+    return start_by_hand(MANIFEST.parent / "src", 'exec "$PYTHON" app.py')
 
 
-def is_gone(node: Daemon, name: str) -> bool:
-    try:
-        app(node, name)
-    except MissingError:
-        return True
-    return False
+def deploy_twice(project: Project) -> tuple[float, float]:
+    """Return the seconds that a first deploy takes, and those of a second one with changed code."""
+    with scratch() as folder, mesh(folder, NODES) as ours:
+        node, source = ours.nodes[0], copy_of(project, folder)
+        done = node.run("init", str(source))
+        if done.status != 0:
+            raise NotMeasuredError(done.err.strip())
+        append(source / "app.yaml", f"replicas: {NODES}\n")
+        cold_s = deploy(node, source / "app.yaml")
+        append(source / project.changed_file, "\n")
+        return cold_s, deploy(node, source / "app.yaml")
 
 
-def start_by_hand() -> float:
-    """The program itself, from start to its first good answer."""
+def run_twice(project: Project) -> tuple[float, float]:
+    """Return the seconds to install and start a project by hand, and those to start it again."""
+    with scratch() as folder:
+        source, began = copy_of(project, folder), time.monotonic()
+        done = subprocess.run(
+            ["/bin/sh", "-c", project.install],
+            cwd=source,
+            env=environment(),
+            capture_output=True,
+            text=True,
+            timeout=INSTALL_S_MAX,
+        )
+        if done.returncode != 0:
+            raise NotMeasuredError(f"the install by hand failed: {done.stderr.strip()[-300:]}")
+        install_s = time.monotonic() - began
+        return install_s + start_by_hand(source, project.start), start_by_hand(source, project.start)
+
+
+def copy_of(project: Project, folder: Path) -> Path:
+    return Path(shutil.copytree(ROOT / "examples" / project.folder, folder / project.folder))
+
+
+def append(path: Path, text: str) -> None:
+    path.write_text(path.read_text() + text)
+
+
+def environment() -> dict[str, str]:
+    return os.environ | {"PYTHON": sys.executable, "NPM_CONFIG_UPDATE_NOTIFIER": "false"}
+
+
+def start_by_hand(folder: Path, command: str) -> float:
+    """Return the seconds from starting a program to its first good answer."""
     port = free_port()
     began = time.monotonic()
     process = subprocess.Popen(
-        [sys.executable, "app.py"],
-        cwd=MANIFEST.parent / "src",
-        env=os.environ | {"PORT": str(port)},
+        ["/bin/sh", "-c", command],
+        cwd=folder,
+        env=environment() | {"PORT": str(port)},
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
+        start_new_session=True,
     )
     try:
-        moment("whereami by hand", lambda: answers(port))
+        moment("the program that was started by hand", lambda: answers(port))
         return time.monotonic() - began
     finally:
-        process.kill()
+        os.killpg(process.pid, signal.SIGKILL)
         process.wait()
 
 
 def answers(port: int) -> bool:
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=1)
     try:
-        connection.request("GET", "/health")
+        connection.request("GET", "/")
         return connection.getresponse().status == 200
     finally:
         connection.close()
 
 
-CLAIM = Claim("deploy", __doc__ or "", measure, smoke=3, full=5, realtime=False)
+CLAIM = Claim("deploy", __doc__ or "", measure, smoke=1, full=3, realtime=False, parts=("whereami", *PROJECTS))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -165,14 +165,6 @@ def resume(node: Daemon) -> None:
         raise NotMeasuredError(f"{node.name} did not start again: {done.err.strip()[-300:]}")
 
 
-def pinned(package: str) -> str:
-    """The version of a package that this project itself is locked to, as a requirement."""
-    for line in (ROOT / "requirements.txt").read_text().splitlines():
-        if line.lower().startswith(f"{package}=="):
-            return line.split()[0]
-    raise NotMeasuredError(f"{package} is not in the lock")
-
-
 def manifest_with(folder: Path, name: str, changes: dict[str, Any], files: dict[str, str]) -> Path:
     """A copy of whereami under another name, with other settings and more files in its source."""
     import yaml

@@ -5,8 +5,7 @@ import dj_database_url
 
 BASE_DIR = Path(__file__).resolve().parent.parent
 
-# The build has neither secrets nor a database, and collectstatic needs neither.
-SECRET_KEY = os.environ.get("DJANGO_SECRET_KEY", "")
+SECRET_KEY = os.environ["DJANGO_SECRET_KEY"]
 DATABASES = {"default": dj_database_url.config(conn_max_age=60, conn_health_checks=True)}
 
 # The ingress sets this header on every request and drops a client's own.

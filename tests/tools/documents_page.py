@@ -13,9 +13,36 @@ import cli.documents
 from daemon.api.answers import LINES
 from daemon.api.app import OPERATIONS
 from daemon.api.schemas import components
-from daemon.documents import apps, credentials, database, files, ingress, nodes, problem, recovery, status, system
+from daemon.documents import (
+    apps,
+    credentials,
+    database,
+    detection,
+    domains,
+    files,
+    ingress,
+    nodes,
+    problem,
+    recovery,
+    status,
+    system,
+)
 
-SUBJECTS = (status, nodes, apps, ingress, files, database, credentials, system, recovery, cli.documents, problem)
+SUBJECTS = (
+    status,
+    nodes,
+    apps,
+    detection,
+    domains,
+    ingress,
+    files,
+    database,
+    credentials,
+    system,
+    recovery,
+    cli.documents,
+    problem,
+)
 
 HEADING = re.compile(r"^### (\w+)$")
 ROW = re.compile(r"^\| `(\w+)` \| (.+?) \| ")

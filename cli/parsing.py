@@ -111,9 +111,10 @@ def near(word: str, known: Sequence[str]) -> str | None:
     for other in ELSEWHERE.get(word, ()):
         if other in known:
             return other
-    found = difflib.get_close_matches(word, known, n=1, cutoff=0.6)
+    found = difflib.get_close_matches(word, known, n=3, cutoff=0.6)
     if found:
-        return found[0]
+        # Swapped letters are the likeliest mistake: --httsp is --https, although it is closer to --http.
+        return next((each for each in found if sorted(each) == sorted(word)), found[0])
     starts = [candidate for candidate in known if len(word) > 1 and candidate.startswith(word)]
     return starts[0] if len(starts) == 1 else None
 

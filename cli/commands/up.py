@@ -80,7 +80,9 @@ def _configure_domains(parser: argparse.ArgumentParser) -> None:
         metavar="ADDRESS[,...]",
         help="IP addresses or ranges of reverse proxies whose X-Forwarded-* headers are passed on to apps",
     )
-    group = parser.add_argument_group("domains and HTTPS (remembered for later starts; the value `off` clears one)")
+    group = parser.add_argument_group(
+        "domains and HTTPS", "These are remembered for later starts.\nThe value `off` clears one."
+    )
     group.add_argument("--domain-suffix", metavar="DOMAIN", help="serve every app as NAME.DOMAIN")
     group.add_argument(
         "--https",

@@ -20,6 +20,7 @@ from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.tools.schema_check import SchemaCheck, misfits_printed
 
 MANIFEST = "name: web\nsource: ./src\ncommand: python3 -m http.server $PORT\nsecrets: [KEY]\n"
+WITH_RUNS = MANIFEST + "release_command: 'true'\ncron: [{name: yearly, schedule: '@yearly', command: 'true'}]\n"
 COMMANDS = (
     "status",
     "version",
@@ -73,6 +74,13 @@ COMMANDS = (
     "apps show web",
     "apps why web",
     "apps logs web",
+    "apps runs web",
+    "apps restart web",
+    "domains add web.example.com --app web",
+    "domains retry web.example.com",
+    "domains list",
+    "domains remove web.example.com",
+    "init {manifest.parent}/src",
     "apps exec web -- echo said",
     "apps scale web --replicas 2",
     "apps rollback web --to 1",
@@ -93,7 +101,7 @@ ALIASES = {
     "story": "history",
 }
 
-NEVER_MET = {"Job", "LostObject"}
+NEVER_MET = {"Job", "LostObject", "SandboxProblem"}
 """Documents that no mesh gives that is idle and well."""
 
 
@@ -219,10 +227,19 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     ask("POST", "/v1/apps/check", {"manifest": MANIFEST})
     ask("POST", "/v1/apps/plan", {"manifest": MANIFEST})
     bundle = ask("POST", "/v1/bundles", source.getvalue())["bundle"]
-    for _ in range(2):
-        assert ask("POST", "/v1/apps", {"manifest": MANIFEST, "bundle": bundle})["outcome"] == "healthy"
+    assert ask("POST", "/v1/apps/detect", {"folder": "site", "files": ["index.html"]})["manifest"]
+    ask("POST", "/v1/apps/web/secrets", {"values": {"A": "1"}})
+    for manifest in (MANIFEST, WITH_RUNS):
+        assert ask("POST", "/v1/apps", {"manifest": manifest, "bundle": bundle})["outcome"] == "healthy"
+    ask("POST", "/v1/apps/web/restart")
+    assert ask("GET", "/v1/apps/web/runs")["runs"]
+    ask("POST", "/v1/domains", {"name": "web.example.com", "app": "web"})
+    ask("POST", "/v1/domains/web.example.com/retry")
+    assert ask("GET", "/v1/domains")["domains"]
+    ask("DELETE", "/v1/domains/web.example.com")
     ask("GET", "/v1/apps")
     ask("GET", "/v1/secrets")
+    ask("DELETE", "/v1/apps/web/secrets/A")
     ask("GET", "/v1/status")
     assert ask("GET", "/v1/apps/web")["placed"]
     ask("GET", "/v1/apps/web/why")

@@ -33,6 +33,7 @@ from consensus.raft.messages import EntryKind
 from consensus.replica.epochs import LEDGER_GROUP
 from daemon.cluster.membership import load_mesh_file
 from daemon.config.home import Home, load_ports
+from daemon.domains.certificates import Certificates
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.version import FEATURE_LEVEL
@@ -64,6 +65,10 @@ WITHIN_THE_LEDGER = ("level-2-f0b0c3c682", "buckets-3-82bb9f8c7a")
 
 def short(fixture: Path) -> str:
     return fixture.name.removesuffix(".tar.xz")
+
+
+def has_site(fixture: Path) -> bool:
+    return fixture.name.startswith("level-") and level_of(fixture) >= homes.APPS_LEVEL
 
 
 @pytest.fixture
@@ -129,7 +134,11 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     ledger: Any = SimpleNamespace(state=state)
     secrets = SealedSecrets(ledger, KeyHolder(me))
     assert {name: secrets.plain(name).decode() for name in homes.SECRETS} == homes.SECRETS
-    assert list(state.apps) == ["whereami"]
+    assert sorted(state.apps) == ["site"] * has_site(fixture) + ["whereami"]
+    if has_site(fixture):
+        assert state.domains.records[homes.SITE_DOMAIN].app == "site"
+        assert list(Certificates(ledger, secrets).issued()) == [homes.SITE_DOMAIN]
+        assert state.runs.of("site").release_run(1) is not None
     last, is_bare = state.members[me.node_id].boot, home.boot.read_bytes().startswith(boot._MAGIC_1)
     start = boot.next_start(RealDisk(home.root), store_id, os.urandom)
     assert start.follows == (() if is_bare else (last,))
@@ -175,6 +184,11 @@ def test_a_daemon_starts_on_it_and_has_everything(node: Daemon, home: Home, fixt
         assert ask(node, "SELECT id FROM kept WHERE name = 'Ada'", "--csv") == "id\n1\n"
         assert ask(node, "SELECT nextval('kept_id_seq') > 2 AS later", "--csv") == "later\nt\n"
     wait_until("its app runs from the bundle that was kept", lambda: node.get("whereami")[0] == 200)
+    if has_site(fixture):
+        wait_until("its site is built with its secret", lambda: node.get("site", "/any/page")[2] == b"hi\n")
+        site = node.client.get("/v1/apps/site")
+        assert [job["name"] for job in site["cron"]] == ["yearly"]
+        assert [run["state"] for run in site["runs"] if run["job"] != "yearly"] == ["succeeded"]
     assert not list(home.lost_and_found.iterdir())
 
 

@@ -257,6 +257,28 @@ rollout: {max_unavailable: 0, max_surge: 1, deadline: 60s, rollback: true}
 restart: {backoff: 1s..60s, give_up_after: none}
 exclusive: false
 """
+JOB = b"{name: a, schedule: 0 6 * * *, command: x}"
+APP_KINDS = tuple(
+    b"name: web\n" + lines + b"\n"
+    for lines in (
+        *(b"runtime: static\nroot: dist\nspa: true", b"runtime: static\nkind: worker", b"runtime: static\ncommand: x"),
+        *(
+            b"command: x\n" + line
+            for line in (
+                *(b"kind: worker", b"kind: web", b"spa: true", b"build: ' '", b"release_command: [a, b]"),
+                *(b"database: shop", b"database: A B", b"domains: [a.example, A.example]", b"domains: a.example"),
+                *(
+                    b"domains: [a]",
+                    b"cron: x",
+                    b"cron: [{name: a}]",
+                    b"cron: [%b]" % JOB,
+                    b"cron: [%b, %b]" % (JOB, JOB),
+                ),
+                *(b"cron: [%b]" % JOB.replace(b"6", b"66"), b"cron: [%b]" % JOB.replace(b"a,", b"A,")),
+            )
+        ),
+    )
+)
 SMALL = tuple(
     b"name: web\ncommand: x\n" + line + b"\n"
     for line in (
@@ -361,7 +383,7 @@ TARGETS = (
         messages.messages,
         (*messages.EXAMPLES, messages.MANY_LISTS),
         messages.WORDS,
-        {"mesh/versioned.py": "Codec.message Codec.encode_parts", "mesh/codegen.py": ""},
+        {"mesh/versioned.py": "Codec.message Codec.encode_oldest Codec.encode_parts", "mesh/codegen.py": ""},
         1.5,
         messages.with_other_values,
     ),
@@ -438,10 +460,11 @@ TARGETS = (
     Target(
         "manifests",
         manifests,
-        (MANIFEST, *SMALL),
+        (MANIFEST, *SMALL, *APP_KINDS),
         (*YAML, *(line.split(b":")[0] + b": " for line in MANIFEST.splitlines())),
         {
             "scheduler/manifest/manifest_reader.py": "",
+            "scheduler/manifest/app_kinds.py": "",
             "scheduler/manifest/manifest_fields.py": "",
             "scheduler/manifest/yaml_nodes.py": "",
         },

@@ -20,7 +20,7 @@ import sys
 import tarfile
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from nacl.signing import SigningKey
@@ -32,6 +32,7 @@ from mesh.names import node_id_of
 from mesh.security import identity
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.cuts import WHEREAMI
+from tests.e2e.pebble import pebble, wait_for_certificate
 from tests.earlier import ROOT, unpack
 
 HOMES = ROOT / "tests" / "acceptance" / "homes"
@@ -39,7 +40,22 @@ HOMES = ROOT / "tests" / "acceptance" / "homes"
 KEPT = ("boot", "bundles", "chunks", "drained", "log", "mesh", "parts", "ports.json", "rekey", "snapshots")
 """All that a later start reads, but for the key and what belongs to one machine: its place, and what ran there."""
 
-FILES_LEVEL, VERSIONS_LEVEL, SQL_LEVEL = 2, 4, 7
+FILES_LEVEL, VERSIONS_LEVEL, SQL_LEVEL, APPS_LEVEL = 2, 4, 7, 13
+
+SITE_DOMAIN = "site.example.com"
+SITE = {
+    "app.yaml": f"""
+name: site
+runtime: static
+spa: true
+build: echo "$GREETING" > index.html
+release_command: "true"
+cron: [{{name: yearly, schedule: "@yearly", command: "true"}}]
+domains: [{SITE_DOMAIN}]
+""",
+    ".env": "GREETING=hi",
+}
+"""An app that uses the records of level 13: the new manifest keys, a run, a restart, its own secret and a domain."""
 
 SECRETS = {f"WORD_{number}": f"heron {number}" for number in range(8)}
 
@@ -137,6 +153,13 @@ def fill(node: Daemon, kind: str, level: int, folder: Path) -> None:
         do("storage", "upload", str(folder / name), *flags)
 
     do("deploy", "--manifest", str(WHEREAMI))
+    if level >= APPS_LEVEL and kind == "level":
+        (site := folder / "site").mkdir()
+        for name, text in SITE.items():
+            (site / name).write_text(text)
+        do("deploy", str(site), "--env-file", str(site / ".env"))
+        do("apps", "restart", "site")
+        wait_for_certificate(node, SITE_DOMAIN)
     if level >= VERSIONS_LEVEL:
         upload("letter.txt", b"dear")
         do("storage", "versioning", "files", "on")
@@ -187,6 +210,16 @@ def live_as_guest(node: Daemon, level: int, folder: Path) -> None:
             wait_until("it holds all", lambda: re.search(r"holds 3 sealed|chunks: 3,", node.status()["warnings"][0]))
 
 
+def with_authority(node: Daemon, level: int, folder: Path) -> ExitStack:
+    """Start a local certificate authority and turn on HTTPS for the node, if its version has that."""
+    stack = ExitStack()
+    if level >= APPS_LEVEL:
+        ca = stack.enter_context(pebble(folder / "ca"))
+        node.environment |= ca.environment
+        node.environment |= {"FREECLOUD_INGRESS": str(ca.http_port), "FREECLOUD_HTTPS": str(ca.https_port)}
+    return stack
+
+
 def make(commit: str, kind: str = "level") -> Path:
     """Returns the archive."""
     named = subprocess.run(["git", "rev-parse", commit], cwd=ROOT, capture_output=True, text=True, check=True)
@@ -202,7 +235,7 @@ def make(commit: str, kind: str = "level") -> Path:
         if kind == "guest":
             live_as_guest(node, int(level), folder)
         else:
-            with running(node):
+            with with_authority(node, int(level), folder), running(node):
                 fill(node, kind, int(level), folder)
         if list(node.home.glob("parts/files/*.state")):
             closing = [sys.executable, "-c", CLOSE_INDEX, str(node.home)]

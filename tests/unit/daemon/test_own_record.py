@@ -24,6 +24,7 @@ class Facts:
 
     leader: NodeId | None = None
     applied: int = 1
+    mesh: None = None
     members: dict[NodeId, object] = field(default_factory=dict)
     apps: dict[str, App] = field(default_factory=dict)
     releases: dict[tuple[str, int], Release] = field(default_factory=dict)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 from itertools import pairwise
 from math import inf
 
@@ -93,7 +94,9 @@ def test_a_record_that_an_earlier_version_wrote_is_read() -> None:
     """Or an upgrade of the daemon would end its apps."""
     record = ReplicaRecord(planned(Manifest("web", "run")), "abcd", 20_000, 1)
     kind, _, (plan, *rest) = msgpack.unpackb(RUNTIME.encode(record))
-    assert RUNTIME.decode(msgpack.packb([kind, 1, [plan[:-1], *rest]]), ReplicaRecord) == record
+    old = replace(record, plan=replace(record.plan, fails_fast=False))
+    for version, fields in ((1, 16), (2, 17)):
+        assert RUNTIME.decode(msgpack.packb([kind, version, [plan[:fields], *rest]]), ReplicaRecord) == old
 
 
 def test_a_starting_replica_is_asked_soon_and_then_at_its_interval() -> None:

@@ -6,20 +6,33 @@ import argparse
 import re
 import sys
 import tempfile
+from collections import deque
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import client_of, common, read_text
 from cli.project.app_secrets import set_app_secrets
-from cli.project.manifest_file import find_manifest, renamed, uninstalled_packages
+from cli.project.deployed_app import (
+    URL,
+    check_database_kept,
+    check_same_project,
+    find_app,
+    foreign_origin,
+    names_external_database,
+    own_secrets,
+)
+from cli.project.manifest_file import asks_for_database, find_manifest, renamed, uninstalled_packages
 from daemon.client import Client
-from mesh.errors import FailedError, FreecloudError, UpgradeNeeded, UsageError
+from mesh.errors import ConflictError, FailedError, FreecloudError, UpgradeNeeded, UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.apps import Bundle, CheckedManifest, DeployLine, Plan
+    from daemon.documents.apps import App, Bundle, CheckedManifest, DeployLine, Plan
 
 MANIFEST_BYTES_MAX = 256 * 1024
+OUTPUT_LINES_KEPT = 200
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -52,6 +65,8 @@ def run(options: argparse.Namespace) -> int:
         text = renamed(text, app)
     if path is not None and (packages := uninstalled_packages(text, source)):
         output.warn(f"the packages of {packages} will not be installed; add `install: {packages}` to {path}")
+    if asks_for_database(text):
+        check_database_kept(client, app)
     if not values and re.search(r"\b(database|secrets|env)\W?:", text):
         _warn_of_conflicts(client, app, text)
     if options.plan:
@@ -113,14 +128,27 @@ def _read_env_files(paths: list[Path]) -> dict[str, str]:
 
 def _detected(options: argparse.Namespace, client: Client, folder: Path, values: dict[str, str]) -> str:
     """Choose a manifest for the folder and report the choice."""
-    from cli.project.detection import detect_folder, report
+    from cli.project.detection import chooses, detect_folder, report
+    from cli.project.identity import with_project
 
     name, process = options.name or "", options.process or ""
-    found = detect_folder(folder, name=name, process=process)
-    if any(choice["key"] == "database" for choice in found["choices"]):
-        without = detect_folder(folder, name=name, process=process, database=False)
-        if _has_own_database(client, without["name"], without["manifest"], values):
-            found = without
+    detect = partial(detect_folder, folder, name=name, process=process, arguments=_repeated(options))
+    found = detect()
+    app, main_name = find_app(client, found["name"]), found["main_app"]
+    if not name:
+        check_same_project(app, folder)
+    main = find_app(client, main_name) if main_name else None
+    secrets = own_secrets(client, found["name"]) if main or chooses(found, "database") else []
+    if chooses(found, "database"):
+        has_own = names_external_database(values) or (URL in secrets and not (app and app.get("database")))
+        if has_own or (main and main.get("database") != main_name):
+            found = detect(database=False)
+        elif main and name != f"{main_name}-{process.replace('_', '-')}":
+            _check_main_app(main, folder, process)
+    if main and (lacking := sorted({*own_secrets(client, main["name"])} - {*secrets, *values})):
+        found["warnings"].append(
+            f"{found['name']} lacks variables that {main_name} has: {', '.join(lacking)}; pass the same --env-file"
+        )
     if not options.json:
         report(found, f"no app.yaml; found {found['summary']} and chose these settings (`freecloud init` saves them):")
     else:
@@ -129,19 +157,21 @@ def _detected(options: argparse.Namespace, client: Client, folder: Path, values:
     if not options.env_file and (folder / ".env").is_file() and not options.json:
         output.note(f"to set or update the app's variables from {folder / '.env'}, add `--env-file {folder / '.env'}`")
     assert found["manifest"] is not None
-    return found["manifest"]
+    return with_project(found["manifest"], folder)
 
 
-def _has_own_database(client: Client, app: str, text: str | None, values: dict[str, str]) -> bool:
-    """Return whether the app has, or is about to get, the DATABASE_URL of a database elsewhere."""
-    given = {name: url for name, url in values.items() if name == "DATABASE_URL" and "://" in url}
-    given = {name: url for name, url in given.items() if not url.startswith("sqlite")}
-    try:
-        return "DATABASE_URL" in set_app_secrets(client, app, given, manifest=text, dry_run=True)["names"]
-    except UpgradeNeeded:
-        if given:
-            raise
-        return False  # an older node stores no secrets of single apps
+def _repeated(options: argparse.Namespace) -> list[str]:
+    """Return the arguments that the deploy of another process type needs too."""
+    flags = [("--home", options.home), ("--node", options.node)]
+    flags += [("--env-file", name) for name in options.env_file or ()]
+    return [*filter(None, [options.folder]), *(word for flag in flags if flag[1] for word in flag)]
+
+
+def _check_main_app(main: App, folder: Path, process: str) -> None:
+    """Refuse to share the database of an app that only has the folder's name in common with this project."""
+    if why := foreign_origin(main, folder):
+        hint = f"name the app whose database it shares with `--name APP-{process.replace('_', '-')}`"
+        raise ConflictError(f"cannot share the database of {main['name']}", why=why, hint=hint)
 
 
 def _placed(text: str, error: FreecloudError, path: Path) -> FreecloudError:
@@ -214,6 +244,7 @@ def _follow(options: argparse.Namespace, client: Client, request: dict[str, Any]
     event: DeployLine
     final: DeployLine | None = None
     shown = ""
+    streamed: deque[str] = deque(maxlen=OUTPUT_LINES_KEPT)
     try:
         for event in client.lines("POST", "/v1/apps", body=request):
             final = event
@@ -225,6 +256,7 @@ def _follow(options: argparse.Namespace, client: Client, request: dict[str, Any]
                 shown = event["text"]
                 progress.show(shown)
             if lines := event.get("output"):
+                streamed.extend(lines)
                 progress.end()
                 output.note("\n".join(f"  {output.one_line(line)}" for line in lines), as_is=True)
                 if event["outcome"] is None:
@@ -234,18 +266,29 @@ def _follow(options: argparse.Namespace, client: Client, request: dict[str, Any]
     if final is None:
         raise FailedError("the daemon did not report the result of the deploy", hint="see `freecloud apps list`")
     if not options.json:
-        _report(final)
+        _report(final, streamed)
         for warning in final.get("warnings", ()):  # those of earlier lines are repeated here, or resolved
             output.warn(warning)
     return 0 if final["outcome"] == "healthy" else 1
 
 
-def _report(final: DeployLine) -> None:
-    """Print the outcome: the app's URLs, or the cause of the failure and then the log."""
+def _unseen(log: list[tuple[str, str]], streamed: Sequence[str]) -> list[tuple[str, str]]:
+    """Remove the end of the streamed output from a log's (time, line) pairs, matching backwards from its last line."""
+    pending, kept = list(streamed), []
+    for at, line in reversed(log):
+        if pending and line == pending[-1]:
+            pending.pop()
+        else:
+            kept.append((at, line))
+    return kept[::-1]
+
+
+def _report(final: DeployLine, streamed: Sequence[str]) -> None:
+    """Print the outcome: the app's URLs, or the cause of the failure and then the log lines not shown yet."""
     if final["outcome"] != "healthy":
         output.note(f"freecloud: {final['text']}")
         times = final.get("log_at") or [""] * len(final["log"])
-        for at, log_line in zip(times, final["log"], strict=True):
+        for at, log_line in _unseen(list(zip(times, final["log"], strict=True)), streamed):
             output.note(f"  | {at[11:19]}{' ' * bool(at)}{log_line}", as_is=True)
         return
     output.line(f"{final['app']} release {final['release']} is healthy")

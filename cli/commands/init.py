@@ -1,26 +1,30 @@
-"""`freecloud init`: write the app.yaml that `freecloud deploy` would choose. It needs no running node."""
+"""`freecloud init`: write the app.yaml that `freecloud deploy` would choose. It asks a node if one is running."""
 
 from __future__ import annotations
 
 import argparse
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from cli import output
+from cli.options import client_of, common
+from cli.project.deployed_app import URL, check_same_project, find_app, names_external_database, own_secrets
 from cli.project.manifest_file import find_manifest
-from mesh.errors import ConflictError, UsageError
+from mesh.errors import ConflictError, RefusedError, UnavailableError, UsageError
+
+if TYPE_CHECKING:
+    from daemon.documents.apps import App
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument("folder", nargs="?", default=".", metavar="DIR", help="the app's folder (default: this one)")
     parser.add_argument("--name", help="the app's name (default: the folder's)")
     parser.add_argument("--force", action="store_true", help="overwrite an existing app.yaml")
-    parser.add_argument("--json", action="store_true", help="print JSON")
-    parser.epilog = "example:\n  freecloud init --name shop"
-    parser.set_defaults(run=run)
+    common(parser, run, "freecloud init --name shop")
 
 
 def run(options: argparse.Namespace) -> int:
-    from cli.project.detection import detect_folder, report
+    from cli.project.detection import chooses, detect_folder, report
     from daemon.detection.detect import check_name
 
     folder = Path(options.folder)
@@ -29,7 +33,14 @@ def run(options: argparse.Namespace) -> int:
     existing = find_manifest(folder)
     if existing is not None and not options.force:
         raise ConflictError(f"{existing} already exists", hint="deploy it with `freecloud deploy`, or add --force")
-    found = detect_folder(folder, name="" if options.name is None else check_name(options.name))
+    name = "" if options.name is None else check_name(options.name)
+    found = detect_folder(folder, name=name, arguments=None)
+    app, secrets = _ask_node(options, found["name"])
+    if not name and (existing is None or (app and app.get("project"))):  # the existing manifest may have deployed it
+        check_same_project(app, folder)
+    if chooses(found, "database") and not (app and app.get("database")) and (place := _own_url(folder, secrets)):
+        found = detect_folder(folder, name=name, database=False, arguments=None)
+        found["warnings"].append(f"the app gets no built-in database, because {place}")
     assert found["manifest"] is not None
     path = existing or folder / "app.yaml"
     if path.is_symlink():  # replace the link, and leave the file that it points to
@@ -42,3 +53,26 @@ def run(options: argparse.Namespace) -> int:
         report(found, f"found {found['summary']}")
         output.line(f"wrote {path}; deploy it with `freecloud deploy{'' if folder == Path() else f' {folder}'}`")
     return 0
+
+
+def _ask_node(options: argparse.Namespace, name: str) -> tuple[App | None, list[str]]:
+    """Return the deployed app and the names of its own secrets, as far as a node can tell."""
+    try:
+        client = client_of(options)
+        return find_app(client, name), own_secrets(client, name)
+    except (UnavailableError, RefusedError) as error:
+        if error.stable_code != "daemon.absent":
+            output.warn(f"cannot check whether {name} is deployed already: {error.what}")
+        return None, []
+
+
+def _own_url(folder: Path, secrets: list[str]) -> str:
+    """Say where the app has the URL of an external database, if it has one."""
+    from cli.project.env_file import read_env_file
+
+    if URL in secrets:
+        return f"it has its own secret {URL}"
+    path = folder / ".env"
+    if path.is_file() and names_external_database(read_env_file(path).values):
+        return f"{path} sets {URL}; deploy with `--env-file {path}`"
+    return ""

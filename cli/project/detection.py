@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 from cli import output
@@ -13,32 +14,47 @@ from daemon.detection.project import DEPTH_MAX, MARKERS, TEXT_BYTES_MAX
 from daemon.documents.detection import Detection
 from mesh.errors import UsageError
 
-CODE = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts")
+CODE = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".cts")
 
 
-def detect_folder(folder: Path, *, name: str = "", process: str = "", database: bool = True) -> Detection:
-    """Detect the app from the files that a deploy would upload.
+def detect_folder(
+    folder: Path, *, name: str = "", process: str = "", database: bool = True, arguments: Sequence[str] | None = ()
+) -> Detection:
+    """Detect the app from the files that a deploy would upload. See `detect` for the arguments.
 
     Raises:
         UsageError: A file is unreadable or has a mistake, or nothing shows how to start the app.
     """
-    paths: list[str] = []
-    if any((folder / marker).exists() for marker in MARKERS):  # a folder that is no project is not walked
-        files = select(folder, folder, depth_max=DEPTH_MAX).files
-        paths = [file.path.relative_to(folder).as_posix() for file in files]
+    is_project = any((folder / marker).exists() for marker in MARKERS)  # another folder is not walked
+    paths = _paths(folder, DEPTH_MAX) if is_project else []
+    is_complete = False
     folder_name = Path(os.path.abspath(folder)).name  # noqa: PTH100 (the name that the user sees, not a link's target)
     texts: dict[str, str] = {}
     while True:
         try:
-            found = detect(folder_name, paths, texts, name=name, process=process, database=database)
+            found = detect(
+                folder_name, paths, texts, name=name, process=process, database=database, arguments=arguments
+            )
         except UsageError as error:
             if error.stable_code != "detect.invalid" or folder == Path():
                 raise
             what = f"{folder}{os.sep}{error.what}"
             raise UsageError(what, why=error.why, hint=error.hint, code=error.stable_code) from error
-        if not found["wanted"]:
+        if found["wanted"]:
+            texts.update({path: _read(folder / path) for path in found["wanted"]})
+        elif chooses(found, "runtime") and not is_complete:  # a static site publishes files at any depth
+            paths, is_complete = _paths(folder, None), True
+        else:
             return found
-        texts.update({path: _read(folder / path) for path in found["wanted"]})
+
+
+def chooses(found: Detection, key: str) -> bool:
+    """Return whether the detected manifest has this key."""
+    return any(choice["key"] == key for choice in found["choices"])
+
+
+def _paths(folder: Path, depth_max: int | None) -> list[str]:
+    return [file.path.relative_to(folder).as_posix() for file in select(folder, folder, depth_max=depth_max).files]
 
 
 def _read(path: Path) -> str:

@@ -1,4 +1,4 @@
-"""The manifest on the user's disk: finding it, renaming its app, and noticing a missing `install:`."""
+"""The manifest on the user's disk: finding it, renaming its app, and looking at `database:` and `install:`."""
 
 from __future__ import annotations
 
@@ -39,6 +39,18 @@ def renamed(text: str, name: str) -> str:
     value = next(value for key, value in top.value if key.value == "name")
     start, end = value.start_mark.index, value.end_mark.index
     return text[:start] + json.dumps(name) + "\n" * text.count("\n", start, end) + text[end:]
+
+
+def asks_for_database(text: str) -> bool:
+    """Return whether a valid manifest has `database: true` or shares another app's database."""
+    if "database" not in text:
+        return False
+    import yaml
+
+    top = yaml.compose(text.removeprefix("\ufeff"), yaml.BaseLoader)
+    assert top is not None
+    values = [value.value for key, value in top.value if key.value == "database"]
+    return any(value.lower() not in ("false", "no", "off", "null", "~", "") for value in values)
 
 
 def uninstalled_packages(text: str, source: Path) -> str:

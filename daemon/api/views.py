@@ -5,6 +5,7 @@ Every observed fact has its age and its source; agreed facts have the ledger's i
 
 from __future__ import annotations
 
+import re
 from math import inf
 from typing import Literal
 
@@ -24,6 +25,9 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, MissingError, rebuild
 from mesh.names import NodeId
 from scheduler.manifest.manifest import AppKind, decode_manifest
+
+_PROJECT = re.compile(r"^# detected in project (\w+)$", re.MULTILINE)
+"""The comment that `freecloud deploy` adds to a detected manifest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,12 +209,17 @@ def app_document(services: Services, name: str) -> App:
         for (owner, _), release in sorted(services.ledger.state.releases.items())
         if owner == name
     ]
+    summary = app_summary(services, name)
+    current = services.ledger.state.releases[name, summary["release"]]
+    project = _PROJECT.search(current.manifest_text)
     return {
-        **app_summary(services, name),
+        **summary,
         "placed": _placed(services, name),
         "releases": releases,
         "cron": cron_documents(services.ledger.state, name),
         "runs": latest_runs(services.ledger.state, name),
+        "database": decode_manifest(current.manifest).database_app or None,
+        "project": project[1] if project else None,
     }
 
 

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import re
+import shlex
 import unicodedata
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from daemon.detection import node_app, python_app
 from daemon.detection.manifest_text import manifest_text, ordered, yaml_of
 from daemon.detection.procfile import Process, parse_procfile
 from daemon.detection.project import INDEX_FILES, MARKERS, PROCFILES, PYTHON_FILES, Draft, Project, TextsNeeded
+from daemon.detection.server_files import OTHER_LANGUAGES, plain_server, private_file
 from daemon.documents.detection import Detection
 from mesh.errors import UsageError
 
 NAME_LENGTH_MAX = 40
-OTHER_LANGUAGES = ("Gemfile", "go.mod", "composer.json", "Cargo.toml", "pom.xml", "build.gradle", "Pipfile")
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
 _NODE_COMMAND = re.compile(r"(^|\s)(node|npm|npx|yarn|pnpm|next|nodemon|tsx)(\s|$)")
@@ -28,6 +29,7 @@ def detect(
     name: str = "",
     process: str = "",
     database: bool = True,
+    arguments: Sequence[str] | None = (),
 ) -> Detection:
     """Choose a manifest, or list in `wanted` the files whose text is needed first.
 
@@ -38,6 +40,8 @@ def detect(
         name: The app's name, instead of one made from the folder's.
         process: The Procfile's process type to deploy, instead of `web`.
         database: Whether to add `database:` for an app that seems to use PostgreSQL.
+        arguments: What a suggested `freecloud deploy` must repeat, such as `--env-file`. None if the manifest will
+            be saved as app.yaml, which rules out `--process`.
 
     Raises:
         UsageError: A file has a mistake, or nothing shows how to start the app.
@@ -45,12 +49,21 @@ def detect(
     project = Project(paths, texts)
     try:
         project.need(path for path in MARKERS if path not in INDEX_FILES)
-        draft = _draft(project, folder, name, process, database)
+        draft = _draft(project, folder, name, process, database, arguments)
     except TextsNeeded as needed:
-        return {"manifest": None, "name": "", "summary": "", "choices": [], "warnings": [], "wanted": needed.paths}
+        return {
+            "manifest": None,
+            "name": "",
+            "main_app": None,
+            "summary": "",
+            "choices": [],
+            "warnings": [],
+            "wanted": needed.paths,
+        }
     return {
         "manifest": manifest_text(draft.choices),
         "name": str(draft.choices["name"].value),
+        "main_app": draft.main_app,
         "summary": draft.summary,
         "choices": [
             {"key": key, "value": yaml_of(value), "reason": why} for key, (value, why) in ordered(draft.choices)
@@ -82,7 +95,9 @@ def name_from(folder: str, suffix: str = "") -> str:
     return start + end
 
 
-def _draft(project: Project, folder: str, name: str, process: str, database: bool) -> Draft:
+def _draft(
+    project: Project, folder: str, name: str, process: str, database: bool, arguments: Sequence[str] | None
+) -> Draft:
     if not project.first(*MARKERS):
         raise UsageError(
             "found no app to deploy",
@@ -110,16 +125,28 @@ def _draft(project: Project, folder: str, name: str, process: str, database: boo
     if chosen not in ("", "web"):
         draft.choose("kind", "worker", f"{chosen} is not a web process, so it gets no port and no URL")
     if chosen != main:
-        _share_database(draft, folder, name, chosen)
+        _link_to_main_app(draft, folder, name, chosen)
         return draft
     if "release" in processes:
         draft.choose("release_command", processes["release"].command, f"release in {procfile}")
     if others := [kind for kind in processes if kind not in (chosen, "release")]:
         draft.warnings.append(
             f"an app runs one process type, so this one leaves out {', '.join(others)} of {procfile}; "
-            f"deploy another app for each, as in `freecloud deploy --process {others[0]}`"
+            f"deploy another app for each{_suggestion(draft, name, others[0], arguments)}"
         )
     return draft
+
+
+def _suggestion(draft: Draft, name: str, process: str, arguments: Sequence[str] | None) -> str:
+    """Finish the sentence that says how to deploy a further process type."""
+    if arguments is None:
+        steps = ["change `name` and `command`", "set `kind: worker`"]
+        steps += [f"set `database: {draft.choices['name'].value}`"] * ("database" in draft.choices)
+        steps += ["remove `release_command`"] * ("release_command" in draft.choices)
+        return f": copy app.yaml, {', '.join(steps)}, and deploy the copy with --manifest and this app's --env-file"
+    words = [*arguments, "--process", process, *(("--name", name_from(name, process)) if name else ())]
+    variables = "" if "--env-file" in arguments else ", adding --env-file if it needs this app's variables"
+    return f", as in `freecloud deploy {shlex.join(words)}`{variables}"
 
 
 def _main_process(processes: Mapping[str, Process]) -> str:
@@ -127,12 +154,17 @@ def _main_process(processes: Mapping[str, Process]) -> str:
     return next((kind for kind in ("web", "worker", *kinds) if kind in kinds), "")
 
 
-def _share_database(draft: Draft, folder: str, name: str, process: str) -> None:
-    """Give a further process type the database of the project's main app."""
+def _link_to_main_app(draft: Draft, folder: str, name: str, process: str) -> None:
+    """Name the main app of a further process type, and share its database if one is needed."""
+    suffix = "-" + process.replace("_", "-")
+    try:
+        draft.main_app = name.removesuffix(suffix) if name.endswith(suffix) else name_from(folder)
+    except UsageError as error:
+        if "database" not in draft.choices:
+            return  # the app can run without knowing the main one
+        raise UsageError(error.what, hint=f"name the app after the main one, as in `--name MAIN{suffix}`") from error
     if "database" in draft.choices:
-        suffix = "-" + process.replace("_", "-")
-        owner = name.removesuffix(suffix) if name.endswith(suffix) else name_from(folder)
-        draft.choose("database", owner, "it shares the database of the project's main app")
+        draft.choose("database", draft.main_app, "it shares the database of the project's main app")
 
 
 def _by_language(project: Project, command: str, database: bool) -> Draft:
@@ -165,9 +197,7 @@ def _by_language(project: Project, command: str, database: bool) -> Draft:
     # Serving the folder of a server or of an unbuilt front end would publish its source code.
     has_code = any(path.endswith(".py") and "/" not in path for path in project.paths) and project.first(*PYTHON_FILES)
     if index and not has_code and not any("build" in tried.choices for tried in drafts):
-        draft.summary = "a static site"
-        draft.serve_files(index.rpartition("/")[0] or ".", f"the project has {index} and no server")
-        return draft
+        return _site_or_server(project, draft, index)
     raise UsageError(
         "cannot tell how to start the app",
         why="looked for " + "; ".join(["a Procfile with a `web:` line", *(text for _, _, text in languages)]),
@@ -175,3 +205,22 @@ def _by_language(project: Project, command: str, database: bool) -> Draft:
         "for a static site, write an app.yaml with `name:`, `runtime: static` and `root:`",
         code="detect.unknown",
     )
+
+
+def _site_or_server(project: Project, draft: Draft, index: str) -> Draft:
+    """Serve the folder of the index page, unless that would publish a server's code or data."""
+    root = index.rpartition("/")[0] or "."
+    if private := private_file(project, root):
+        if server := plain_server(project, draft.may_add_database):
+            return server
+        keys = "`name:` and `runtime: static`" if root == "." else f"`name:`, `runtime: static` and `root: {root}`"
+        raise UsageError(
+            "cannot tell how to start the app",
+            why=f"it has {index}, but a static site would publish {private}, which looks like a server's code or data",
+            hint="for a server, add a requirements.txt, a package.json or a Procfile with `web: COMMAND`; "
+            f"to publish the files on purpose, write an app.yaml with {keys}",
+            code="detect.unknown",
+        )
+    draft.summary = "a static site"
+    draft.serve_files(root, f"the project has {index} and no server")
+    return draft

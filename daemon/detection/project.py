@@ -8,7 +8,7 @@ from typing import NamedTuple
 from mesh.errors import UsageError
 
 DEPTH_MAX = 4
-"""Detection looks at paths with at most this many components."""
+"""Detection looks for the app in paths with at most this many components."""
 
 TEXT_BYTES_MAX = 256 * 1024
 
@@ -38,7 +38,8 @@ class Project:
     """
 
     def __init__(self, paths: Iterable[str], texts: Mapping[str, str]) -> None:
-        self.paths = frozenset(path for path in (*paths, *texts) if path.count("/") < DEPTH_MAX)
+        self.all_paths = frozenset((*paths, *texts))
+        self.paths = frozenset(path for path in self.all_paths if path.count("/") < DEPTH_MAX)
         self._texts = texts
 
     def first(self, *paths: str) -> str:
@@ -78,6 +79,7 @@ class Draft:
         self.given_command = command
         self.may_add_database = database
         self.summary = "an app with a Procfile"
+        self.main_app: str | None = None  # set for a further process type
         self.choices: dict[str, Choice] = {}
         self.warnings: list[str] = []
 

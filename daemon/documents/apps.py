@@ -95,6 +95,8 @@ class App(AppSummary):
     releases: list[Release]  # The current release and those available for rollback
     cron: list[CronJob]  # Cron jobs of the release that is serving
     runs: list[Run]  # The latest run of the release command and of each cron job, newest first
+    database: str | None  # App whose built-in database it uses, which may be itself; null if none
+    project: str | None  # Id of the project in which `freecloud deploy` detected it; null if it has a manifest
 
 
 class AppReasons(TypedDict):

@@ -174,7 +174,8 @@ def test_a_failed_release_command_is_streamed_and_is_the_deploys_log(site: Site)
     first, log = failure(done)
     assert "  applying\n" in done.err.partition("freecloud: ")[0]
     assert first.endswith("exited with status 4; last error: Error: no table; release 1 keeps serving")
-    assert "applying" in log
+    assert "applying" not in log  # it is not printed again
+    assert "exit status 4" in log
 
 
 def test_an_app_that_fits_on_no_node_fails_at_once(site: Site) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import shlex
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -13,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from mesh.errors import UsageError
+from mesh.errors import EXIT_STATUS, ConflictError, UsageError
 from tests.e2e.cluster import Daemon, Done, cluster, freecloud, wait_until
 from tests.unit.cli.test_pack import write
 
@@ -30,6 +32,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
 """
 QUICK = "health: {interval: 100ms, unhealthy_after: 100}\n"
+CONFLICT = EXIT_STATUS[ConflictError.kind]
+EXTERNAL = "DATABASE_URL=postgres://me:hunter2@db.example.test/shop"
 
 
 @pytest.fixture(scope="module")
@@ -161,18 +165,22 @@ def test_init_needs_no_node_and_writes_what_the_api_detects(node: Daemon, tmp_pa
     )
     with pytest.raises(UsageError, match="only values of type string"):
         node.client.post("/v1/apps/detect", {**request, "texts": {"app.py": 1}})
-    assert "--force" in freecloud("init", str(site), "--name", "other").err
+    assert "--force" in node.run("init", str(site), "--name", "other").err
     assert "\nname: site\n" in (site / "app.yaml").read_text()
-    assert freecloud("init", str(site), "--name", "other", "--force").status == 0
+    assert node.run("init", str(site), "--name", "other", "--force").status == 0
     assert "\nname: other\n" in (site / "app.yaml").read_text()
 
 
-def test_a_manifest_that_hides_a_stored_variable_gets_a_warning(node: Daemon, tmp_path: Path) -> None:
+def test_a_manifest_that_hides_a_stored_variable_is_noticed(node: Daemon, tmp_path: Path) -> None:
     node.client.post("/v1/apps/moved/secrets", {"values": {"DATABASE_URL": "postgres://db.example.test/x", "A": "1"}})
-    write(tmp_path, {"app.yaml": "name: moved\ncommand: x\ndatabase: true\nenv: {A: 2}"})
-    said = run_in(tmp_path, node, "deploy", "--plan").err
-    assert "the app's own secret DATABASE_URL is not used, because `database` in the manifest sets it" in said
-    assert "the secret A overrides `env`" in said
+    write(tmp_path, {"app.yaml": "name: moved\ncommand: x\ndatabase: true\nenv: {A: 2}", ".env": "B=1"})
+    for flags in (["--plan"], [], ["--env-file", ".env"]):
+        said = run_in(tmp_path, node, "deploy", *flags, status=CONFLICT).err
+        assert "remove `database:`" in said
+        assert "freecloud secrets rm DATABASE_URL --app moved" in said
+    assert own_secrets(node, "moved") == ["A", "DATABASE_URL"]
+    node.client.delete("/v1/apps/moved/secrets/DATABASE_URL")
+    assert "the secret A overrides `env`" in run_in(tmp_path, node, "deploy", "--plan").err
     for name in own_secrets(node, "moved"):
         node.client.delete(f"/v1/apps/moved/secrets/{name}")
     assert own_secrets(node, "moved") == []
@@ -187,3 +195,95 @@ def test_concurrent_changes_to_an_apps_secrets_are_all_kept(node: Daemon) -> Non
     assert own_secrets(node, "busy") == list("ABCD")
     for name in "ABCD":
         node.client.delete(f"/v1/apps/busy/secrets/{name}")
+
+
+def test_init_chooses_the_database_that_the_app_has(node: Daemon, tmp_path: Path) -> None:
+    def has_database(home: Path) -> bool:
+        done = freecloud("init", str(tmp_path), "--name", "kept", "--force", home=home)
+        assert (done.status, "hunter2" in done.out + done.err) == (0, False)
+        return "\ndatabase: true" in (tmp_path / "app.yaml").read_text()
+
+    write(tmp_path, {"Procfile": "web: python app.py", "app.py": APP, "requirements.txt": "psycopg2-binary"})
+    for env, expected in ((EXTERNAL, False), ("DATABASE_URL=postgres://localhost/shop", True)):
+        write(tmp_path, {".env": env})
+        assert has_database(tmp_path / "no-node") == expected
+    node.client.post("/v1/apps/kept/secrets", {"values": {"DATABASE_URL": "postgres://db.example.test/x"}})
+    assert not has_database(node.home)
+    node.client.delete("/v1/apps/kept/secrets/DATABASE_URL")
+    write(tmp_path, {".env": EXTERNAL, "app.yaml": f"name: kept\ncommand: python app.py\ndatabase: true\n{QUICK}"})
+    run_in(tmp_path, node, "deploy")
+    assert has_database(node.home)
+    node.client.delete("/v1/apps/kept")
+
+
+def test_a_project_does_not_replace_another_whose_folder_has_the_same_name(node: Daemon, tmp_path: Path) -> None:
+    def plan(top: str, status: int) -> str:
+        return run_in(tmp_path / top / "backend", node, "deploy", "--plan", status=status).err
+
+    def set_origin(top: str, url: str) -> None:
+        write(tmp_path / top, {".git/HEAD": "ref: refs/heads/main", ".git/config": f'[remote "origin"]\nurl = {url}'})
+
+    for top in ("one", "two", "clone"):
+        write(tmp_path / top / "backend", {"Procfile": "web: python app.py", "app.py": APP, ".env": f"WHO={top}"})
+    one, two = tmp_path / "one/backend", tmp_path / "two/backend"
+    run_in(one, node, "deploy", "--env-file", ".env")
+    for words in (["deploy", "--env-file", ".env"], ["deploy", "--plan"], ["init"]):
+        said = run_in(two, node, *words, status=CONFLICT).err
+        assert "--name OTHER" in said
+        assert "--name backend" in said
+    assert (node.client.get("/v1/apps/backend")["release"], (two / "app.yaml").exists()) == (1, False)
+
+    set_origin("one", "git@git.example.test:team/shop.git")
+    set_origin("clone", "https://ci:token@git.example.test/team/shop")
+    set_origin("two", "git@git.example.test:team/blog.git")
+    run_in(one, node, "deploy")
+    assert seen_by(node, "backend")["env"]["WHO"] == "one"
+    plan("clone", 0)
+    assert "another project" in plan("two", CONFLICT)
+    run_in(two, node, "deploy", "--name", "backend", "--plan")
+
+    run_in(one, node, "init")
+    run_in(one, node, "deploy")
+    assert "from a manifest" in plan("clone", CONFLICT)
+    node.client.delete("/v1/apps/backend")
+
+
+def test_the_suggested_command_for_a_worker_works(node: Daemon, tmp_path: Path) -> None:
+    mail, procfile = tmp_path / "my mail", "web: python app.py\nworker: sleep 600"
+    write(mail, {"Procfile": procfile, "app.py": APP, "mail.env": EXTERNAL})
+    said = run_in(tmp_path, node, "deploy", "my mail", "--name", "mail", "--env-file", "my mail/mail.env").err
+    write(mail, {"requirements.txt": "psycopg"})
+    suggested = shlex.split(re.findall(r"`freecloud (deploy [^`]*--process[^`]*)`", said)[0])
+    planned = run_in(tmp_path, node, *suggested, "--plan").err
+    assert "mail-worker: would store 1 secret: DATABASE_URL" in planned
+    bare = run_in(mail, node, "deploy", "--name", "mail-worker", "--process", "worker", "--plan").err
+    assert "mail-worker lacks variables that mail has: DATABASE_URL" in bare
+    assert "database:" not in planned + bare
+    said = run_in(mail, node, "init", "--name", "mail").err
+    assert ("--process" in said, "--manifest" in said) == (False, True)
+    node.client.delete("/v1/apps/mail")
+
+
+def test_a_worker_shares_a_built_in_database_of_its_own_project_only(node: Daemon, tmp_path: Path) -> None:
+    one, two = tmp_path / "one/jobs", tmp_path / "two/jobs"
+    write(one, {"app.yaml": f"name: jobs\ncommand: python app.py\ndatabase: true\n{QUICK}", "app.py": APP})
+    write(two, {"Procfile": "web: python app.py\nworker: sleep 600", "requirements.txt": "psycopg"})
+    run_in(one, node, "deploy")
+    words = ("deploy", "--process", "worker", "--plan")
+    assert "cannot share the database of jobs" in run_in(two, node, *words, status=CONFLICT).err
+    assert "database: jobs" in run_in(two, node, *words, "--name", "jobs-worker").err
+    node.client.delete("/v1/apps/jobs")
+
+
+def test_the_output_of_a_failed_build_is_printed_once(node: Daemon, tmp_path: Path) -> None:
+    write(tmp_path, {"app.yaml": "name: broken\ncommand: x\nbuild: sh build.sh"})
+    write(tmp_path, {"build.sh": "echo step one; echo step two; echo no compiler; exit 3"})
+    said = run_in(tmp_path, node, "deploy", status=1).err
+    assert (said.count("step one"), said.count("step two")) == (1, 1)
+    assert "freecloud: broken: release 1 failed: " in said
+    node.client.delete("/v1/apps/broken")
+
+
+def test_data_deep_in_a_folder_is_not_published(node: Daemon, tmp_path: Path) -> None:
+    write(tmp_path, {"index.html": "", "a/b/c/d/users.db": ""})
+    assert "would publish a/b/c/d/users.db" in run_in(tmp_path, node, "deploy", "--name", "deep", status=2).err

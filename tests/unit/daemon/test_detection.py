@@ -253,3 +253,42 @@ def test_a_folder_name_without_latin_letters_needs_a_name() -> None:
 @given(st.text("ab :#'\"\\{}[],&*!|>%@`-=$é\t", min_size=1).filter(str.strip))
 def test_any_command_survives_being_written_as_yaml(command: str) -> None:
     assert parse(f"name: a\ncommand: {yaml_of(command)}\n").command == command
+
+
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        ("app.py", FLASK),
+        ("api/login.PHP", ""),
+        ("data/a/b/c/users.sqlite3", ""),
+        ("users.db", ""),
+        ("tls.key", ""),
+        ("Gemfile", ""),
+        ("server.js", ""),
+        ("backend/index.js", "const app = require('express')()\napp.listen(process.env.PORT)"),
+    ],
+)
+def test_a_folder_with_server_code_or_data_is_not_published(path: str, text: str) -> None:
+    with pytest.raises(UsageError, match="runtime: static") as caught:
+        detected({"index.html": "", path: text})
+    assert path in caught.value.why
+
+
+def test_only_the_files_that_would_be_served_count_against_a_static_site() -> None:
+    scripts = {"app.js": "history.listen(render)", "main.js": "import x from './x.js'"}
+    assert manifest({"index.html": "", "img/Thumbs.db": "", ".github/check.py": "", **scripts}).runtime == "static"
+    assert manifest({"public/index.html": "", "tools/resize.py": ""}).root == "public"
+    with pytest.raises(UsageError, match=r"public/index\.php"):
+        detected({"public/index.html": "", "public/index.php": ""})
+
+
+@pytest.mark.parametrize(
+    ("path", "text", "command"),
+    [
+        ("app.py", "port = os.environ['PORT']", "python app.py"),
+        ("app.js", "require('node:http').createServer(f).listen(process.env.PORT)", "node app.js"),
+    ],
+)
+def test_a_server_that_lists_no_packages_is_run_and_not_published(path: str, text: str, command: str) -> None:
+    found = manifest({"index.html": "", "users.db": "", path: text})
+    assert (found.runtime, found.command, found.install) == ("process", command, "")

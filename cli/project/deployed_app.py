@@ -1,0 +1,73 @@
+"""What the node knows of an app, and the checks that keep a deploy from replacing its project or its database."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from cli.project.app_secrets import set_app_secrets
+from daemon.client import Client, segment
+from mesh.errors import ConflictError, MissingError, UpgradeNeeded
+
+if TYPE_CHECKING:
+    from daemon.documents.apps import App
+
+URL = "DATABASE_URL"
+_EXTERNAL = re.compile(r"(?!sqlite)[^/]*://(?!(?:[^/]*@)?(?:localhost|127\.0\.0\.1|\[::1\])(?:[:/]|$))")
+
+
+def find_app(client: Client, name: str) -> App | None:
+    """Return the app, if it exists. An older node leaves out `project` and `database`."""
+    try:
+        app: App = client.get(f"/v1/apps/{segment(name)}")
+    except MissingError:
+        return None
+    return app
+
+
+def own_secrets(client: Client, name: str) -> list[str]:
+    """Return the names of an app's own secrets."""
+    try:
+        return set_app_secrets(client, name, {}, dry_run=True)["names"]
+    except UpgradeNeeded:
+        return []  # an older node stores no secrets of single apps
+
+
+def names_external_database(values: Mapping[str, str]) -> bool:
+    """Return whether the variables have a DATABASE_URL that a deployed app could reach."""
+    return _EXTERNAL.match(values.get(URL, "")) is not None
+
+
+def foreign_origin(app: App | None, folder: Path) -> str:
+    """Say where an app came from, unless it is absent or was detected in this project."""
+    from cli.project.identity import project_ids
+
+    if app is None or app.get("project") in project_ids(folder):
+        return ""
+    if "project" not in app.keys():  # noqa: SIM118 (mypy assumes that the key is always there)
+        return "this node is too old to tell which project it was deployed from"
+    return f"it was deployed from {'another project' if app['project'] else 'a manifest'}"
+
+
+def check_same_project(app: App | None, folder: Path) -> None:
+    """Raise ConflictError if a name that was made from the folder's belongs to another project's app."""
+    if app is not None and (why := foreign_origin(app, folder)):
+        name = app["name"]
+        hint = f"choose another name with `--name OTHER`, or replace that app with `--name {name}`"
+        raise ConflictError(f"an app named {name} already exists", why=why, hint=hint)
+
+
+def check_database_kept(client: Client, name: str) -> None:
+    """Raise ConflictError if `database:` would take the place of the app's own DATABASE_URL."""
+    if URL not in own_secrets(client, name):
+        return
+    app = find_app(client, name)
+    if app is None or not app.get("database"):
+        raise ConflictError(
+            f"`database:` would move {name} to another database, without its data",
+            why=f"the app has its own secret {URL}",
+            hint="to keep its database, remove `database:` from the manifest; "
+            f"to use the built-in one, run `freecloud secrets rm {URL} --app {name}`",
+        )

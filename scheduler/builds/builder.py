@@ -123,7 +123,7 @@ class Builder:
         interpreter = self._sandbox.interpreter.path
         if (built := store.usable_build(folder.path, self._folders, interpreter)) is not None:
             return built
-        venv = store.older_venv(folder, plan.bundle, self._folders, interpreter)
+        venv = store.older_venv(folder.requirements, plan.bundle, self._folders, interpreter)
         return None if venv is None else Built(plan.app, "", venv.name, str(interpreter))
 
     async def _inputs(self, plan: ReplicaPlan) -> tuple[dict[str, str], str]:

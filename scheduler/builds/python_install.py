@@ -14,7 +14,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FailedError
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.builds.pyproject import locked_versions, read_project
-from scheduler.builds.store import MARK, digest, venv_is_ready
+from scheduler.builds.store import MARK, digest, older_venv, venv_is_ready
 from scheduler.builds.trees import seal
 from scheduler.builds.workspace import Workspace, build_error, read_source_file
 from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, STEP_END
@@ -142,6 +142,8 @@ async def install_python(workspace: Workspace, install: str, key: str, *, with_p
     relevant = sorted(item for item in variables.items() if _AFFECTS_INSTALL.match(item[0]) or item[0] in named)
     is_private = with_pip or wanted.uses_source or bool(variables.keys() & {"PIP_FIND_LINKS", "PIP_CONSTRAINT"})
     venv = workspace.builds.venv(key if is_private else digest(wanted.texts, python, relevant))
+    if older := await trio.to_thread.run_sync(_older_environment, workspace, install):
+        venv, is_private = older, False
     if not is_private:
         variables["HOME"] = str(workspace.tmp)  # a later build reuses the environment, but not this source
     script = ("/bin/sh", "-c", SCRIPT, "sh", python, str(venv))
@@ -159,6 +161,14 @@ async def install_python(workspace: Workspace, install: str, key: str, *, with_p
     if wanted.project and await _install_project(workspace, script, wanted.project, variables, venv):
         return PythonEnvironment(venv, is_private, (*wanted.import_path, PROJECT_FOLDER), (f"{PROJECT_FOLDER}/bin",))
     return PythonEnvironment(venv, is_private, tuple(wanted.import_path), ())
+
+
+def _older_environment(workspace: Workspace, install: str) -> Path | None:
+    """Return the environment that a version without builds made, so that an upgrade installs nothing again."""
+    plan, interpreter = workspace.plan, workspace.sandbox.interpreter.path
+    if plan.build:
+        return None
+    return older_venv(workspace.source / install, plan.bundle, workspace.builds.folders, interpreter)
 
 
 async def _install_project(

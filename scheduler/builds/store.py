@@ -19,6 +19,7 @@ import secrets
 import stat
 import time
 from collections.abc import Container, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from mesh.dataclass import dataclass
@@ -27,11 +28,16 @@ from scheduler.agent.replica_files import BUILD_RECORD, Built, ReplicaFolder, Ru
 MARK = ".complete"
 TRASH = ".trash"
 
+SEEN = ".seen"
+"""Marks an older version's environment whose unused time this version has begun to count."""
+
 KEPT_PER_APP = 2
 """Results and environments that an app keeps besides those in use: the current release's, and one to roll back to."""
 
 UNUSED_S_MAX = 45 * 24 * 3600
 """Longer than a month, so that a monthly cron job finds its build."""
+
+REFRESH_S = 24 * 3600
 
 CACHE_BYTES_MAX = 1 << 30
 ALL_CACHES_BYTES_MAX = 4 << 30
@@ -102,14 +108,16 @@ def usable_build(folder: Path, folders: RunnerFolders, interpreter: Path) -> Bui
     return built
 
 
-def older_venv(replica: ReplicaFolder, bundle: str, folders: RunnerFolders, interpreter: Path) -> Path | None:
-    """Find the environment of a replica that a version without builds prepared."""
-    if not replica.requirements.exists():
+def older_venv(requirements: Path, bundle: str, folders: RunnerFolders, interpreter: Path) -> Path | None:
+    """Find the environment that a version without builds made from this requirements file."""
+    if not requirements.is_file():
         return None
-    for suffix in (bundle.encode(), b""):
-        parts = [replica.requirements.read_bytes(), str(interpreter).encode(), suffix]
-        venv = folders.venvs / hashlib.blake2b(b"\0".join(parts), digest_size=16).hexdigest()
-        if venv_is_ready(venv):
+    with requirements.open("rb") as file:
+        content = hashlib.file_digest(file, lambda: hashlib.blake2b(digest_size=16))
+    for suffix in (bundle, ""):  # the bundle counts if the file refers to other files
+        key = content.copy()
+        key.update(f"\0{interpreter}\0{suffix}".encode())
+        if venv_is_ready(venv := folders.venvs / key.hexdigest()):
             return venv
     return None
 
@@ -121,15 +129,32 @@ def discard_unused(folders: RunnerFolders, apps: Container[str], busy: Container
         apps: The apps that exist. Others keep only what a replica still uses.
         busy: Apps whose directories are being written or copied. They are left alone.
     """
-    for path in list(_unused(folders, apps, busy)):
+    replicas = [*folders.apps.glob("[!.]*"), *folders.apps.glob(".runs/*")]
+    _mark_used(folders, replicas)
+    for path in list(_unused(folders, replicas, apps, busy)):
         trash = folders.builds / TRASH
-        trash.mkdir(mode=0o700, exist_ok=True)
+        trash.mkdir(mode=0o700, parents=True, exist_ok=True)
         path.chmod(0o700)  # moving a directory needs write access to it
         path.rename(trash / secrets.token_hex(8))
 
 
-def _unused(folders: RunnerFolders, apps: Container[str], busy: Container[str]) -> Iterator[Path]:
-    replicas = [*folders.apps.glob("[!.]*"), *folders.apps.glob(".runs/*")]
+def _mark_used(folders: RunnerFolders, replicas: list[Path]) -> None:
+    """Keep what replicas use from looking old, so that it is still there after they were stopped for a while."""
+    older = [mark.parent for mark in folders.venvs.glob(f"*/{MARK}") if "." not in mark.parent.name]
+    for venv in older:
+        with suppress(FileExistsError, PermissionError):  # the latter: it is another user's, and is never used
+            (venv / SEEN).touch(exist_ok=False)  # this updates the directory's time
+    used = older if any(ReplicaFolder(path).requirements.exists() for path in replicas) else []
+    for built in filter(None, map(read_built, replicas)):
+        used.append(AppBuilds(folders, built.app).results / built.key)
+        used += [folders.venvs / built.venv] if built.venv else []
+    for path in used:
+        with suppress(FileNotFoundError, PermissionError):
+            if time.time() - path.stat().st_mtime > REFRESH_S:
+                os.utime(path)
+
+
+def _unused(folders: RunnerFolders, replicas: list[Path], apps: Container[str], busy: Container[str]) -> Iterator[Path]:
     needed = [built for built in map(read_built, replicas) if built is not None]
     in_use = {(built.app, built.key) for built in needed}
     idle = [AppBuilds(folders, path.name) for path in folders.builds.glob("[!.]*") if path.name not in busy]
@@ -150,9 +175,9 @@ def _unused(folders: RunnerFolders, apps: Container[str], busy: Container[str]) 
     by_app: dict[str, list[Path]] = {}
     for path in folders.venvs.glob("*"):
         by_app.setdefault(path.name.rpartition(".")[0], []).append(path)
-    if any(ReplicaFolder(path).requirements.exists() for path in replicas):
-        by_app.pop("", None)
     names = {built.venv for built in needed}
+    # Any app may need an older version's environment. No more of them are made, so only their age is limited.
+    yield from (path for path in by_app.pop("", ()) if path.name not in names and _is_expired(path))
     for app, venvs in by_app.items():
         if app not in busy:
             recent = _recent([path for path in venvs if (path / MARK).exists()]) if app in apps else []
@@ -161,7 +186,11 @@ def _unused(folders: RunnerFolders, apps: Container[str], busy: Container[str]) 
 
 def _recent(paths: list[Path]) -> list[Path]:
     newest = sorted(paths, key=lambda path: path.lstat().st_mtime, reverse=True)[:KEPT_PER_APP]
-    return [path for path in newest if time.time() - path.lstat().st_mtime < UNUSED_S_MAX]
+    return [path for path in newest if not _is_expired(path)]
+
+
+def _is_expired(path: Path) -> bool:
+    return time.time() - path.lstat().st_mtime >= UNUSED_S_MAX
 
 
 def _caches_over_limit(apps: list[AppBuilds]) -> Iterator[Path]:

@@ -39,6 +39,10 @@ def add_result(folders: RunnerFolders, key: str, *, age_s: float, used_by: str =
         write_built(folders.apps / used_by, built)
 
 
+def expire(path: Path) -> None:
+    os.utime(path, (time.time() - store.UNUSED_S_MAX - 1,) * 2)
+
+
 def kept(folders: RunnerFolders) -> set[str]:
     results = {path.name for path in folders.builds.glob("web/results/*")}
     assert {path.name for path in folders.venvs.iterdir()} == {f"web.{key}" for key in results}
@@ -81,7 +85,7 @@ def test_caches_are_bounded_for_each_app_and_for_the_node(folders: RunnerFolders
     assert {path.parent.name for path in folders.builds.glob("*/cache")} == {f"app{age}" for age in range(fitting)}
 
 
-def test_an_older_versions_environment_stays_while_its_replica_exists(folders: RunnerFolders) -> None:
+def test_an_older_versions_environment_stays_until_it_has_been_unused_for_long(folders: RunnerFolders) -> None:
     replica = ReplicaFolder(folders.apps / "web-1")
     replica.path.mkdir()
     replica.requirements.write_text("flask\n")
@@ -90,10 +94,23 @@ def test_an_older_versions_environment_stays_while_its_replica_exists(folders: R
     venv.chmod(0o755)
     (venv / MARK).touch()
     discard_unused(folders, {"web"}, busy=())
-    assert older_venv(replica, "bundle", folders, Path("/usr/bin/python3")) == venv
+    assert older_venv(replica.requirements, "bundle", folders, Path("/usr/bin/python3")) == venv
+    expire(venv)
+    discard_unused(folders, {"web"}, busy=())
     remove_tree(replica.path)
     discard_unused(folders, {"web"}, busy=())
+    assert venv.exists()
+    expire(venv)
+    discard_unused(folders, {"web"}, busy=())
     assert not venv.exists()
+
+
+def test_a_result_that_a_replica_used_for_long_outlasts_a_shutdown(folders: RunnerFolders) -> None:
+    add_result(folders, "a", age_s=store.UNUSED_S_MAX + 1, used_by="web-1")
+    discard_unused(folders, {"web"}, busy=())
+    remove_tree(folders.apps / "web-1")
+    discard_unused(folders, {"web"}, busy=())
+    assert kept(folders) == {"a"}
 
 
 def test_an_older_versions_replica_record_opens() -> None:

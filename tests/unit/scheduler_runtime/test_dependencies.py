@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import stat
@@ -12,7 +13,8 @@ import pytest
 import trio
 
 from gossip.record import ReplicaHealth
-from scheduler.builds.store import KEPT_PER_APP, MARK
+from scheduler.agent.runner import folders_under
+from scheduler.builds.store import KEPT_PER_APP, MARK, discard_unused
 from scheduler.runtimes.logs import log_path, read_tail
 from scheduler.runtimes.sandbox import Rung
 from scheduler.runtimes.sandbox_probe import probe_rung
@@ -93,6 +95,30 @@ async def test_what_an_app_makes_of_its_requirements_is_installed_for_nobody(
         await node.until_healthy("web-1", restarts=1)
         assert (venv / MARK).exists()
         assert not list(venv.rglob("greeting.py"))
+        await node.runner.stop_all(deadline=trio.current_time() + 30)
+
+
+async def test_a_new_replica_uses_the_environment_of_an_older_version(open_home: Path, sources: Sources) -> None:
+    (open_home / "apps").mkdir()
+    sandbox, why = await probe_rung(Rung.LANDLOCK, open_home / "apps", seed="test", groups=GROUPS)
+    if sandbox is None:
+        pytest.skip(f"no landlock on this machine: {why}")
+    text, python = "--no-index\ngreeting\n", sandbox.interpreter.path
+    venv = open_home / "venvs" / hashlib.blake2b(f"{text}\0{python}\0".encode(), digest_size=16).hexdigest()
+    await trio.run_process([python, "-m", "venv", "--without-pip", venv])
+    [packages] = venv.glob("lib/*/site-packages")
+    (packages / "greeting.py").write_text("try: open(__file__, 'a')\nexcept OSError: WORD = 'read-only'\n")
+    (venv / MARK).touch()
+    os.utime(venv, (0, 0))  # an older version marks an environment as used only when a replica starts
+    discard_unused(folders_under(open_home), {"web"}, busy=())
+    assert venv.exists()
+    sources.bundles["old"] = {"app.py": APP, "requirements.txt": text}
+    ledger = LocalLedger()
+    async with Node(open_home, ledger, sources, sandbox=sandbox).running() as node:
+        ledger.deploy(MANIFEST + "install: requirements.txt\n", "old")
+        ledger.assign("web", 1)
+        await node.until_healthy("web-1")
+        assert (open_home / "apps" / "web-1" / "work" / "greeted").read_text() == "read-only"
         await node.runner.stop_all(deadline=trio.current_time() + 30)
 
 

@@ -91,7 +91,7 @@ class OneOffRunner:
     def _begin(self, nursery: trio.Nursery, record: RunRecord, started: Started | None) -> None:
         from scheduler.agent.one_off import OneOff  # most nodes never run one
 
-        folder = ReplicaFolder(self._folder / record.run_id)
+        folder = ReplicaFolder(self._folder / str(record.number))  # short, so that unix sockets fit in its TMPDIR
         run = OneOff(record, folder, ledger=self._ledger, around=self._around, plan_for=self._plan_for, started=started)
         self._runs[record.run_id] = run
         nursery.start_soon(self._live, run, folder)

@@ -10,11 +10,17 @@ from scheduler.runtimes.runtime import Launch
 
 USER = "app"
 
+HOST_NAME_CHARACTERS_MAX = 63
+
 SHARED = (
     "alternatives", "ca-certificates", "ca-certificates.conf", "crypto-policies", "debian_version", "fonts", "gai.conf",
     "group", "host.conf", "hosts", "java", "ld.so.cache", "ld.so.conf", "ld.so.conf.d", "locale.alias", "localtime",
     "lsb-release", "maven/logging", "maven/m2.conf", "mime.types", "nsswitch.conf", "os-release", "passwd", "perl",
-    "php", "pki", "protocols", "redhat-release", "resolv.conf", "services", "ssl", "terminfo", "timezone",
+    "php", "protocols", "redhat-release", "resolv.conf", "services", "terminfo", "timezone",
+    "pki/ca-trust", "pki/java", "pki/trust", "pki/tls/cert.pem", "pki/tls/certs", "pki/tls/ct_log_list.cnf",
+    "pki/tls/fips_local.cnf", "pki/tls/openssl.cnf", "pki/tls/openssl.d",
+    "ssl/ca-bundle.pem", "ssl/cert.pem", "ssl/certs", "ssl/ct_log_list.cnf", "ssl/engdef.d", "ssl/engines.d",
+    "ssl/openssl.cnf", "ssl/openssl.cnf.d",
 )  # fmt: skip
 """Named one by one, because the rest of /etc can hold credentials."""
 
@@ -35,12 +41,20 @@ def write_own_files(launch: Launch, uid: int, gid: int) -> dict[str, str]:
     contents = {
         "passwd": os.fsencode(f"{USER}:x:{uid}:{gid}::{home}:/bin/sh\n") + read_file("/etc/passwd"),
         "group": f"{USER}:x:{gid}:\n".encode() + read_file("/etc/group"),
-        "hosts": hosts_file(read_file("/etc/hosts"), launch.replica_id),
+        "hosts": hosts_file(read_file("/etc/hosts"), host_name(launch.replica_id)),
     }
     for name, content in contents.items():
         (launch.run_folder / name).write_bytes(content)
         (launch.run_folder / name).chmod(0o644)
     return {f"/etc/{name}": str(launch.run_folder / name) for name in contents}
+
+
+def host_name(replica_id: str) -> str:
+    """Return the id of a replica or a run as a host name. One that is too long keeps its start and its number."""
+    if len(replica_id) <= HOST_NAME_CHARACTERS_MAX:
+        return replica_id
+    number = replica_id.rpartition(".")[2][-20:]
+    return f"{replica_id[: HOST_NAME_CHARACTERS_MAX - len(number) - 1].rstrip('.-')}.{number}"
 
 
 def hosts_file(of_host: bytes, hostname: str) -> bytes:

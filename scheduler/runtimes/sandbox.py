@@ -247,7 +247,7 @@ class Sandbox:
             argv += ["--unshare-user"]
         if self.own_network:
             argv += ["--unshare-net"]  # what the shim makes is of the machine's network; nothing else needs one
-        argv += ["--new-session", "--die-with-parent", "--hostname", launch.replica_id]
+        argv += ["--new-session", "--die-with-parent", "--hostname", etc_files.host_name(launch.replica_id)]
         argv += ["--info-fd", str(INFO_FD), "--ro-bind", "/usr", "/usr"]
         for folder in SYSTEM_FOLDERS:
             if Path(folder).is_symlink():

@@ -115,7 +115,7 @@ class App:
 
     def let_finish(self, run: dict[str, Any]) -> None:
         (node,) = (node for node in self.mesh.nodes if node.name == run["node"])
-        (node.home / "apps" / ".runs" / run["id"] / "work" / "go").touch()
+        (node.home / "apps" / ".runs" / run["id"].rpartition(".")[2] / "work" / "go").touch()
 
 
 @pytest.fixture

@@ -37,7 +37,7 @@ class Setting:
         self.run_id = self.ledger.say(
             for_runs(PlaceRun("web", 1, created_ms, self.ledger.me.node_id, "job", created_ms))
         )
-        self.folder = home / "apps" / ".runs" / self.run_id
+        self.folder = home / "apps" / ".runs" / self.run_id.rpartition(".")[2]
 
     def node(self) -> Node:
         return Node(self.home, self.ledger, self.sources, KEY="secret")

@@ -92,6 +92,28 @@ tell(squares=squares, names=names, home=me.pw_dir, hosts=list(hosts), shm=shm.f_
     }
 
 
+async def test_a_run_with_the_longest_name_has_a_host_name(home: Path) -> None:
+    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    code = "tell(address=socket.gethostbyname(socket.gethostname()))"
+    launch = app(sandbox, home, code, f"{'a' * 40}.{'j' * 30}.123456")
+    assert await result_of(sandbox, launch) == {"address": "127.0.0.1"}
+
+
+@pytest.mark.skipif(not Path("/etc/ssl/private").is_dir(), reason="needs /etc/ssl/private")
+@pytest.mark.parametrize("which", [Rung.BUBBLEWRAP, Rung.LANDLOCK], ids=lambda which: which.value)
+async def test_an_app_reads_the_hosts_certificates_but_not_its_keys(which: Rung, home: Path) -> None:
+    sandbox = await rung(which, home)
+    code = """
+import ssl
+try:
+    keys = os.listdir("/etc/ssl/private")
+except OSError:
+    keys = None
+tell(keys=keys, has_authorities=bool(ssl.create_default_context().get_ca_certs()))
+"""
+    assert await result_of(sandbox, app(sandbox, home, code)) == {"keys": None, "has_authorities": True}
+
+
 PROGRAMS = {
     "java": (
         "class Random { public static void main(String[] a) {"

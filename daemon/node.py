@@ -238,7 +238,7 @@ class Node:
     # --- agreement ------------------------------------------------------------------------------------------
 
     def _make_ledger(self) -> None:
-        self._ledger_story = LedgerStory(self._events.add)
+        self._ledger_story = LedgerStory(self._events.add, wall_ms())
         self._ledger = Ledger(
             self.identity.node_id,
             self._mesh_id,

@@ -3,7 +3,8 @@
 A run takes three entries. The leader proposes `PlaceRun`, which is accepted once for a release or a cron slot. The
 chosen node prepares the release and proposes `ClaimRun`, which is accepted for one token; the node starts the command
 only after that. `EndRun` records the result. No entry returns a run to an earlier state, so a command starts at most
-once, whichever node crashes or loses its disk.
+once, whichever node crashes or loses its disk. A release command whose run failed without a claim has not started, and
+may be placed once more.
 """
 
 from __future__ import annotations
@@ -100,9 +101,18 @@ class AppRuns:
     slots: tuple[tuple[str, tuple[int, ...]], ...] = ()  # the latest used slots of each job, last used job last
     restart_index: int = 0  # replicas assigned before this entry are replaced
 
+    def release_runs(self, release: int) -> list[RunRecord]:
+        """Return the runs of this release's release command, oldest first. Only the last one can have started."""
+        return [run for run in self.runs if not run.job and run.release == release and not run.orphaned]
+
     def release_run(self, release: int) -> RunRecord | None:
-        """Return the run of this release's release command."""
-        return next((run for run in self.runs if not run.job and run.release == release and not run.orphaned), None)
+        """Return the latest run of this release's release command."""
+        return next(reversed(self.release_runs(release)), None)
+
+    def retryable(self, release: int) -> RunRecord | None:
+        """Return the release command's only run if it failed without being claimed, so that another node may try."""
+        runs = self.release_runs(release)
+        return runs[0] if len(runs) == 1 and runs[0].state is RunState.FAILED and not runs[0].token else None
 
     def active(self, job: str) -> RunRecord | None:
         """Return the unfinished run of a cron job, or of any release command if `job` is empty."""
@@ -124,7 +134,7 @@ class PlaceRun:
     app: str
     release: int
     release_created_ms: int  # tells the release from one with the same number of a removed app
-    node: NodeId  # "": skip the slot
+    node: NodeId  # "": skip the slot, however late it is
     job: str = ""
     slot_ms: int = 0
     detail: str = ""  # why the slot is skipped
@@ -271,9 +281,12 @@ class Runs:
             return f"release {entry.release} was removed"
         if entry.job and known.is_used(entry.job, entry.slot_ms):
             return f"this slot of {entry.job} was already used"
-        if entry.job and not 0 <= context.time_ms - entry.slot_ms < LATE_MS:
+        late_ms = context.time_ms - entry.slot_ms
+        if entry.job and (late_ms < 0 or (entry.node and late_ms >= LATE_MS)):
             return f"this slot of {entry.job} is not due"
-        if not entry.job and (entry.release <= known.attempted or entry.release != facts.apps[entry.app].current):
+        failed = known.retryable(entry.release)
+        is_placed = entry.release <= known.attempted and (failed is None or failed.node == entry.node)
+        if not entry.job and (is_placed or entry.release != facts.apps[entry.app].current):
             return f"release {entry.release} was replaced, or its release command was already placed"
         if entry.node and (other := known.active(entry.job)) is not None:
             return f"{other.run_id} has not finished"

@@ -30,7 +30,7 @@ _ERRORS = (
     re.compile(r"^(?:ERROR|error|fatal|panic): "),
     re.compile(r"^npm (?:error|ERR!) (?:Missing script|notarget |404 |Could not )"),
 )
-_EARLY_REASON = re.compile(r"(release \d+ failed: )(.*?)(?:\.\.\.)?( \(\S+ on \S+\))")
+_EARLY_REASON = re.compile(r"(release \d+ failed: )(.*?)(?:\.\.\.)?( \(\S+ on \S+\)(?:; before that: .*)?)")
 _COLOURS = re.compile(r"\x1b\[[0-9;]*m")
 
 

@@ -24,12 +24,14 @@ from daemon.documents.apps import (
 )
 from daemon.services import Services
 from mesh.errors import ConflictError, FreecloudError, MissingError
+from mesh.names import NodeId
 from scheduler.agent.diagnosis import OUT_OF_MEMORY
 from scheduler.agent.start_record import problem_of
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.model import is_preparing
+from scheduler.planning.rollout import CANNOT_START
 from scheduler.runtimes.logs import first_note
-from scheduler.runtimes.messages import LogLine
+from scheduler.runtimes.messages import STEP_BEGIN, LogLine
 from scheduler.service import parse_manifest
 
 DEPLOY = schema(("manifest", "bundle"), manifest="string", bundle="string")
@@ -127,6 +129,7 @@ class _Rollout:
         self._relay = OutputRelay(services, name, nursery, self._send)
         self._text = ""
         self._tried: dict[str, Assignment] = {}  # the release's replicas, past ones too
+        self._source: NodeId | None = None  # the node whose output is relayed
 
     async def watch(self) -> DeployLine:
         """Send progress and output, and return the last line."""
@@ -138,7 +141,7 @@ class _Rollout:
             app = services.ledger.state.apps.get(name)
             if app is None:
                 raise _removed(name)
-            self._follow_output()
+            await self._follow_output()
             if app.current != release or app.state is not ReleaseState.ROLLING:
                 return await self._outcome(app)
             held = services.scheduler.release_progress(name, release)
@@ -160,18 +163,37 @@ class _Rollout:
     async def _send(self, output: list[str]) -> None:
         await self._emit(_line(self._name, self._release, self._text, output=output))
 
-    def _follow_output(self) -> None:
-        """Relay from one node: that of the release command, or else that of the first replica."""
-        self._tried |= {each.replica_id: each for each in _placed(self._services, self._name, self._release)}
-        nodes = [each.node for each in self._tried.values()]
-        if run := self._release_run():
-            nodes.insert(0, run.node)
+    async def _follow_output(self) -> None:
+        """Relay from one node: that of the release command or the first replica, or the one tried after it failed."""
+        state = self._services.ledger.state
+        placed = _placed(self._services, self._name, self._release)
+        new = [each for each in placed if each.replica_id not in self._tried]
+        is_retry = bool(self._tried) and all(map(self._has_failed, self._tried.values()))
+        self._tried |= {each.replica_id: each for each in placed}
+        runs = state.runs.of(self._name).release_runs(self._release)
+        source = self._source or next((each.node for each in placed), None)
+        if new and is_retry:
+            source = new[0].node
+        elif runs and not self._tried:
+            source = runs[-1].node
+        if self._source not in (None, source) and source is not None and source in state.members:
+            text = f"{STEP_BEGIN}Trying again on {state.members[source].name}"
+            await self._relay.drain()
+            await self._send([text])
+        self._source = source
+        for run in runs:
             self._relay.follow(run.node, run.run_id)
             if not run.is_active:
                 self._relay.finish(run.node, run.run_id)
         for each in self._tried.values() if self._manifest.install or self._manifest.build else ():
-            if each.node == nodes[0]:  # any replica there may be the one that builds
+            if each.node == source:  # any replica there may be the one that builds
                 self._relay.follow(each.node, each.replica_id, after=first_note(each.release, each.index))
+
+    def _has_failed(self, assignment: Assignment) -> bool:
+        """Check whether a replica of the release cannot start, or was taken from its node."""
+        report, _ = report_of(self._services, assignment)
+        is_placed = assignment.replica_id in self._services.ledger.state.assignments
+        return not is_placed or (report is not None and report.detail.startswith(CANNOT_START))
 
     def _release_run(self) -> RunRecord | None:
         return self._services.ledger.state.runs.of(self._name).release_run(self._release)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from math import inf
 
 from consensus.fsm.parts import Part
 from consensus.ledger.ledger_entries import (
@@ -31,11 +32,14 @@ class LedgerStory:
 
     Args:
         note: Told of each change, as (kind, text).
+        started_ms: The wall clock when the daemon started.
     """
 
-    def __init__(self, note: Callable[[str, str], None]) -> None:
+    def __init__(self, note: Callable[[str, str], None], started_ms: float = inf) -> None:
         self._note = note
-        self._told: tuple[int, int] | None = None  # term and index; a copy that is made anew applies them again
+        self._started_ms = started_ms
+        self._has_begun = False
+        self._told = (0, 0)  # term and index; a copy that is made anew applies them again
 
     def new_state(self, parts: Iterable[Part]) -> LedgerState:
         """For `Ledger`."""
@@ -43,10 +47,12 @@ class LedgerStory:
 
     def begin(self) -> None:
         """Tell from now on: what was agreed on before this start is no news."""
-        self._told = self._told or (0, 0)
+        self._has_begun = True
 
     def _tell(self, context: Context, kind: str, text: str) -> None:
-        if self._told is not None and (context.term, context.index) > self._told:
+        # A node that leads records missed cron slots and lost runs before it has finished starting.
+        is_new = self._has_begun or (kind.startswith("run.") and context.time_ms >= self._started_ms)
+        if is_new and (context.term, context.index) > self._told:
             self._told = (context.term, context.index)
             self._note(kind, text)
 

@@ -42,3 +42,11 @@ def next_slot(schedule: str, after_s: float) -> int | None:
 
     found = next(CronSim(schedule, datetime.fromtimestamp(int(after_s), UTC)), None)
     return None if found is None else int(found.timestamp())
+
+
+def previous_slot(schedule: str, before_s: float) -> int | None:
+    """Return the last time before `before_s` that a valid schedule names, in Unix seconds; None if there is none."""
+    from cronsim import CronSim
+
+    found = next(CronSim(schedule, datetime.fromtimestamp(int(before_s), UTC), reverse=True), None)
+    return None if found is None else int(found.timestamp())

@@ -65,6 +65,15 @@ class Trouble:
 
 
 @dataclass(frozen=True, slots=True)
+class FirstFailure:
+    """The first replica of a rollout that could not start. The fault may be its node's or the release's."""
+
+    assignment: Assignment
+    cause: str
+    was_alone: bool  # no other node had a replica of the release
+
+
+@dataclass(frozen=True, slots=True)
 class Sightings:
     """What this leader has seen, and since when by its own clock; see `scheduler.planning.timers`.
 
@@ -78,6 +87,7 @@ class Sightings:
     trouble: Mapping[tuple[str, int, NodeId], Trouble] = field(default_factory=dict)  # by app, release, node
     assignments: Mapping[str, Assignment] = field(default_factory=dict)  # at the last look
     run_nodes_gone: Mapping[NodeId, Gone] = field(default_factory=dict)  # as `gone`, for nodes with one-off runs
+    first_failures: Mapping[str, FirstFailure] = field(default_factory=dict)  # by app, during its rollout
 
 
 LONG_SEEN = Sightings(led_since=-inf)
@@ -146,8 +156,8 @@ class ClusterView:
         return node_id[:8] if member is None else member.name
 
 
-FETCHING, INSTALLING, BUILDING = "fetching its source", "installing dependencies", "building"
-PREPARING_STEPS = (FETCHING, INSTALLING, BUILDING)
+FETCHING, INSTALLING = "fetching its source", "installing dependencies"
+PREPARING_STEPS = (FETCHING, INSTALLING)
 PREPARING_RETRIES_MAX = 4
 
 

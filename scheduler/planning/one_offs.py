@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import lru_cache
 from math import inf
 
@@ -15,7 +16,7 @@ from consensus.ledger.ledger_runs import CLOCK_ERROR_MS, LATE_MS, EndRun, PlaceR
 from consensus.ledger.records import App, ReleaseState
 from mesh.names import NodeId
 from scheduler.manifest.manifest import CronJob, Manifest, Spread
-from scheduler.manifest.schedule import next_slot
+from scheduler.manifest.schedule import next_slot, previous_slot
 from scheduler.planning.filters import Wish
 from scheduler.planning.model import ClusterView, Gone, Plan, Reason, Sightings
 from scheduler.planning.placement import Landscape, Placed, Unplaced, place
@@ -27,6 +28,8 @@ leader last confirmed it, with 10 s of grace. The rest allows for clock drift.""
 
 GIVE_UP_MS = 5_000
 """A slot that no node can run is recorded as skipped this long before it expires."""
+
+MISSED_COUNTED_MAX = 1000
 
 Manifests = Mapping[tuple[str, int], Manifest]
 
@@ -64,7 +67,7 @@ def release_status(view: ClusterView, app: App) -> str:
     """Describe what a held release is waiting for."""
     runs = view.runs_of(app.name)
     run = runs.active("")
-    if run is None and app.current <= runs.attempted:
+    if run is None and app.current <= runs.attempted and runs.retryable(app.current) is None:
         return "the release command failed"
     if run is None:
         return "waiting for a node to run the release command"
@@ -85,6 +88,24 @@ def slots_around(schedule: str, minute: int) -> tuple[int | None, int | None]:
     while slot is not None and slot <= minute * 60:
         due, slot = slot * 1000, next_slot(schedule, slot)
     return due, None if slot is None else slot * 1000
+
+
+@lru_cache(maxsize=4096)
+def _last_expired_slot(schedule: str, minute: int) -> int:
+    """Return the latest slot that is too late, or superseded, during this Unix minute, in milliseconds; 0 if none."""
+    due, _ = slots_around(schedule, minute)
+    return (previous_slot(schedule, minute * 60 if due is None else due // 1000) or 0) * 1000
+
+
+def _describe_missed(schedule: str, after_ms: int, last_ms: int) -> str:
+    """Describe the slots after `after_ms`, up to and including the slot `last_ms`."""
+    first = slot = next_slot(schedule, after_ms // 1000)
+    count = 0
+    while slot is not None and slot * 1000 <= last_ms and count <= MISSED_COUNTED_MAX:
+        count, slot = count + 1, next_slot(schedule, slot)
+    amount = f"more than {MISSED_COUNTED_MAX}" if count > MISSED_COUNTED_MAX else str(count)
+    since = datetime.fromtimestamp(first or 0, UTC)
+    return f"missed {amount} {'slot' if count == 1 else 'slots'} since {since:%Y-%m-%d %H:%M} UTC"
 
 
 class RunPlanner:
@@ -131,15 +152,18 @@ class RunPlanner:
 
     def _plan_release(self, app: App, manifest: Manifest) -> None:
         view, runs = self._view, self._view.runs_of(app.name)
+        earlier = runs.retryable(app.current)
         if runs.active("") is not None:
             self._note(app, release_status(view, app))
-        elif app.current <= runs.attempted:
+        elif app.current <= runs.attempted and earlier is None:
             run = runs.release_run(app.current)
             self._fail(app, manifest, "the release command did not run" if run is None else run.summary)
-        elif isinstance(answer := self._place(app, app.current), Placed):
+        elif isinstance(answer := self._place(app, app.current, avoid=earlier.node if earlier else None), Placed):
             replicas = manifest.replicas if manifest.replicas_set else None
             self._entries.append(for_runs(replace(self._entry(app, app.current, answer.node), replicas=replicas)))
             self._note(app, f"run the release command of release {app.current} on {view.name_of(answer.node)}")
+        elif earlier is not None:
+            self._fail(app, manifest, earlier.summary)
         else:
             cause = f"no node can run the release command: {answer}"
             self._note(app, cause)
@@ -166,6 +190,7 @@ class RunPlanner:
         due, following = slots_around(job.schedule, now_ms // 60_000)
         if following is not None:
             self._check_in((following - now_ms) / 1000)
+        self._record_missed(app, job)
         if due is None or runs.is_used(job.name, due) or due < self._added_ms(app, job) < now_ms + CLOCK_ERROR_MS:
             return
         entry = replace(self._entry(app, release, NodeId("")), job=job.name, slot_ms=due)
@@ -180,6 +205,16 @@ class RunPlanner:
             self._note(app, f"no node can run cron job {job.name}: {answer}")
             self._check_in((give_up_ms - now_ms) / 1000)
 
+    def _record_missed(self, app: App, job: CronJob) -> None:
+        """Record one skipped run for all slots that passed unseen, as they do while the mesh has no leader."""
+        now_ms, release = self._view.wall_ms, serving_release(app)
+        used = dict(self._view.runs_of(app.name).slots).get(job.name, ())
+        times = (*used, self._view.releases[app.name, release].created_ms)
+        since_ms = max((at for at in times if at < now_ms + CLOCK_ERROR_MS), default=now_ms)
+        if (last_ms := _last_expired_slot(job.schedule, now_ms // 60_000)) > since_ms:
+            entry = replace(self._entry(app, release, NodeId("")), job=job.name, slot_ms=last_ms)
+            self._entries.append(for_runs(replace(entry, detail=_describe_missed(job.schedule, since_ms, last_ms))))
+
     def _added_ms(self, app: App, job: CronJob) -> int:
         """Return when the job was deployed with this schedule. Slots before that time are not run."""
         number = serving_release(app)
@@ -189,11 +224,12 @@ class RunPlanner:
             number -= 1
         return self._view.releases[app.name, number].created_ms
 
-    def _place(self, app: App, release: int) -> Placed | Unplaced:
+    def _place(self, app: App, release: int, avoid: NodeId | None = None) -> Placed | Unplaced:
         """Choose a node and reserve room on it. Nodes that ran the app are preferred, because they have its build."""
         used = {each.node for each in self._view.assignments.values() if each.app == app.name}
         used |= {run.node for run in self._view.runs_of(app.name).runs if run.state is RunState.SUCCEEDED}
-        answer = place(self._landscape, self._wish(app, release), prefer=used)
+        wish = replace(self._wish(app, release), troubled=frozenset([avoid] if avoid else []))
+        answer = place(self._landscape, wish, prefer=used)
         if isinstance(answer, Placed):
             self._landscape.add(answer.node, app.name, release)
         return answer

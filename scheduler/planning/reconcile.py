@@ -32,7 +32,17 @@ from scheduler.planning.model import (
 )
 from scheduler.planning.one_offs import RunPlanner, is_held
 from scheduler.planning.placement import Landscape, Placed, place
-from scheduler.planning.rollout import Removal, Step, deadline, early_failure, is_good, next_step, verdict, wanted
+from scheduler.planning.rollout import (
+    Removal,
+    Step,
+    deadline,
+    early_failure,
+    is_good,
+    next_step,
+    start_failure,
+    verdict,
+    wanted,
+)
 from scheduler.planning.timers import TROUBLE_RESTARTS
 
 ENTRIES_MAX = 64
@@ -118,6 +128,7 @@ class _AppPlan:
         troubled = (node for name, number, node in seen.trouble if (name, number) == (app.name, app.current))
         release = self._view.releases[app.name, app.current]
         self._wish = Wish(app.name, app.current, release.bundle, manifest, frozenset(troubled))
+        self._abandoned = self._avoid_first_failure([each for each in assignments if each.release == app.current])
         self._replicas = [self._judged(assignment) for assignment in assignments]
         self._entries_before = len(draft.entries)
         self._placed = 0
@@ -138,6 +149,24 @@ class _AppPlan:
         if not waits:
             self._give_up_gone(step)
 
+    def _avoid_first_failure(self, current: list[Assignment]) -> NodeId | None:
+        """Place no more replicas on the first node where the release could not start, if another can take them.
+
+        Returns:
+            That node, if its failed replicas should move now. They wait while replicas that were already starting
+            elsewhere show whether the release can start at all.
+        """
+        first = self._view.seen.first_failures.get(self._app.name)
+        if first is None or first.assignment.release != self._app.current:
+            return None
+        wish = replace(self._wish, troubled=self._wish.troubled | {first.assignment.node})
+        conditions = [condition_of(self._view, each) for each in current if not self._view.is_gone(each.node)]
+        is_moving = len(conditions) > wanted(self._app, self._manifest)  # its replacement may have taken the last room
+        if not is_moving and not isinstance(place(self._landscape, wish), Placed):
+            return None
+        self._wish = wish
+        return first.assignment.node if first.was_alone or Condition.HEALTHY in conditions else None
+
     def _judged(self, assignment: Assignment) -> Replica:
         current = assignment.release == self._app.current
         condition = condition_of(self._view, assignment)
@@ -154,6 +183,8 @@ class _AppPlan:
             return f"{room.member.name} {reason}"
         if assignment.index < self._view.runs_of(assignment.app).restart_index:
             return "the app was restarted"
+        if assignment.node == self._abandoned and start_failure(self._view, assignment):
+            return f"it cannot start on {room.member.name}"
         # By its restarts, not by how it is at this moment: one that comes up and crashes again would else be taken
         # for good and for bad in turns, and its replacement with it.
         report = self._view.report(assignment)

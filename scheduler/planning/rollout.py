@@ -14,18 +14,19 @@ Source: Kubernetes' rolling update (`scaleDownOldReplicaSetsForRollingUpdate`, `
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from consensus.ledger.ledger_entries import SetApp
-from consensus.ledger.records import App, MemberStatus, ReleaseState
+from consensus.ledger.records import App, Assignment, MemberStatus, ReleaseState
 from gossip.record import ReplicaHealth
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, Rollout
 from scheduler.planning.filters import NodeRoom, Wish, draining, heard, out, refusal
-from scheduler.planning.model import ClusterView, Condition, Progress, Replica
+from scheduler.planning.model import ClusterView, Condition, Progress, Replica, condition_of
 from scheduler.planning.placement import Unplaced
 
 MOVES_AT_ONCE = 1
@@ -35,6 +36,8 @@ CANNOT_START = "cannot start: "
 """Begins the detail of a replica that fails because of its release, not its node. Other nodes match this text."""
 
 REASON_CHARACTERS_MAX = 1000
+
+_REPEATED = re.compile(r"^(?:crashed \d+ times in a row|gave up restarting): ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,8 +211,9 @@ def failed(app: App, manifest: Manifest, cause: str, *, can_return: bool) -> Set
 def early_failure(view: ClusterView, wish: Wish, replicas: Sequence[Replica]) -> str:
     """Return why a rollout should fail without waiting for its deadline, or "".
 
-    It fails when most of its replicas report that they cannot start and none is healthy. A replica that fails while
-    the others start may only lack something on its node, and is moved instead.
+    It fails when most of its replicas report that they cannot start and none is healthy. Failures on a single node
+    may be that node's fault, so they count only if no other node can be tried. On a second node, one failure of the
+    same kind is enough.
     """
     app = view.apps[wish.app]
     if app.state is not ReleaseState.ROLLING or not wish.manifest.fails_fast or not wanted(app, wish.manifest):
@@ -220,13 +224,40 @@ def early_failure(view: ClusterView, wish: Wish, replicas: Sequence[Replica]) ->
     if _healthy_current(current):
         return ""
     seen = [each.assignment for each in current if each.condition not in (Condition.GONE, Condition.UNSEEN)]
-    causes = []
-    for assignment in seen:
-        report = view.report(assignment)
-        if report and report.health is not ReplicaHealth.STOPPING and report.detail.startswith(CANNOT_START):
-            cause = report.detail.removeprefix(CANNOT_START).partition("; restarting in ")[0]
-            causes.append(f"{cause} ({assignment.replica_id} on {view.name_of(assignment.node)})")
-    return causes[0] if 2 * len(causes) > len(seen) else ""
+    first = view.seen.first_failures.get(wish.app)
+    failures = [(each, cause) for each in seen if (cause := start_failure(view, each))]
+    if first is not None:
+        node = first.assignment.node
+        others = [each for each in seen if each.node != node]
+        failures.sort(key=lambda failure: failure[0].node == node)  # the first node's cause may be its own
+        repeats = [each for each in others if not start_failure(view, each) and _fails_with(view, each, first.cause)]
+        is_confirmed = bool(repeats) or any(each.node != node for each, _ in failures)
+        if not is_confirmed and (others or node in wish.troubled):
+            return ""
+        failures += [(first.assignment, first.cause)] * len(repeats)
+    if 2 * len(failures) <= len(seen):
+        return ""
+    named = failures[:1]
+    if first is not None and first.cause != failures[0][1]:
+        named.append((first.assignment, first.cause))
+    return "; before that: ".join(f"{cause} ({each.replica_id} on {view.name_of(each.node)})" for each, cause in named)
+
+
+def start_failure(view: ClusterView, assignment: Assignment) -> str:
+    """Return why a replica's node has concluded that it cannot start, or ""."""
+    report = view.report(assignment)
+    if report is None or report.health is ReplicaHealth.STOPPING or not report.detail.startswith(CANNOT_START):
+        return ""
+    if condition_of(view, assignment) in (Condition.GONE, Condition.UNSEEN):
+        return ""
+    return report.detail.removeprefix(CANNOT_START).partition("; restarting in ")[0]
+
+
+def _fails_with(view: ClusterView, assignment: Assignment, cause: str) -> bool:
+    """Check whether a replica's latest failure is the one that `cause` reports, however often each has occurred."""
+    report = view.report(assignment)
+    latest = "" if report is None else report.detail.partition("; restarting in ")[0].rpartition("; previous run: ")[2]
+    return _REPEATED.sub("", latest) == _REPEATED.sub("", cause)
 
 
 def _never_placeable(view: ClusterView, wish: Wish) -> str:

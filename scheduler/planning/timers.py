@@ -16,6 +16,7 @@ from scheduler.planning.model import (
     EXCLUSIVE_WAIT_S,
     ClusterView,
     Condition,
+    FirstFailure,
     Gone,
     Progress,
     Sightings,
@@ -23,6 +24,7 @@ from scheduler.planning.model import (
     condition_of,
     is_preparing,
 )
+from scheduler.planning.rollout import start_failure
 
 TROUBLE_RESTARTS = 5
 """Restarts after which a replica that still is not healthy tries another node: with the default back-off (1, 2, 4, 8,
@@ -41,6 +43,7 @@ def observe(before: Sightings, view: ClusterView) -> Sightings:
         progress=_progress(before, view),
         trouble=_trouble(before, view),
         assignments=dict(view.assignments),
+        first_failures=_first_failures(before, view),
     )
 
 
@@ -109,6 +112,17 @@ def _healthy_of_current(view: ClusterView) -> dict[str, int]:
         if is_current and condition_of(view, assignment) is Condition.HEALTHY:
             counted[assignment.app] = counted.get(assignment.app, 0) + 1
     return counted
+
+
+def _first_failures(before: Sightings, view: ClusterView) -> Mapping[str, FirstFailure]:
+    rolling = {(name, app.current) for name, app in view.apps.items() if app.state is ReleaseState.ROLLING}
+    found = {app: first for app, first in before.first_failures.items() if (app, first.assignment.release) in rolling}
+    current = [each for each in view.assignments.values() if (each.app, each.release) in rolling]
+    for assignment in current:
+        if assignment.app not in found and (cause := start_failure(view, assignment)):
+            nodes = {each.node for each in current if each.app == assignment.app and not view.is_gone(each.node)}
+            found[assignment.app] = FirstFailure(assignment, cause, was_alone=nodes == {assignment.node})
+    return found
 
 
 def _trouble(before: Sightings, view: ClusterView) -> Mapping[tuple[str, int, NodeId], Trouble]:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from consensus.ledger.ledger_entries import Admit, MarkBack, MarkOut
+from consensus.ledger.ledger_entries import Admit, MarkBack, MarkOut, PutRelease
+from consensus.ledger.ledger_runs import PlaceRun, for_runs
+from consensus.ledger.records import Release
 from daemon.telemetry.ledger_events import LedgerStory
-from tests.unit.consensus.test_ledger_state import Script, member
+from mesh.names import NodeId
+from tests.unit.consensus.test_ledger_state import NOW, Script, member
 
 
 def test_what_was_agreed_before_this_start_is_no_news() -> None:
@@ -32,3 +35,15 @@ def test_a_copy_that_is_made_anew_tells_nothing_twice() -> None:
     script.say(MarkOut(member(2).node_id, ""))
     script.say(MarkBack(member(2).node_id))
     assert told == ["node.joined", "node.out", "node.back"]
+
+
+def test_a_slot_that_is_skipped_while_the_node_starts_is_an_event() -> None:
+    told: list[str] = []
+    story = LedgerStory(lambda _, text: told.append(text), started_ms=NOW + 1)
+    script = Script(story.new_state([]))
+    script.say(PutRelease(Release("web", 1, "b" * 64, 1, b"", "", 0, ()), 1))
+    created_ms = script.state.releases["web", 1].created_ms
+    for job in ("before", "after"):
+        script.say(for_runs(PlaceRun("web", 1, created_ms, NodeId(""), job, NOW, "missed 1 slot")))
+        script.time_ms += 1
+    assert told == ["web: cron job after was skipped: missed 1 slot"]

@@ -33,11 +33,66 @@ def test_a_release_that_cannot_start_is_rolled_back_at_once_and_the_old_replicas
     cluster.deploy(WEB)
     cluster.act()
     report(cluster, NOT_FOUND, "web-4")
+    report(cluster, NOT_FOUND, "web-5")
     app = cluster.facts.apps["web"]
     assert (app.current, app.state) == (1, ReleaseState.FAILED)
-    assert app.reason.startswith("release 2 failed: command not found: gunicorn (web-4 on n")
+    assert app.reason.startswith("release 2 failed: command not found: gunicorn (web-5 on n")
     cluster.settle()
     assert set(cluster.facts.assignments) == before
+
+
+@pytest.mark.parametrize("is_update", [False, True])
+@pytest.mark.parametrize("replicas", [1, 2, 3])
+@pytest.mark.parametrize("faulty", range(3))
+def test_one_faulty_node_does_not_fail_a_release(faulty: int, replicas: int, is_update: bool) -> None:
+    manifest = replace(WEB, replicas=replicas)
+    cluster = running(manifest, count=3) if is_update else cluster_of(3)
+    node, release = list(cluster.machines)[faulty], cluster.deploy(manifest)
+    for _ in range(12):
+        cluster.act()
+        failing = [each.replica_id for each in cluster.on(node) if each.release == release]
+        report(cluster, NOT_FOUND, *failing)
+        cluster.act()
+        cluster.health |= {each.replica_id: ReplicaHealth.HEALTHY for each in cluster.of("web") if each.node != node}
+    app = cluster.facts.apps["web"]
+    assert (app.current, app.state, app.reason) == (release, ReleaseState.STABLE, "")
+    assert (len(cluster.healthy("web")), cluster.on(node)) == (replicas, [])
+
+
+@pytest.mark.parametrize("is_update", [False, True])
+def test_one_crash_of_the_same_kind_on_a_second_node_fails_the_release(is_update: bool) -> None:
+    manifest = replace(WEB, replicas=1)
+    cluster = running(manifest, count=3) if is_update else cluster_of(3)
+    cluster.deploy(manifest)
+    cluster.act()
+    first = cluster.of("web")[-1]
+    report(cluster, "cannot start: crashed 3 times in a row: exit status 1; restarting in 4 s", first.replica_id)
+    second = cluster.of("web")[-1]
+    assert second.node != first.node
+    report(cluster, "no node has the source; restarting in 1 s", second.replica_id)
+    assert (cluster.state("web"), cluster.of("web")[-1]) == (ReleaseState.ROLLING, second)
+    report(cluster, "starting; previous run: exit status 1", second.replica_id)
+    assert f"failed: crashed 3 times in a row: exit status 1 ({first.replica_id} on" in cluster.facts.apps["web"].reason
+
+
+def test_different_causes_on_two_nodes_are_both_named() -> None:
+    cluster = cluster_of(3)
+    cluster.deploy(replace(WEB, replicas=1))
+    cluster.act()
+    report(cluster, "cannot start: build failed: no index", "web-1")
+    report(cluster, NOT_FOUND, "web-2")
+    reason = cluster.facts.apps["web"].reason
+    assert reason.startswith("release 1 failed: command not found: gunicorn (web-2 on n")
+    assert "; before that: build failed: no index (web-1 on n" in reason
+
+
+def test_a_release_fails_at_once_if_no_other_node_is_eligible() -> None:
+    cluster = cluster_of(2)
+    cluster.drain(next(iter(cluster.machines)))
+    cluster.deploy(replace(WEB, replicas=1))
+    cluster.act()
+    report(cluster, NOT_FOUND, "web-1")
+    assert cluster.state("web") is ReleaseState.FAILED
 
 
 def test_a_manifest_with_a_deadline_gets_its_time() -> None:

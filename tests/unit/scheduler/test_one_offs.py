@@ -96,6 +96,28 @@ def test_a_first_release_whose_command_failed_never_starts(cluster: Cluster) -> 
     assert (cluster.of("web"), cluster.state("web"), len(runs(cluster))) == ([], ReleaseState.FAILED, 1)
 
 
+@pytest.mark.parametrize("is_broken", [False, True])
+def test_a_release_command_that_did_not_start_is_tried_on_one_other_node(cluster: Cluster, is_broken: bool) -> None:
+    def fail_build(run: RunRecord) -> None:
+        assert cluster.say(for_runs(EndRun("web", run.number, None, RunState.FAILED, "could not start")), run.node)
+
+    cluster.deploy(MIGRATING)
+    (stale,) = cluster.act().entries
+    fail_build(runs(cluster)[0])
+    assert not cluster.say(stale)
+    (again,) = cluster.act().entries
+    first, second = runs(cluster)
+    assert first.node != second.node
+    assert not claim(cluster, first)
+    if is_broken:
+        fail_build(second)
+    else:
+        finish(cluster, second)
+    assert not cluster.say(again)
+    cluster.settle()
+    assert (cluster.state("web"), len(runs(cluster))) == (ReleaseState.FAILED if is_broken else ReleaseState.STABLE, 2)
+
+
 def test_the_old_release_is_repaired_while_the_release_command_runs(cluster: Cluster) -> None:
     deploy(cluster, WEB)
     deploy(cluster, MIGRATING)
@@ -205,11 +227,30 @@ def test_cron_skips_a_slot_that_overlaps_a_run(cluster: Cluster) -> None:
     assert [run.state for run in runs(cluster)] == [RunState.SUCCEEDED, RunState.SKIPPED]
 
 
-@pytest.mark.parametrize(("late_s", "count"), [(290, 1), (300, 0)])
-def test_cron_skips_a_slot_that_is_five_minutes_late(cluster: Cluster, late_s: int, count: int) -> None:
+@pytest.mark.parametrize(("late_s", "state"), [(290, RunState.PENDING), (300, RunState.SKIPPED)])
+def test_cron_skips_a_slot_that_is_five_minutes_late(cluster: Cluster, late_s: int, state: RunState) -> None:
     deploy(cluster, replace(WEB, cron=(replace(MAIL, schedule="0 * * * *"),)))
     wait(cluster, 3599 + late_s)
-    assert len(runs(cluster)) == count
+    assert [run.state for run in runs(cluster)] == [state]
+
+
+@pytest.mark.parametrize(
+    ("schedule", "minutes", "details"),
+    [
+        ("* * * * *", 3, ["missed 2 slots since 2023-11-14 22:01 UTC", ""]),
+        ("0 3 * * *", 6 * 60, ["missed 1 slot since 2023-11-15 03:00 UTC"]),
+        ("* * * * *", 500_000, ["missed more than 1000 slots since 2023-11-14 22:01 UTC", ""]),
+    ],
+)
+def test_missed_slots_are_recorded_once(cluster: Cluster, schedule: str, minutes: int, details: list[str]) -> None:
+    events: list[str] = []
+    cluster.runs.on_event = lambda context, kind, text: events.append(text)
+    deploy(cluster, replace(WEB, cron=(replace(MAIL, schedule=schedule),)))
+    wait(cluster, 60 * minutes)
+    cluster.new_leader()
+    wait(cluster, 10)
+    assert [run.detail for run in runs(cluster)] == details
+    assert events == [f"web: cron job mail was skipped: {details[0]}"]
 
 
 def test_cron_uses_the_release_that_is_serving(cluster: Cluster) -> None:
@@ -247,7 +288,7 @@ def test_a_leader_with_a_slower_clock_repeats_no_slot(cluster: Cluster, redeploy
 def test_a_leader_whose_clock_was_a_year_ahead_does_not_stop_cron(cluster: Cluster) -> None:
     year_ms = 365 * 24 * 60 * MINUTE_MS
     deploy(cluster, replace(WEB, cron=(MAIL,)))
-    for step_ms, count in ((MINUTE_MS, 1), (year_ms, 2), (-year_ms, 2), (MINUTE_MS, 3)):
+    for step_ms, count in ((MINUTE_MS, 1), (year_ms, 3), (-year_ms, 3), (MINUTE_MS, 4)):
         cluster.wall_ms += step_ms
         cluster.settle()
         assert len(runs(cluster)) == count

@@ -25,8 +25,7 @@ PACKAGE = "psycopg[binary]==3.3.10"
 def uplink() -> Iterator[None]:
     """What this process starts is in the machine's own network, one test file at a time.
 
-    Skips if the package index does not give apps what they ask for: they know what is in the machine's own files, and
-    nothing of this process's variables.
+    Skips if the package index does not give apps what they ask for.
     """
     with in_the_machines_network() as has_moved, ExitStack() as stack:
         if has_moved:
@@ -64,10 +63,8 @@ def _missing() -> str:
     """Why the package cannot be had; "" if it can."""
     with tempfile.TemporaryDirectory() as folder:
         words = ["pip", "download", "--disable-pip-version-check", "--no-cache-dir", "--quiet", f"--dest={folder}"]
-        environment = {"PATH": os.defpath, "HOME": folder}
         done = subprocess.run(
             [sys.executable, "-m", *words, PACKAGE],
-            env=environment,
             capture_output=True,
             text=True,
             timeout=FETCH_S_MAX,

@@ -190,9 +190,16 @@ async def test_a_snapshot_that_was_saved_is_not_kept_in_memory(tmp_path: Path) -
         with trio.fail_after(20):
             while ledger._group.status().snapshot_index == 0:
                 await propose_noop(ledger)
-        await trio.testing.wait_all_tasks_blocked()
         gc.collect()  # other tests' ledgers
-        assert [each for each in gc.get_objects() if isinstance(each, SaveSnapshot)] == []
+        # On a slow machine the writes go on until a second snapshot is due, and a thread may still be saving that.
+        with trio.move_on_after(20):
+            while snapshots_in_memory():
+                await trio.sleep(0.05)
+        assert snapshots_in_memory() == 0
+
+
+def snapshots_in_memory() -> int:
+    return sum(isinstance(each, SaveSnapshot) for each in gc.get_objects())
 
 
 async def test_many_writers_share_few_syncs(tmp_path: Path) -> None:

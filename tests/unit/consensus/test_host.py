@@ -193,7 +193,7 @@ async def test_a_snapshot_that_was_saved_is_not_kept_in_memory(tmp_path: Path) -
         gc.collect()  # other tests' ledgers
         # On a slow machine the writes go on until a second snapshot is due, and a thread may still be saving that.
         with trio.move_on_after(20):
-            while snapshots_in_memory():
+            while snapshots_in_memory():  # noqa: ASYNC110 (no event marks that an object was freed)
                 await trio.sleep(0.05)
         assert snapshots_in_memory() == 0
 

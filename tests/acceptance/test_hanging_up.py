@@ -55,6 +55,7 @@ def lasting(bundle: str) -> list[Call]:
         Call("GET", "/v1/nodes/n1/leaving", until='"empty"'),
         Call("GET", "/v1/files/check", until='"done"'),
         Call("POST", "/v1/apps/listener/exec", command, until="begun"),
+        Call("POST", "/v1/apps/listener/restart", until="restart"),
         Call("POST", "/v1/apps", deploy, until="the source"),
         Call("POST", "/v1/apps", deploy, until="created release"),
         Call("POST", "/v1/bundles", "the beginning", missing=1000),

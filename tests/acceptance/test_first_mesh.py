@@ -119,8 +119,9 @@ def app_pids(node: Daemon) -> set[int]:
             environment = (folder / "environ").read_bytes()
         except OSError:
             continue
-        named = f"FREECLOUD_NODE={node.name}\0".encode() in environment
-        if named and any(word.endswith(b"app.py") for word in words):
+        # Nodes of tests that run at the same time have the same names, but other homes.
+        is_here = f"HOME={node.home}/".encode() in environment
+        if is_here and any(word.endswith(b"app.py") for word in words):
             found.add(int(folder.name))
     return found
 

@@ -1,4 +1,4 @@
-"""What the node knows of an app, and the checks that keep a deploy from replacing its project or its database."""
+"""The node's record of an app, and the checks that keep a deploy from replacing its project or its database."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ PLACEHOLDERS = (".gitignore", ".gitkeep", ".keep", "app.yaml")
 
 VENV_MARK = "pyvenv.cfg"
 VENV_PARTS = (VENV_MARK, "bin", "include", "lib", "lib64", "Include", "Lib", "Scripts")
-"""What `python -m venv .` adds to a project's own folder."""
+"""The entries that `python -m venv .` adds to a project's own folder."""
 
 ENV_FILE = re.compile(r"\.env(rc|[._-].*)?|.*\.env", re.IGNORECASE | re.DOTALL)
 ENV_TEMPLATE = re.compile(r"(^|[._-])(example|sample|template|tmpl|tpl|dist)(\.env)?$", re.IGNORECASE)

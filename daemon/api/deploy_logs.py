@@ -20,7 +20,7 @@ OUTPUT_CHARACTERS_MAX = 1_000_000
 LINE_CHARACTERS_MAX = 1_000
 LOGS_FOLLOWED_MAX = 16
 DRAIN_S = 1.5
-"""How long a log is followed after its command has ended, for output that is still on its way."""
+"""Time to keep following a log after its command has ended, so that late output is included."""
 
 SEARCHED_LINES = 200
 ERROR_CHARACTERS_MAX = 200

@@ -16,7 +16,7 @@ from scheduler.planning.rollout import CANNOT_START, wanted
 
 
 class _Progress:
-    """How far a restart is, as this node sees it now."""
+    """The progress of a restart, as seen from this node."""
 
     def __init__(self, services: Services, name: str, index: int) -> None:
         state = services.ledger.state

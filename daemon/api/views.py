@@ -239,7 +239,7 @@ def bundle_holders(services: Services, bundle: str) -> list[str]:
 
 
 def app_urls(services: Services, name: str) -> list[str]:
-    """Where a browser finds the app through this node; a worker has no URL."""
+    """Return the app's URLs on this node. A worker has none."""
     state = services.ledger.state
     if decode_manifest(state.releases[name, state.apps[name].current].manifest).kind is AppKind.WORKER:
         return []

@@ -37,7 +37,7 @@ LISTEN = "--host 127.0.0.1 --port $PORT"
 
 
 class Entry(NamedTuple):
-    """Where a web app is created."""
+    """The place in the source that creates a web app."""
 
     path: str
     name: str  # of the variable or the function

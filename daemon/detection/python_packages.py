@@ -28,7 +28,7 @@ _BRINGS = {
 
 
 class Packages(NamedTuple):
-    """What a project installs."""
+    """The packages that a project installs."""
 
     file: str  # the value for `install:`; empty if nothing is declared
     names: frozenset[str]  # normalized as on PyPI

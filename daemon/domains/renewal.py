@@ -62,7 +62,7 @@ class Issued:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What the leader does now. Without a change in the ledger, nothing else is due before `wake_ms`."""
+    """The leader's next actions. Without a change in the ledger, nothing else is due before `wake_ms`."""
 
     drop_orders: tuple[DropOrder, ...]
     drop_certificates: tuple[str, ...]

@@ -49,7 +49,7 @@ fi
 
 @dataclass(slots=True)
 class Requirements:
-    """What an `install` file asks for."""
+    """The requirements of an `install` file."""
 
     texts: list[str] = field(default_factory=list)  # of the requirements, and of every file that they include
     uses_source: bool = False  # the result depends on other files of the source

@@ -23,7 +23,7 @@ from scheduler.planning.placement import Landscape, Placed, Unplaced, place
 from scheduler.planning.rollout import deadline, early_failure, failed
 
 LOST_AFTER_S = 75.0
-"""How long a started command may still run after its node was marked out. Its supervisor stops it 60 s after the
+"""Time that a started command may still run after its node was marked out. Its supervisor stops it 60 s after the
 leader last confirmed it, with 10 s of grace. The rest allows for clock drift."""
 
 GIVE_UP_MS = 5_000

@@ -1,4 +1,4 @@
-"""What a sandboxed app sees of /etc: selected files of the host, and its own passwd, group and hosts."""
+"""The /etc of a sandboxed app: selected files of the host, and its own passwd, group and hosts."""
 
 from __future__ import annotations
 

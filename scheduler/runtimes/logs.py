@@ -30,10 +30,10 @@ _BLOCK_BYTES = 64 * 1024
 STREAMS = {"o": "stdout", "e": "stderr", "s": "freecloud"}
 
 RUN_STARTED, RUN_ENDED = "started, pid ", "ended: "
-"""How the shim's notes around each run begin."""
+"""Prefixes of the shim's log lines before and after each run."""
 
 BUILD_DONE, BUILD_STOPPED = "starting the app", "cannot start the app: "
-"""How the note begins that follows the output of `install` and `build`, after their success or failure."""
+"""Prefix of the log line that follows the output of `install` and `build`, after their success or failure."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -77,7 +77,7 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class SandboxReport:
-    """What the node's owner is told about the sandbox."""
+    """The sandbox diagnosis shown to the node's owner."""
 
     takes_apps: bool = True
     is_sandboxed: bool = True

@@ -2,7 +2,7 @@
 # Installs the Debian packages that some tests need. Without root or apt it says so and leaves; those tests then
 # skip by name. With the argument `soak`, it also installs what builds and runs the container image.
 set -u
-wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn"
+wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn varnish"
 [ "${1-}" != soak ] || wanted="$wanted podman buildah runc debootstrap"
 # These programs are not in Debian. Their tests skip unless micromamba is there to install conda-forge's builds.
 from_conda_forge() {
@@ -13,6 +13,10 @@ if [ "${1-}" = soak ] && command -v micromamba >/dev/null 2>&1; then
     from_conda_forge cockroach go-cockroach
     from_conda_forge k6 k6
     from_conda_forge opensearch opensearch
+    from_conda_forge aws awscli
+    from_conda_forge rclone rclone
+    from_conda_forge restic restic
+    from_conda_forge garage garage
 fi
 command -v npm >/dev/null 2>&1 || wanted="$wanted npm"
 missing=""
@@ -34,7 +38,7 @@ without_cluster() {
 # The same goes for the other servers. A masked service stays stopped when its package is installed.
 without_services() {
     [ -d /run/systemd/system ] || return 0
-    for service in nginx coturn influxdb prometheus-alertmanager; do
+    for service in nginx coturn influxdb prometheus-alertmanager varnish; do
         case "$missing " in *" $service "*) systemctl mask --quiet "$service" || return 1 ;; esac
     done
 }

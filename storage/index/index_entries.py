@@ -195,6 +195,18 @@ class ResealVersion:
     now: Content
 
 
+@FILES.message("files.set-metadata")
+@dataclass(frozen=True, slots=True)
+class SetMetadata:
+    """Put an object again with the same bytes and other metadata. Refused as `precondition` if it has another ETag."""
+
+    bucket: str
+    key: str
+    etag: str
+    content_type: str
+    fields: Fields
+
+
 Change = (
     MakeBucket
     | RemoveBucket
@@ -208,6 +220,7 @@ Change = (
     | DeleteVersion
     | RestoreVersion
     | ResealVersion
+    | SetMetadata
 )
 
 

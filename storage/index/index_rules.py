@@ -31,6 +31,9 @@ VERSION_NAME = re.compile(r"[0-9a-f]{12}")
 SIZE_MAX = 2**63 - 1
 """Of all contents of a bucket: what a column holds."""
 
+S3_INDEX_LEVEL = 19
+"""The feature level of the entries for multipart uploads, and of `SetMetadata`."""
+
 
 def part_of(slot: int) -> str:
     """The name of a group's index, in its log and on the disk."""

@@ -34,6 +34,7 @@ from storage.index.index_entries import (
     ResealVersion,
     RestoreVersion,
     SetExpiry,
+    SetMetadata,
     SetQuota,
     SetVersioning,
     StoredObject,
@@ -240,6 +241,8 @@ class IndexTables:
                 return self._delete_version(change)
             case RestoreVersion():
                 return self._restore(change, context)
+            case SetMetadata():
+                return self._set_metadata(change, context)
             case ResealObject() | ResealVersion():
                 return self._reseal(change)
         return refused("unreadable", f"a {type(change).__name__} changes nothing")
@@ -323,6 +326,17 @@ class IndexTables:
             return usage("this cannot be an object's contents", why)
         known = self.find(bucket, change.key)
         return self._add(bucket, known, replace(past, modified_ms=_time_in(bucket, context)), context)
+
+    def _set_metadata(self, change: SetMetadata, context: Context) -> Result:
+        bucket = self.bucket(change.bucket)
+        if bucket is None:
+            return no_bucket(change.bucket)
+        known = self.find(bucket, change.key)
+        if unmet := unmet_condition(known, (change.etag,), ()):
+            return unmet
+        assert known is not None, "it has that ETag"
+        stored = replace(known, content_type=change.content_type, fields=change.fields)
+        return self._add(bucket, known, replace(stored, modified_ms=_time_in(bucket, context)), context)
 
     def _add(self, bucket: BucketFacts, known: StoredObject | None, stored: StoredObject, context: Context) -> Result:
         """Have this be the object instead of `known`, if there is room for it."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, AsyncIterator
+from collections.abc import AsyncIterable, AsyncIterator, Callable
 
 from consensus.proposals.refusal_texts import error_of
 from mesh.dataclass import dataclass
@@ -20,6 +20,13 @@ class Upload:
     if_match: tuple[str, ...] = ()
     if_none_match: tuple[str, ...] = ()
     size_bytes: int = 0  # as its sender has announced it; 0: not told
+    late_fields: Callable[[], Fields] | None = None  # called after the stream has ended, for a trailer's checksum
+
+    def all_fields(self) -> Fields:
+        """Return the fields to store, sorted by name. The stream must have ended."""
+        if self.late_fields is None:
+            return self.fields
+        return tuple(sorted(dict((*self.fields, *self.late_fields())).items()))
 
 
 async def beginning(pieces: AsyncIterable[bytes], size_bytes: int) -> tuple[bytes, AsyncIterable[bytes]]:

@@ -33,17 +33,26 @@ from storage.index.index_entries import (
     Change,
     Content,
     DeleteObject,
+    Fields,
     MakeBucket,
     PutObject,
     RemoveBucket,
     ResealObject,
     ResealVersion,
+    SetMetadata,
     SetQuota,
     StoredObject,
     Versioning,
 )
 from storage.index.index_objects import Page
-from storage.index.index_rules import WEIGHT_MAX, unmet_condition, wrong_key
+from storage.index.index_rules import (
+    S3_INDEX_LEVEL,
+    WEIGHT_MAX,
+    unmet_condition,
+    version_name,
+    version_number,
+    wrong_key,
+)
 from storage.index.index_tables import KEYS_MAX, IndexTables
 from storage.index.indexes import FRESH_S, Indexes
 from storage.objects.bloom import NeededNames, needed_by
@@ -70,6 +79,9 @@ CATCH_UP_S = 10.0
 
 OLD_KEY = "key.old"
 """The ledger's word for what was sealed under a key that a removed node may know (`ForPart`)."""
+
+Put = tuple[StoredObject, str]
+"""An object that was stored, and its version id; the id is "" in a bucket that never kept versions."""
 
 
 class Files:
@@ -183,6 +195,12 @@ class Files:
     async def put(
         self, bucket_name: str, key: str, pieces: AsyncIterable[bytes], upload: Upload, *, change_s: float
     ) -> StoredObject:
+        """Store a stream as this object; see `put_version`."""
+        return (await self.put_version(bucket_name, key, pieces, upload, change_s=change_s))[0]
+
+    async def put_version(
+        self, bucket_name: str, key: str, pieces: AsyncIterable[bytes], upload: Upload, *, change_s: float
+    ) -> Put:
         """Store a stream as this object; it is safe, and every node finds it, when this returns what was stored.
 
         Args:
@@ -196,13 +214,23 @@ class Files:
         """
         if why := wrong_key(key):
             raise UsageError("invalid object key", why=plain(why))
-        stored = await self._put(bucket_name, key, pieces, upload, change_s)
+        stored, version_id = await self._put(bucket_name, key, pieces, upload, change_s)
         self.written_bytes += stored.content.size_bytes
-        return stored
+        return stored, version_id
+
+    async def set_metadata(
+        self, bucket_name: str, stored: StoredObject, content_type: str, fields: Fields, *, deadline: float
+    ) -> Put:
+        """Give an object other metadata without moving its bytes. Raises ConflictError if it was replaced meanwhile."""
+        self.check_level(S3_INDEX_LEVEL)
+        change = SetMetadata(bucket_name, stored.key, stored.etag, content_type, fields)
+        done = await self.change(bucket_name, change, deadline)
+        wanted = replace(stored, content_type=content_type, fields=fields, modified_ms=0)
+        return self.as_indexed(self.bucket(bucket_name), wanted), self.version_id(bucket_name, done)
 
     async def _put(
         self, bucket_name: str, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
-    ) -> StoredObject:
+    ) -> Put:
         if upload.size_bytes <= WITHIN_BYTES_MAX and await self._has_room_within(bucket_name):
             first, pieces = await beginning(pieces, WITHIN_BYTES_MAX + 1)
             if 0 < len(first) <= WITHIN_BYTES_MAX:
@@ -231,7 +259,7 @@ class Files:
 
     async def _put_chunks(
         self, bucket: BucketFacts, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
-    ) -> StoredObject:
+    ) -> Put:
         """The bytes go to their holders, and then the index is told."""
         known = self.known(bucket, key)
         if unmet := unmet_condition(known, upload.if_match, upload.if_none_match):
@@ -269,9 +297,7 @@ class Files:
         with self.index(bucket_name) as index:
             return index.weight < WITHIN_WEIGHT_MAX
 
-    async def _put_within(
-        self, bucket_name: str, key: str, plaintext: bytes, upload: Upload, change_s: float
-    ) -> StoredObject:
+    async def _put_within(self, bucket_name: str, key: str, plaintext: bytes, upload: Upload, change_s: float) -> Put:
         """One entry brings the bytes, too; conditions and quotas are looked at where it is applied."""
         bucket = self.bucket(bucket_name)
         seal = await self._keyring.sealing(bucket, wait_s=change_s)
@@ -288,19 +314,30 @@ class Files:
         *,
         begun: float,
         change_s: float,
-    ) -> StoredObject:
+    ) -> Put:
         """Have the index take an object whose bytes are safe, or come with it."""
+        fields = upload.all_fields()
 
         def wanted(content: Content) -> PutObject:
-            told = upload.content_type, upload.fields, content, upload.if_match, upload.if_none_match
+            told = upload.content_type, fields, content, upload.if_match, upload.if_none_match
             return PutObject(bucket.name, bucket.bucket_id, key, written.etag, *told)
 
-        content = await self._agree(bucket, written.content, seal, wanted, begun=begun, change_s=change_s)
+        content, done = await self._agree(bucket, written.content, seal, wanted, begun=begun, change_s=change_s)
+        stored = StoredObject(key, written.etag, upload.content_type, fields, content, 0)
+        return self.as_indexed(bucket, stored), self.version_id(bucket.name, done)
+
+    def version_id(self, bucket_name: str, done: Committed) -> str:
+        """Return the id of the version that a committed entry made, or "" if the bucket never kept versions."""
+        bucket = self._if_known(bucket_name)
+        if bucket is None or bucket.settings.versioning is Versioning.NEVER:
+            return ""
+        return version_name(version_number(bucket.settings.versioning, done.index))
+
+    def as_indexed(self, bucket: BucketFacts, stored: StoredObject) -> StoredObject:
+        """Return an object that was just committed, with its time if this node's index has it."""
         # This copy may be a moment behind, and somebody may have changed the object again: neither is a failure.
-        now = self.known(bucket, key)
-        if now is not None and now.content == content:
-            return now
-        return StoredObject(key, written.etag, upload.content_type, upload.fields, content, 0)
+        now = self.known(bucket, stored.key)
+        return now if now is not None and (now.content, now.fields) == (stored.content, stored.fields) else stored
 
     async def reseal(
         self, bucket_name: str, stored: StoredObject, number: int = 0, *, change_s: float, rest: float = 0.0
@@ -343,7 +380,7 @@ class Files:
         *,
         begun: float,
         change_s: float,
-    ) -> Content:
+    ) -> tuple[Content, Committed]:
         """Have the index take what was written under this key; returns what it took.
 
         If a node was removed since, it knows the key: then the bytes are sealed anew before anything refers to them.
@@ -352,12 +389,12 @@ class Files:
         while True:
             change, deadline = wanted(content), trio.current_time() + change_s
             try:
-                await self.indexes.change(bucket.name, change, sealed_under=seal.generation, deadline=deadline)
+                done = await self.indexes.change(bucket.name, change, sealed_under=seal.generation, deadline=deadline)
             except ConflictError as error:
                 if error.stable_code != OLD_KEY:
                     raise
             else:
-                return content
+                return content, done
             old, seal = seal, await self._keyring.sealing(bucket, wait_s=change_s, after=seal.generation)
             content = await self._rewritten(content, old, seal, begun)
 
@@ -427,9 +464,14 @@ class Files:
             why = "the link was altered, its bucket was deleted, or a node removal revoked it"
             raise RefusedError("invalid share link", why=why, hint="ask for a new link", code="share.altered")
 
-    async def delete(self, bucket_name: str, key: str, if_match: tuple[str, ...] = (), *, deadline: float) -> None:
-        """Raises MissingError if there is none, ConflictError if it is another one."""
-        await self.change(bucket_name, DeleteObject(bucket_name, key, if_match), deadline)
+    async def delete(self, bucket_name: str, key: str, if_match: tuple[str, ...] = (), *, deadline: float) -> str:
+        """Delete an object and return the version id of its delete marker, or "" if the bucket keeps no versions.
+
+        Raises MissingError if there is none, ConflictError if it is another one.
+        """
+        return self.version_id(
+            bucket_name, await self.change(bucket_name, DeleteObject(bucket_name, key, if_match), deadline)
+        )
 
     def page(self, bucket_name: str, *, prefix: str, delimiter: str, after: str, limit: int) -> Page:
         """Some of a bucket's objects; see `IndexTables.list_page`."""

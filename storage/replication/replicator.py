@@ -50,6 +50,7 @@ from storage.replication.chunk_calls import (
 from storage.replication.hedged_fetch import first_given
 from storage.replication.latency import Pace
 from storage.replication.placement import JOIN_POLL_S, JOIN_S, Places
+from storage.replication.read_order import read_order
 from storage.replication.rendezvous import ranked
 from storage.replication.write_quorum import Tally
 
@@ -369,11 +370,9 @@ class Copies:
         return found
 
     async def _ask_all(self, name: bytes, deadline: float) -> bytes | None:
-        """Its holders first, and guests last."""
+        """Ask the trusted nodes in `read_order`, and then the untrusted ones."""
         places = self._places()
-        known = () if places.table is None else places.table.nodes  # one that drains may have stood in before
-        others = [node_id for node_id in dict.fromkeys((*places.order(name), *known)) if node_id != self._me]
-        others.sort(key=lambda node_id: not self._is_here(node_id))
+        others = read_order(self._me, name, places, is_here=self._is_here, rtt_s=self._peers.rtt_s)
         return await first_given(self._peers, name, others, ranked(name, places.guests), deadline=deadline)
 
     async def _mend(self, name: bytes, sealed: bytes) -> None:

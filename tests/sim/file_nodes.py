@@ -224,6 +224,9 @@ class _Peers:
         self._world = world
         self._me = me
 
+    def rtt_s(self, node_id: NodeId) -> float:
+        return 0.0
+
     def transport_of(self, node_id: NodeId) -> None:
         return None
 

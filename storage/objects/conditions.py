@@ -1,0 +1,192 @@
+"""What a request asks of an object before it is read or written: its tags, and which part of it is wanted.
+
+Source: RFC 9110 §8.8.3 (entity tags), §13 (conditions), §14 (ranges).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from datetime import UTC
+from email.utils import formatdate, parsedate_to_datetime
+from functools import lru_cache
+
+from consensus.proposals.refusal_texts import error_of
+from mesh.errors import ConflictError, RefusedError, UsageError
+from storage.index.index_entries import StoredObject
+from storage.index.index_rules import unmet_condition
+
+_TAG = re.compile(r'\s*(W/)?"([\x21\x23-\x7e\x80-\U0010ffff]*)"\s*(?:,|$)')
+_RANGE = re.compile(r"bytes=([0-9]{0,19})-([0-9]{0,19})")
+
+TAGS_MAX = 100
+
+OF_CHANGES = ("if-match", "if-none-match", "if-unmodified-since")
+"""The fields that make a change conditional."""
+
+NO_TAG = '"'
+"""No object has this one."""
+
+
+class NoSuchPart(RefusedError):
+    """A range that begins behind the end; the answer tells the size (§15.5.17)."""
+
+    code = "range"
+
+    def __init__(self, size_bytes: int) -> None:
+        super().__init__("the requested range is outside the object", why=f"the object has {size_bytes} bytes")
+        self.size_bytes = size_bytes
+
+
+def tags_of(field: str | None, *, strong: bool = False) -> tuple[str, ...]:
+    """The entity tags of an If-Match or If-None-Match, without their quotes; ("*",) for any, () without the field.
+
+    Args:
+        strong: As If-Match compares them: a weak one matches nothing.
+
+    Raises:
+        UsageError: It holds something else, or nothing: whoever sets a condition must not be taken for one without.
+    """
+    if field is None:
+        return ()
+    if not field.strip():
+        raise UsageError("an If-Match or If-None-Match header is empty", hint="give an entity tag, or omit the header")
+    if field.strip() == "*":
+        return ("*",)
+    tags: list[str] = []
+    position = 0
+    while position < len(field):
+        found = _TAG.match(field, position)
+        if found is None or len(tags) == TAGS_MAX:
+            raise UsageError(
+                "invalid list of entity tags", why=repr(field[:100]), hint='put each tag in "double quotes"'
+            )
+        tags.append(NO_TAG if (strong and found[1]) or found[2] == "*" else found[2])
+        position = found.end()
+    return tuple(tags)
+
+
+def matches(tags: tuple[str, ...], etag: str) -> bool:
+    """Whether an object with this tag is among them."""
+    return tags == ("*",) or etag in tags
+
+
+def seconds_of(field: str | None) -> int | None:
+    """Since the epoch, of a date; None if it is none."""
+    if field is None:
+        return None
+    try:
+        date = parsedate_to_datetime(field)
+        return int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
+    except (ValueError, OverflowError):
+        return None
+
+
+def check_expected(headers: Mapping[str, str], stored: StoredObject) -> None:
+    """Raises ConflictError unless If-Match holds, or, without that, If-Unmodified-Since (§13.2.2)."""
+    if "if-match" in headers:
+        is_expected = matches(tags_of(headers["if-match"], strong=True), stored.etag)
+    else:
+        since_s = seconds_of(headers.get("if-unmodified-since"))
+        is_expected = since_s is None or stored.modified_ms // 1000 <= since_s
+    if not is_expected:
+        raise ConflictError(
+            "precondition failed: the object has changed", why=f"its ETag is {stored.etag}", code="precondition"
+        )
+
+
+def reader_has(headers: Mapping[str, str], stored: StoredObject) -> bool:
+    """Whether who asks has it already: by If-None-Match, or, without that, by If-Modified-Since."""
+    if "if-none-match" in headers:
+        return matches(tags_of(headers["if-none-match"]), stored.etag)
+    since_s = seconds_of(headers.get("if-modified-since"))
+    return since_s is not None and stored.modified_ms // 1000 <= since_s
+
+
+def pinned(headers: Mapping[str, str], stored: StoredObject | None) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Judge a change by the object as it is; returns the If-Match and If-None-Match that hold while it stays so.
+
+    For conditions that the index does not know: it compares these where the change is applied.
+
+    Raises:
+        ConflictError: One is not met.
+        UsageError: One cannot be read. A reader's wrong date is passed over; here that would destroy something.
+    """
+    since = headers.get("if-unmodified-since")
+    if since is not None and seconds_of(since) is None:
+        raise UsageError(
+            "If-Unmodified-Since is not a valid date", why=repr(since[:100]), hint="send the value of Last-Modified"
+        )
+    if unmet := unmet_condition(stored, *tags_in(headers)):
+        raise error_of(unmet)
+    if stored is None:
+        return (), ("*",)
+    check_expected(headers, stored)
+    return (stored.etag,), ()
+
+
+def tags_in(headers: Mapping[str, str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Those of If-Match, and those of If-None-Match."""
+    return tags_of(headers.get("if-match"), strong=True), tags_of(headers.get("if-none-match"))
+
+
+def refuse_conditions(headers: Mapping[str, str], what: str) -> None:
+    """Raises UsageError if there is any; `what` is such as "removing a version"."""
+    if named := [name for name in OF_CHANGES if name in headers]:
+        raise UsageError(f"conditional headers are not supported when {what}", hint=f"omit {', '.join(named)}")
+
+
+def range_of(field: str | None, size_bytes: int) -> tuple[int, int] | None:
+    """The part of an object that a Range field asks for, from the first byte to before the last; None: all of it.
+
+    What is no single range of bytes is passed over, as it may be (§14.2). An empty one, first = end, cannot be met.
+    """
+    found = _RANGE.fullmatch(field.strip()) if field else None
+    if found is None or not (found[1] or found[2]):
+        return None
+    if not found[1]:
+        return max(0, size_bytes - int(found[2])), size_bytes
+    first = int(found[1])
+    end = int(found[2]) + 1 if found[2] else size_bytes
+    if found[2] and end <= first:
+        return None  # not a range at all (§14.1.1)
+    return (first, min(end, size_bytes)) if first < size_bytes else (size_bytes, size_bytes)
+
+
+def plan_read(headers: Mapping[str, str], stored: StoredObject) -> tuple[int, dict[str, str], int, int]:
+    """Apply the conditions and the range of a GET or HEAD.
+
+    Returns:
+        The status, the response's headers without the stored ones, and the offsets of the first byte and of the end.
+
+    Raises:
+        ConflictError: A precondition failed.
+        NoSuchPart: The range is outside the object.
+    """
+    size = stored.content.size_bytes
+    check_expected(headers, stored)
+    etag, modified = f'"{stored.etag}"', _http_date(stored.modified_ms // 1000)
+    answer = {
+        "etag": etag,
+        "last-modified": modified,
+        "accept-ranges": "bytes",
+        "x-content-type-options": "nosniff",
+        "content-security-policy": "sandbox",
+    }
+    if reader_has(headers, stored):
+        return 304, answer, 0, 0
+    # If-Range is a tag or a date, and must match exactly (§13.1.5).
+    is_current = headers.get("if-range", etag) in (etag, modified)
+    part = range_of(headers.get("range"), size) if is_current else None
+    first, end = part or (0, size)
+    if part is not None:
+        if first == end:
+            raise NoSuchPart(size)
+        answer["content-range"] = f"bytes {first}-{end - 1}/{size}"
+    answer["content-length"] = str(end - first)
+    return 200 if part is None else 206, answer, first, end
+
+
+@lru_cache(maxsize=256)
+def _http_date(at_s: int) -> str:
+    return formatdate(at_s, usegmt=True)

@@ -1,0 +1,131 @@
+"""The S3 application: it parses a request, authenticates and authorizes it, and runs its operation."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from urllib.parse import unquote_to_bytes
+
+from mesh.errors import FreecloudError
+from mesh.http.asgi import Receive, Scope, Send
+from mesh.http.messages import BROKEN_OFF, HttpRefused, PeerGone
+from storage.s3 import copy, objects
+from storage.s3.context import S3Context
+from storage.s3.errors import S3Error, access_denied, not_implemented, s3_error
+from storage.s3.operation import Operation, S3Request, Target
+from storage.s3.request import RequestHead
+from storage.s3.responses import ErrorResponse, Response, expected_error
+from storage.s3.signature import Authenticated, authenticate
+from storage.s3.unsupported import refuse_unsupported_headers, subresource_of
+
+OPERATIONS: tuple[Operation, ...] = (
+    *objects.OPERATIONS,
+    *copy.OPERATIONS,
+)
+
+SCOPE_OPERATION = "freecloud.s3.operation"
+"""In the ASGI scope: the name of the operation, once the request is authenticated."""
+
+SCOPE_ERROR = "freecloud.s3.error"
+"""In the ASGI scope: the S3Error with which the request failed."""
+
+_TABLE = {(each.method, each.target, each.subresource, each.copies): each for each in OPERATIONS}
+
+
+class S3App:
+    """An ASGI application for HTTP scopes, with path-style addressing."""
+
+    def __init__(self, context: S3Context) -> None:
+        self._context = context
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        head = response = None
+        try:
+            head = head_of(scope)
+            response = await self._answer(head, scope, receive)
+            await self._send(head, response, send)
+        except (S3Error, FreecloudError, ExceptionGroup) as raised:
+            failure = expected_error(raised)
+            if isinstance(failure, HttpRefused):  # the HTTP server answers, and closes the connection
+                raise failure from None
+            if isinstance(failure, FreecloudError):
+                self._context.report(failure)
+            error = scope[SCOPE_ERROR] = s3_error(failure)
+            if response is not None and response.started:
+                scope[BROKEN_OFF] = True
+            else:
+                await self._send(head, ErrorResponse(error), send)
+
+    async def _send(self, head: RequestHead | None, response: Response, send: Send) -> None:
+        await response.send(send, head_only=head is not None and head.method == "HEAD")
+
+    async def _answer(self, head: RequestHead, scope: Scope, receive: Receive) -> Response:
+        signed = await self._authenticate(head)
+        if signed is None:
+            raise access_denied("the request is not signed")
+        head, key = signed.head, signed.key
+        if head.bucket and not key.covers(head.bucket):
+            raise access_denied("the access key is not valid for this bucket")
+        operation = _operation_of(head)
+        scope[SCOPE_OPERATION] = operation.name
+        if operation.writes and key.read_only:
+            raise access_denied("the access key is read-only")
+        refuse_unsupported_headers(head.headers)
+        return await operation.handler(S3Request(self._context, signed, _raw_body(receive)))
+
+    async def _authenticate(self, head: RequestHead) -> Authenticated | None:
+        context = self._context
+        try:
+            return authenticate(head, context.find_key, context.now_s())
+        except S3Error as error:
+            if error.code != "InvalidAccessKeyId":
+                raise
+        await context.refresh_keys()  # the key may have been created a moment ago, through another node
+        return authenticate(head, context.find_key, context.now_s())
+
+
+def _operation_of(head: RequestHead) -> Operation:
+    target = Target.OBJECT if head.key else Target.BUCKET if head.bucket else Target.SERVICE
+    subresource = subresource_of(head.query) if head.query else ""
+    copies = head.method == "PUT" and "x-amz-copy-source" in head.headers
+    operation = _TABLE.get((head.method, target, subresource, copies))
+    if operation is None:
+        parameter = f" with ?{subresource[:100]}" if subresource else ""
+        raise not_implemented(f"{head.method} on the {target.value}{parameter}")
+    return operation
+
+
+def head_of(scope: Scope) -> RequestHead:
+    """Parse the head of a request. The path is not normalized: `//` and `..` are parts of a key like any other."""
+    headers: dict[str, str] = {}
+    for raw_name, raw_value in scope["headers"]:
+        name, value = raw_name.decode("latin-1"), raw_value.decode("latin-1")
+        headers[name] = f"{headers[name]},{value}" if name in headers else value
+    raw_path, raw_query = scope["raw_path"], scope["query_string"]
+    bucket, _, key = raw_path[1:].partition(b"/")
+    if key and not bucket:
+        raise S3Error(400, "InvalidURI", "The path must start with the name of a bucket.")
+    query = {}
+    for parameter in raw_query.replace(b"+", b" ").split(b"&"):
+        if parameter:
+            raw_name, _, raw_value = parameter.partition(b"=")
+            query[_decoded(raw_name)] = _decoded(raw_value)
+    return RequestHead(scope["method"], raw_path, raw_query, headers, query, _decoded(bucket), _decoded(key))
+
+
+def _decoded(escaped: bytes) -> str:
+    try:
+        return unquote_to_bytes(escaped).decode()
+    except UnicodeDecodeError:
+        raise S3Error(400, "InvalidURI", "The URL is not valid UTF-8.") from None
+
+
+async def _raw_body(receive: Receive) -> AsyncIterator[bytes]:
+    """Yield the body as it arrives. The server sends `100 Continue` only when the first piece is asked for."""
+    while True:
+        message = await receive()
+        if message["type"] != "http.request":
+            raise PeerGone("the client disconnected during its request")
+        if piece := message.get("body"):
+            yield piece
+        if not message.get("more_body"):
+            return

@@ -55,7 +55,6 @@ from daemon.api.asgi import Match, Receive, Request, Response, Route, Scope, Sen
 from daemon.api.auth import BEARER, VISITOR, Principal, principal_of_socket
 from daemon.api.authenticator import Authenticator
 from daemon.api.body import check_query
-from daemon.api.conditions import NoSuchPart
 from daemon.api.failures import keep_names_out_of_the_log
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.operations import AGE, FAILURE, OPERATION, Call, Operation, openapi
@@ -67,6 +66,7 @@ from daemon.metrics import routes as metrics
 from daemon.services import Services
 from daemon.version import VERSION
 from mesh.errors import FreecloudError, MissingError, RefusedError, UsageError
+from storage.objects.conditions import NoSuchPart
 
 if TYPE_CHECKING:
     from daemon.api.tracing import ApiTracer

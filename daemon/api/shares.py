@@ -8,8 +8,8 @@ from urllib.parse import quote
 from daemon.api.answers import CONTENT, Content
 from daemon.api.auth import LINK
 from daemon.api.body import json_of
-from daemon.api.buckets import contents
 from daemon.api.clock import when
+from daemon.api.objects import contents
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.tokens import LIFE_MS_MAX
 from daemon.config.api_urls import api_origin
@@ -69,7 +69,7 @@ async def open_share(call: Call) -> Content:
     if left_ms <= 0:
         why = f"it was valid until {when(until_ms)}"
         raise RefusedError("this link has expired", why=why, hint="ask for a new link", code="share.expired")
-    answer = await contents(call, bucket, key)
+    answer = await contents(call, bucket, key, public=True)
     answer.headers["Cache-Control"] = _no_longer_than(left_ms // 1000, answer.headers["Cache-Control"])
     return answer
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import trio
 
-from daemon.api import buckets, database, shares
+from daemon.api import buckets, database, objects, shares
 from daemon.api.asgi import Receive, Scope, Send
 from daemon.api.operations import FAILURE, OPERATION, Operation
 from mesh.errors import FreecloudError
@@ -22,9 +22,9 @@ from mesh.tracing.spans import AddSpans, OpenSpan
 from query.errors import SqlError
 
 _FILE_OPERATIONS: dict[object, str] = {
-    buckets.get_object: "read",
-    buckets.put_object: "write",
-    buckets.remove_object: "delete",
+    objects.get_object: "read",
+    objects.put_object: "write",
+    objects.remove_object: "delete",
     buckets.list_objects: "list",
 }
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from daemon.api.body import json_of
 from daemon.api.buckets import limit_of
 from daemon.api.clock import when
-from daemon.api.conditions import refuse_conditions
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.documents.files import ObjectRestored, ObjectVersion, VersionPage
 from storage.index.index_entries import StoredObject, Version
 from storage.index.index_rules import version_name
+from storage.objects.conditions import refuse_conditions
 
 PLACE = "/v1/versions/{bucket}"
 

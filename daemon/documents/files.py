@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 
 class Expiry(TypedDict):
@@ -48,9 +48,10 @@ class StoredObject(TypedDict):
 
     key: str  # Object key
     size_bytes: int  # Size of the content
-    etag: str  # MD5 of the content, in hexadecimal
+    etag: str  # MD5 of the content, in hexadecimal; after a multipart upload, a hash followed by -PARTS
     content_type: str  # Content type given at upload
     modified_at: str  # Upload time (ISO 8601, UTC)
+    metadata: NotRequired[dict[str, str]]  # Its x-amz-meta-* headers without that prefix; listed with ?metadata=true
 
 
 class ObjectPage(TypedDict):

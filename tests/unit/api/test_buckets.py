@@ -16,7 +16,7 @@ import trio
 from consensus.layout.state import Offer
 from daemon.api.app import Api
 from daemon.api.auth import make_token
-from daemon.api.buckets import _check_room
+from daemon.api.objects import check_room
 from daemon.config.config import Config
 from daemon.config.serving_limits import OBJECT_BYTES_MAX
 from daemon.services import Services
@@ -25,6 +25,7 @@ from mesh.errors import ExhaustedError
 from mesh.http.asgi import asgi_handler
 from mesh.http.limits import HttpLimits
 from storage.chunks.chunk_store import ChunkStatistics
+from storage.index.index_rules import S3_INDEX_LEVEL
 from storage.index.indexes import STRANGERS_MAX
 from storage.objects.service import Files
 from storage.objects.versions import Versions
@@ -45,6 +46,7 @@ class Client:
         self.offers: dict[str, Any] = services.ledger.state.layout.offers
         self.clock = services.leaders_clock
         self.keys = services.keys
+        self.mesh = services.ledger.state.mesh
         self.asked = 0
 
     async def ask(
@@ -222,7 +224,7 @@ async def test_what_compresses_leaves_more_room_than_its_size_tells() -> None:
             ),
         )
         try:
-            await _check_room(cast(Services, cast(Any, services)), announced_bytes)
+            await check_room(cast(Services, cast(Any, services)), announced_bytes)
         except ExhaustedError:
             return False
         return True
@@ -360,3 +362,36 @@ async def test_a_put_that_was_overtaken_tells_a_time(tmp_path: Path, monkeypatch
     async with api(tmp_path) as client:
         monkeypatch.setattr(client.files, "known", lambda bucket, key: None)
         assert json.loads((await client.ask("PUT", "/v1/buckets/photos/a", b"1"))[2])["modified_at"]
+
+
+@pytest.mark.autojump
+async def test_user_metadata_is_stored_listed_and_changed(tmp_path: Path) -> None:
+    path = "/v1/buckets/photos/b"
+    async with api(tmp_path) as client:
+        client.mesh.feature_level = S3_INDEX_LEVEL
+        await client.ask("PUT", path, bytes(50_000), X_Amz_Meta_Mode="100644", X_Amz_Meta_Mtime="5", Expires="0")
+        assert (await client.ask("PATCH", path, X_Amz_Meta_Mode="100755"))[0] == 200
+        _, headers, content = await client.ask("GET", path)
+        assert (headers["x-amz-meta-mode"], headers["expires"], content) == ("100755", "0", bytes(50_000))
+        listed = json.loads((await client.ask("GET", "/v1/buckets/photos?metadata=true"))[2])["objects"]
+        assert [each["metadata"] for each in listed] == [{}, {"mode": "100755", "mtime": "5"}]
+
+        assert (await client.ask("PATCH", path, X_Amz_Meta_Mode="0", If_Match='"other"'))[0] == 412
+        assert (await client.ask("PATCH", path))[0] == 400
+        assert (await client.ask("PATCH", path, X_Amz_Meta_Note="x" * 2040))[0] == 400
+        assert (await client.ask("PUT", path, b"2", X_Amz_Meta_Note="x" * 2045))[0] == 400
+        assert (await client.ask("GET", path))[1]["x-amz-meta-mode"] == "100755"
+
+        wanted = json.dumps({"bucket": "photos", "key": "b", "life_ms": 60_000}).encode()
+        link = json.loads((await client.ask("POST", "/v1/shares", wanted, Content_Type="application/json"))[2])["url"]
+        status, headers, _ = await client.ask("GET", link[link.index("/v1/") :])
+        assert (status, [name for name in headers if name.startswith("x-amz-")]) == (200, [])
+
+
+@pytest.mark.autojump
+async def test_user_metadata_is_not_stored_while_an_older_node_would_share_it(tmp_path: Path) -> None:
+    async with api(tmp_path) as client:
+        await client.ask("PUT", "/v1/buckets/photos/b", b"1", X_Amz_Meta_Mode="100644")
+        assert client.files.find("photos", "b").fields == ()
+        assert b"metadata" not in (await client.ask("GET", "/v1/buckets/photos?metadata=true"))[2]
+        assert b"feature.behind" in (await client.ask("PATCH", "/v1/buckets/photos/b", X_Amz_Meta_Mode="0"))[2]

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from daemon.api.conditions import matches, range_of, tags_of
 from mesh.errors import UsageError
+from storage.objects.conditions import matches, range_of, tags_of
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from urllib.parse import unquote_to_bytes
 from mesh.errors import FreecloudError
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import BROKEN_OFF, HttpRefused, PeerGone
-from storage.s3 import copy, objects
+from storage.s3 import buckets, copy, listing, objects
 from storage.s3.context import S3Context
 from storage.s3.errors import S3Error, access_denied, not_implemented, s3_error
 from storage.s3.operation import Operation, S3Request, Target
@@ -20,6 +20,8 @@ from storage.s3.unsupported import refuse_unsupported_headers, subresource_of
 OPERATIONS: tuple[Operation, ...] = (
     *objects.OPERATIONS,
     *copy.OPERATIONS,
+    *buckets.OPERATIONS,
+    *listing.OPERATIONS,
 )
 
 SCOPE_OPERATION = "freecloud.s3.operation"

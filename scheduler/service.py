@@ -26,7 +26,7 @@ from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.manifest.app_secrets import with_app_secrets
-from scheduler.manifest.manifest import APPS_LEVEL, DATABASE, Manifest, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import APPS_LEVEL, Manifest, decode_manifest, encode_manifest, fit_to_level
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
 from scheduler.planning.model import ClusterView, Condition, condition_of
@@ -332,8 +332,8 @@ class Scheduler:
     def _check(self, manifest: Manifest) -> None:
         fit_to_level(manifest, self._level())
         check_shared_database(self._ledger.state, manifest)
-        own = DATABASE + manifest.name  # a deploy creates it
-        unset = [name for name in manifest.secrets if name != own and name not in self._ledger.state.secrets]
+        own = manifest.created_secrets
+        unset = [name for name in manifest.secrets if name not in own and name not in self._ledger.state.secrets]
         if unset:
             raise MissingError(f"secret {unset[0]} is not set", hint=f"run `freecloud secrets set {unset[0]}`")
 

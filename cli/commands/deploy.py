@@ -77,7 +77,7 @@ def run(options: argparse.Namespace) -> int:
         output.warn(f"the packages of {packages} will not be installed; add `install: {packages}` to {path}")
     if asks_for_database(text):
         check_database_kept(client, app)
-    if not values and re.search(r"\b(database|secrets|env)\W?:", text):
+    if not values and re.search(r"\b(bucket|database|secrets|env)\W?:", text):
         _warn_of_conflicts(client, app, text)
     if options.plan:
         return _plan(options, client, app, text, values)

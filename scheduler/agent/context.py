@@ -16,7 +16,7 @@ from mesh.errors import FailedError
 from scheduler.agent import replica_files
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders
 from scheduler.builds.builder import Builder
-from scheduler.manifest.manifest import DATABASE, STATIC
+from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
 from scheduler.planning.model import FETCHING
 from scheduler.runtimes.command import shell_command
 from scheduler.runtimes.logs import log_path
@@ -59,6 +59,7 @@ class Surroundings:
     allowance: Allowance
     rng: random.Random
     reached: Counter[str] = field(default_factory=Counter)  # how often replicas ran into a limit, by its name
+    s3_port: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,4 +169,5 @@ async def make_launch(
         renewal_limit_s=EXCLUSIVE_LIMIT_S if plan.exclusive else RENEWAL_LIMIT_S,
         entitled=entitled,
         database=around.database if any(name.startswith(DATABASE) for name in plan.secrets) else 0,
+        local_ports=(around.s3_port,) if any(name.startswith(BUCKET_KEY) for name in plan.secrets) else (),
     )

@@ -56,6 +56,7 @@ class RunnerConfig:
     zone: str
     database: int = 0  # port of the SQL database on this machine
     allowance: Allowance = field(default_factory=Allowance)
+    s3_port: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +129,7 @@ class Runner:
             wait_idle=wait_idle or _at_once,
             node={"FREECLOUD_NODE": config.node_name, "FREECLOUD_ZONE": config.zone},
             database=config.database,
+            s3_port=config.s3_port,
             allowance=config.allowance,
             rng=rng,
         )

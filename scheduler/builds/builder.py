@@ -19,7 +19,7 @@ from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, write_built
 from scheduler.builds import store
 from scheduler.builds.store import AppBuilds
-from scheduler.manifest.manifest import DATABASE, STATIC
+from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
 from scheduler.planning.model import FETCHING, INSTALLING
 from scheduler.runtimes.capacity import node_capacity
 from scheduler.runtimes.logs import log_path
@@ -128,13 +128,13 @@ class Builder:
 
     async def _inputs(self, plan: ReplicaPlan) -> tuple[dict[str, str], str]:
         """Return the secrets for a build, and its key."""
-        own = tuple(name for name in plan.secrets if not name.startswith(DATABASE))
+        own = tuple(name for name in plan.secrets if not name.startswith((DATABASE, BUCKET_KEY)))
         values = dict(await self._open_secrets(own)) if own else {}
         interpreter = str(self._sandbox.interpreter.path)
         key = store.digest(plan.bundle, plan.install, plan.build, plan.environment, sorted(values.items()), interpreter)
-        # Settings modules expect DATABASE_URL to be set, but it has no effect on the result.
-        if plan.build and (database := tuple(name for name in plan.secrets if name not in own)):
-            values |= await self._open_secrets(database)
+        # Settings modules expect DATABASE_URL and the bucket's variables to be set. They do not affect the result.
+        if plan.build and (given := tuple(name for name in plan.secrets if name not in own)):
+            values |= await self._open_secrets(given)
         return values, key
 
     async def _result(self, plan: ReplicaPlan, key: str) -> Built | None:

@@ -28,6 +28,9 @@ UNTRUSTED_APPS_LEVEL = 15
 AUTOSCALE_LEVEL = 18
 """The feature level that adds `autoscale`."""
 
+S3_LEVEL = 19
+"""The feature level that adds access keys and `bucket`."""
+
 MIB = 1024 * 1024
 STATIC = "static"
 CRON_TIMEOUT_S = 600.0
@@ -40,6 +43,15 @@ ENGINE = DATABASE + "engine:"
 """With an attached database's name, a secret that holds that name. A release lists it after its `DATABASE` secret."""
 
 ENGINE_NAME = r"[a-z][a-z0-9_-]{0,39}"
+
+BUCKET_KEY = "s3:app:"
+"""With `APP:BUCKET`, the secret that holds an app's access key. A release lists it, like its `DATABASE` secret."""
+
+BUCKET_VARIABLES = (
+    "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_REGION",
+    "AWS_DEFAULT_REGION", "AWS_STORAGE_BUCKET_NAME", "BUCKET_NAME",
+)  # fmt: skip
+"""The variables that `bucket` sets."""
 
 Pairs = tuple[tuple[str, str], ...]
 """Sorted (key, value) pairs."""
@@ -187,9 +199,23 @@ class Manifest:
         return next((name.removeprefix(ENGINE) for name in self.secrets if name.startswith(ENGINE)), "")
 
     @property
+    def bucket(self) -> str:
+        """The bucket that the app has an access key for; "" if it has none."""
+        return next((name.rpartition(":")[2] for name in self.secrets if name.startswith(BUCKET_KEY)), "")
+
+    @property
+    def created_secrets(self) -> tuple[str, str]:
+        """The secrets that a deploy creates for the app, if it lists them."""
+        return DATABASE + self.name, bucket_secret(self.name, self.bucket)
+
+    @property
     def fails_fast(self) -> bool:
         """Whether a release that cannot start fails before the deadline. Older releases lack `deadline_set`."""
         return not self.deadline_set and self.rollout.deadline_s == Rollout().deadline_s
+
+
+def bucket_secret(app: str, bucket: str) -> str:
+    return f"{BUCKET_KEY}{app}:{bucket}"
 
 
 def show_size(size_bytes: float) -> str:
@@ -211,6 +237,7 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     Raises:
         UpgradeNeeded: The manifest uses a feature that some node lacks.
     """
+    _require_level({"bucket": manifest.bucket}, level, S3_LEVEL)
     _require_level({"autoscale": manifest.autoscale}, level, AUTOSCALE_LEVEL)
     _require_level({"public: true": manifest.public, "untrusted: hosted": manifest.hosted}, level, UNTRUSTED_APPS_LEVEL)
     if level >= APPS_LEVEL:

@@ -12,6 +12,7 @@ from mesh.errors import ManifestError
 from scheduler.manifest.app_kinds import command_of, inner_path, optional_command, read_cron, read_domains, read_kind
 from scheduler.manifest.autoscale import read_autoscale
 from scheduler.manifest.manifest import (
+    BUCKET_VARIABLES,
     DATABASE,
     ENGINE,
     ENGINE_NAME,
@@ -24,6 +25,7 @@ from scheduler.manifest.manifest import (
     Restart,
     Rollout,
     Spread,
+    bucket_secret,
 )
 from scheduler.manifest.manifest_fields import (
     Section,
@@ -50,8 +52,11 @@ RUNTIMES_LATER = ("docker", "podman", "nomad", "kubernetes")
 KEYS = (
     "name", "source", "command", "runtime", "install", "env", "secrets", "database", "replicas", "resources", "health",
     "constraints", "spread", "rollout", "restart", "exclusive", "untrusted", "kind", "build", "root", "spa",
-    "release_command", "cron", "domains", "public", "autoscale",
+    "release_command", "cron", "domains", "public", "autoscale", "bucket",
 )  # fmt: skip
+
+BUCKET_NAME = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
+BUCKET_NAME_RULE = "use 3 to 63 lowercase letters, digits and hyphens, starting and ending with a letter or digit"
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
@@ -117,7 +122,27 @@ def parse(text: str) -> Manifest:
     if manifest.public and manifest.kind is AppKind.WORKER:
         hint = "remove public, or use `kind: web`"
         raise mistake(top.node_of("public"), "public does not apply to a worker, which has no port", hint=hint)
+    manifest = _with_bucket(top, manifest) if top.has("bucket") else manifest
     return _with_autoscale(top, manifest) if top.has("autoscale") else manifest
+
+
+def _with_bucket(top: Section, manifest: Manifest) -> Manifest:
+    node = top.node_of("bucket")
+    if not isinstance(node, Scalar) or node.kind in (ScalarKind.FLAG, ScalarKind.NULL):
+        hint = f"for example, `bucket: {manifest.name}-files`"
+        raise mistake(node, "bucket must be the name of a bucket", why=f"got {describe(node)}", hint=hint)
+    if not BUCKET_NAME.fullmatch(node.text):
+        raise mistake(node, f"invalid bucket name {node.text!r}", why=BUCKET_NAME_RULE)
+    if manifest.runtime == STATIC:
+        raise mistake(node, "a static site runs no code that could use a bucket", hint="remove `bucket`")
+    if manifest.untrusted or manifest.hosted:
+        hint = "remove `untrusted`, or give a hosted app a key from `freecloud storage keys create` as secrets"
+        what = "an app that can run on untrusted nodes cannot use `bucket`"
+        raise mistake(node, what, why="those nodes have no S3 port", hint=hint)
+    if taken := [name for name in BUCKET_VARIABLES if name in dict(manifest.env) or name in manifest.secrets]:
+        names = ", ".join(taken)
+        raise mistake(node, f"`bucket` sets {names}", hint=f"remove {names} from env and secrets, or remove `bucket`")
+    return replace(manifest, secrets=(*manifest.secrets, bucket_secret(manifest.name, node.text)))
 
 
 def _with_autoscale(top: Section, manifest: Manifest) -> Manifest:

@@ -11,7 +11,7 @@ a link-local address (where clouds keep their metadata, 169.254.169.254).
     TCP   SYN        only for the app's own port: no other port of this app can be reached, so that a port that it
                      took from a neighbour brings it nothing
           SYN-ACK    not from near, except of its own port, of a resolver (53), of the node's SQL database,
-                     and of the local ports that the run was given (a build's proxy or package index)
+                     and of the local ports that the run was given (the S3 port, or a build's proxy or package index)
           others     yes
     UDP   from near  only of a resolver (53)
 

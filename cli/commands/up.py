@@ -28,12 +28,11 @@ TOKEN_CHARS_MAX = 4096
 """Four times what a token has. It waits in a pipe for a daemon that is not there yet, and a pipe takes 64 KiB."""
 
 FLAGS = (
-    *("name", "zone", "provider", "listen", "advertise", "http", "ingress", "sql", "trusted_proxies"),
+    *("name", "zone", "provider", "listen", "advertise", "http", "ingress", "sql", "s3", "trusted_proxies"),
     *("domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle"),
-    *("names", "tls_cert", "tls_key"),
+    *("names", "s3_url", "tls_cert", "tls_key"),
     *("public_url", "stun", "webrtc", "discovery"),
 )
-LATER = {"s3": "the S3 endpoint"}
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -63,7 +62,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument("--http", metavar="HOST:PORT", help="address of the HTTP API (default: 127.0.0.1:6780)")
     parser.add_argument("--ingress", metavar="HOST:PORT", help="address that serves apps (default: 127.0.0.1:6781)")
     parser.add_argument("--sql", metavar="HOST:PORT", help="address for PostgreSQL clients (default: 127.0.0.1:6754)")
-    parser.add_argument("--s3", metavar="HOST:PORT", help=argparse.SUPPRESS)
+    parser.add_argument("--s3", metavar="HOST:PORT", help="address for S3 clients (default: 127.0.0.1:6790)")
     parser.add_argument(
         "--unsandboxed", action="store_true", default=None, help="run apps even if no sandbox is available"
     )
@@ -102,15 +101,17 @@ def _configure_domains(parser: argparse.ArgumentParser) -> None:
 
 def _configure_api(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group(
-        "API and dashboard in browsers", "These are remembered for later starts.\nThe value `off` clears one."
+        "API, dashboard and S3 from other machines",
+        "These are remembered for later starts.\nThe value `off` clears one.",
     )
     group.add_argument(
         "--names", metavar="HOST[,...]", help="host names of the API, each with an optional :PORT; links use the first"
     )
     group.add_argument(
-        "--tls-cert", metavar="FILE", help="PEM certificate chain for an API beyond loopback (default: self-signed)"
+        "--tls-cert", metavar="FILE", help="PEM certificate chain for the API and S3 ports (default: self-signed)"
     )
     group.add_argument("--tls-key", metavar="FILE", help="PEM private key, unless it is in the --tls-cert file")
+    group.add_argument("--s3-url", metavar="URL", help="URL that leads to the S3 port through a proxy or port mapping")
     group = parser.add_argument_group(
         "other networks", "These are remembered for later starts.\nThe value `off` clears one."
     )
@@ -123,9 +124,6 @@ def _configure_api(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    for flag, subject in LATER.items():
-        if getattr(options, flag) is not None:
-            raise UsageError(f"--{flag} is not in this version", why=f"{subject} is not implemented yet")
     require_linux(f"freecloud {options.command}")
     token = _token(options)
     arguments = _daemon_arguments(options)

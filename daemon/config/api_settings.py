@@ -1,4 +1,4 @@
-"""A node's settings for the host names and the TLS certificate of its API.
+"""A node's settings for the host names and the TLS certificate of its API and its S3 port.
 
 A restart keeps the API's address, so it also keeps these when they came from a flag or a variable. `off` clears one.
 """
@@ -16,7 +16,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import UsageError
 
 CERTIFICATE_SETTINGS = ("tls_cert", "tls_key")
-API_SETTINGS = ("names", *CERTIFICATE_SETTINGS)
+API_SETTINGS = ("names", "s3_url", *CERTIFICATE_SETTINGS)
 REMEMBERED = "api.json"
 
 NAMES_MAX = 32
@@ -33,6 +33,7 @@ class ApiSettings:
     key: Path | None = None  # None: the key is in the certificate's file
     certificate_is_given: bool = False  # by a flag or a variable of this start
     remembered: tuple[tuple[str, str], ...] = ()
+    s3_url: str = ""  # the origin that leads to the S3 port, such as that of a reverse proxy
 
 
 def load_api_settings(
@@ -60,6 +61,7 @@ def load_api_settings(
         key=key if certificate else None,
         certificate_is_given=certificate is not None and not given.keys().isdisjoint(CERTIFICATE_SETTINGS),
         remembered=to_remember(remembered),
+        s3_url=_s3_url(values["s3_url"]) if "s3_url" in values else "",
     )
 
 
@@ -82,6 +84,15 @@ def _path(home: Path, setting: str, value: object) -> Path | None:
     return home / os.path.expanduser(value)  # noqa: PTH111 (Path.expanduser raises for an unknown user)
 
 
+def _s3_url(value: object) -> str:
+    """Return the origin as clients spell it. It has no path, because the signature of a request covers the path."""
+    scheme, _, rest = str(value).strip().lower().removesuffix("/").partition("://")
+    if scheme not in ("http", "https") or not re.fullmatch(r"[^/?#@]+", rest):
+        why = "it must be http:// or https://, a host and an optional port, without a path or a password"
+        raise UsageError("invalid s3_url", why=why, hint="for example, --s3-url https://s3.example.com")
+    return f"{scheme}://{_name(rest, 's3_url')}".removesuffix(":443" if scheme == "https" else ":80")
+
+
 def _names(value: object) -> tuple[str, ...]:
     items = value if isinstance(value, list) else [value]
     if not all(isinstance(item, str) for item in items):
@@ -93,7 +104,7 @@ def _names(value: object) -> tuple[str, ...]:
     return names
 
 
-def _name(text: str) -> str:
+def _name(text: str, setting: str = "names") -> str:
     try:
         if "/" in text:
             raise ValueError("give the host name only, without a scheme or path")
@@ -103,7 +114,7 @@ def _name(text: str) -> str:
             raise ValueError("a port is a number from 1 to 65535")
         return _host(found[1]) + (f":{int(found[2])}" if found[2] else "")
     except ValueError as error:
-        raise UsageError(f"invalid name {text!r} in names", why=str(error)) from error
+        raise UsageError(f"invalid name {text!r} in {setting}", why=str(error)) from error
 
 
 def _host(text: str) -> str:

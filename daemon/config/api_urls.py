@@ -1,4 +1,4 @@
-"""The URLs at which browsers reach this node's API, for share links, dashboard links and failover."""
+"""The URLs at which browsers reach this node's API and S3 port, for links and for failover."""
 
 from __future__ import annotations
 
@@ -50,6 +50,29 @@ def api_origin(config: Config, addresses: Addresses, reached_at: str = "") -> st
     has_ipv6 = addresses["http"].startswith("[")
     hosts = [host for host in mesh if has_ipv6 or ":" not in host] or machine_addresses(ipv6=has_ipv6)
     return _https_origin(hosts[0] if hosts else "localhost", port)
+
+
+def s3_origin(config: Config, addresses: Addresses, reached_at: str = "") -> str:
+    """Return the URL of this node's S3 port. `reached_at` is the Host header of a request to the API."""
+    address = addresses["s3"]
+    if config.api.s3_url:
+        return config.api.s3_url
+    if is_loopback(address):
+        return f"http://{address}"
+    if hosts := s3_hosts(config, addresses):
+        return _https_origin(hosts[0], split_address(address)[1])
+    guessed = api_origin(config, {**addresses, "http": address}, reached_at)
+    return _https_origin(urlsplit(guessed).hostname or "localhost", split_address(address)[1])
+
+
+def s3_hosts(config: Config, addresses: Addresses) -> list[str]:
+    """Return the hosts that the owner chose for the S3 port, best first; none if it listens on loopback."""
+    address = addresses.get("s3")
+    if address is None or is_loopback(address):
+        return []
+    hosts = [urlsplit(config.api.s3_url).hostname, *(split_name(name)[0] for name in config.api.names)]
+    hosts += [split_address(each)[0] for each in (address, config.advertise) if each and _is_reachable(each)]
+    return list(dict.fromkeys(host.lower().removesuffix(".") for host in hosts if host))
 
 
 def configured_hosts(config: Config, addresses: Addresses) -> list[str]:

@@ -30,6 +30,7 @@ DEFAULT_ADDRESS = {
     "http": "127.0.0.1:6780",
     "ingress": "127.0.0.1:6781",
     "sql": "127.0.0.1:6754",
+    "s3": "127.0.0.1:6790",
 }
 """Ports of the contract. Loopback unless told otherwise."""
 
@@ -47,6 +48,7 @@ SETTINGS = (
     "http",
     "ingress",
     "sql",
+    "s3",
     "sandbox",
     "unsandboxed",
     "labels",
@@ -79,6 +81,7 @@ class Config:
     http: str | None = None
     ingress: str | None = None
     sql: str | None = None
+    s3: str | None = None
     sandbox: str = "auto"
     unsandboxed: bool = False
     trusted_proxies: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] = ()
@@ -137,6 +140,7 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
         http=_address("http", setting("http")),
         ingress=_address("ingress", setting("ingress")),
         sql=_address("sql", setting("sql")),
+        s3=_address("s3", setting("s3")),
         sandbox=_one_of("sandbox", setting("sandbox"), SANDBOXES),
         unsandboxed=_truth(setting("unsandboxed")),
         trusted_proxies=_networks("trusted_proxies", network.trusted_proxies),

@@ -22,7 +22,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FailedError, UsageError
 
 TRIES = 200
-"""So many ports above the default are tried; five nodes on one machine need four each."""
+"""So many ports above the default are tried; five nodes on one machine need five each."""
 
 BACKLOG = 4096
 """Connections that wait until a busy node takes them; Linux keeps no more unless told to (`somaxconn`). Over that it
@@ -49,6 +49,7 @@ class Listeners:
     http: socket.socket
     ingress: socket.socket
     sql: socket.socket
+    s3: socket.socket
     unix: socket.socket
     sql_unix: socket.socket
     addresses: Addresses
@@ -57,7 +58,7 @@ class Listeners:
 
     def close(self) -> None:
         """Let go of every port; closing what its server closed already does no harm."""
-        for one in (self.mesh, self.gossip, self.http, self.ingress, self.sql, self.unix, self.sql_unix):
+        for one in (self.mesh, self.gossip, self.http, self.ingress, self.sql, self.s3, self.unix, self.sql_unix):
             one.close()
         if self.https is not None:
             self.https.close()
@@ -98,28 +99,34 @@ def open_listeners(config: Config, home: Home) -> Listeners:
     """
     stored = load_ports(home)
     named = {"mesh": config.listen, "http": config.http, "ingress": config.ingress, "sql": config.sql}
+    # A named port comes first, so that no default port takes its place.
+    named = {**named, "s3": None} if config.s3 is None else {"s3": config.s3, **named}
     if config.domains.https is not None:
-        named = {"https": config.domains.https, **named}  # first, so that no default port takes its place
+        named = {"https": config.domains.https, **named}
     notices: list[str] = []
     bound: list[socket.socket] = []
     found: dict[str, str] = {}
+    tcp: dict[str, socket.socket] = {}
     try:
         for name, wanted in named.items():
             sockets, address = _bind(name, wanted, stored.get(name), _advertised(config, name, stored), notices)
             bound.extend(sockets)
-            found[name] = address
+            tcp[name], found[name] = sockets[0], address
         bound.append(_unix_listener(home.socket))
         bound.append(_unix_listener(home.sql_socket))
     except BaseException:
         for opened in bound:
             opened.close()
         raise
-    *https, mesh, gossip, http, ingress, sql, unix, sql_unix = bound
-    addresses = Addresses(mesh=found["mesh"], http=found["http"], ingress=found["ingress"], sql=found["sql"])
-    if https:
+    gossip, (unix, sql_unix) = bound[bound.index(tcp["mesh"]) + 1], bound[-2:]
+    addresses = Addresses(
+        mesh=found["mesh"], http=found["http"], ingress=found["ingress"], sql=found["sql"], s3=found["s3"]
+    )
+    if "https" in tcp:
         addresses["https"] = found["https"]
         notices += _https_notices(config, addresses["ingress"])
-    return Listeners(mesh, gossip, http, ingress, sql, unix, sql_unix, addresses, tuple(notices), *https)
+    sockets_in_order = tcp["mesh"], gossip, tcp["http"], tcp["ingress"], tcp["sql"], tcp["s3"], unix, sql_unix
+    return Listeners(*sockets_in_order, addresses, tuple(notices), tcp.get("https"))
 
 
 def _advertised(config: Config, name: str, stored: Mapping[str, str]) -> str | None:
@@ -149,6 +156,8 @@ def open_guest_listeners(config: Config, home: Home) -> GuestListeners:
         notices.append("--https has no effect on an untrusted node, which gets no certificates")
     if config.api.names or config.api.certificate:
         notices.append("names and tls_cert have no effect on an untrusted node, which has no API port")
+    if config.s3 is not None or config.api.s3_url:
+        notices.append("--s3 and --s3-url have no effect on an untrusted node, which has no S3 port")
     gossip.close()  # it shares the number, so that nobody else's datagrams are taken for its own
     kept = {"mesh": address} | ({} if config.advertise is None else {ADVERTISED: config.advertise})
     ingress: list[socket.socket] = []

@@ -3,7 +3,7 @@
 An API token pins the node's Ed25519 certificate, which browsers do not support. They get the owner's certificate or a
 self-signed P-256 one. Every client that accepts Ed25519 gets the pinned certificate, unless the owner has set `names`
 or `tls_cert`. Then only a client that sends neither a server name nor ALPN gets it, as the CLI of every version does.
-The choice grants nothing: each client verifies what it gets.
+The choice grants nothing: each client verifies what it gets. The S3 port always serves the certificate for browsers.
 
 The files are checked when a client connects or asks for the status, so an idle node has no timer for them.
 """
@@ -22,7 +22,7 @@ from urllib.parse import urlsplit
 import trio
 
 from daemon.api.clock import when
-from daemon.config.api_urls import api_origin, configured_hosts, machine_addresses
+from daemon.config.api_urls import api_origin, configured_hosts, machine_addresses, s3_hosts, s3_origin
 from daemon.config.certificate_child import (
     RENEW_BEFORE_S,
     Certificate,
@@ -81,9 +81,11 @@ class ApiTls:
         self._pinned = api_tls(identity, addresses["http"])
         self._stored = config.home / SELF_SIGNED
         self.is_enabled = self._pinned is not None
+        s3 = addresses.get("s3")
+        self._is_needed = self.is_enabled or (s3 is not None and not is_loopback(s3))
         self.certificate: Certificate | None = None
         self.is_self_signed = True
-        self._context = self._pinned
+        self._context: ssl.SSLContext | None = None
         self._problems: list[str] = []
         self._stamps: object = None
         self._due_s = float("inf")
@@ -96,10 +98,10 @@ class ApiTls:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Load the certificate for browsers, then reload it on demand."""
-        if self.is_enabled:
+        if self._is_needed:
             await self._reload()
         task_status.started()
-        while self.is_enabled:
+        while self._is_needed:
             await self._wanted.wait()
             await self._reload()
             self._reloaded.set()
@@ -113,6 +115,11 @@ class ApiTls:
             return self._pinned
         await self.refresh()
         return self._context or self._pinned
+
+    async def choose_for_s3(self, hello: ClientHello) -> ssl.SSLContext:
+        """Return the context for a client of the S3 port. Without a certificate, the handshake fails."""
+        await self.refresh()
+        return self._context or server_context()
 
     async def refresh(self) -> None:
         """Wait for a reload if a file has changed or a renewal is due."""
@@ -135,16 +142,17 @@ class ApiTls:
     def warnings(self) -> list[str]:
         """Return the problems as of the last load. If that is out of date, a reload starts in the background."""
         self._request_reload()
-        if not self.is_enabled and self._config.api.certificate is not None:
+        if not self._is_needed and self._config.api.certificate is not None:
             return [f"tls_cert has no effect, because the API listens only on {self._addresses['http']}; see --http"]
         if self.certificate is None or self.is_self_signed:
             return list(self._problems)
-        host = urlsplit(api_origin(self._config, self._addresses)).hostname or ""
+        origin = api_origin if self.is_enabled else s3_origin
+        host = urlsplit(origin(self._config, self._addresses)).hostname or ""
         found = certificate_warnings(self.certificate, host, time.time())
         return [*self._problems, *(f"the API's certificate {self.path} {text}" for text in found)]
 
     def _request_reload(self) -> bool:
-        if self.is_enabled and (time.time() >= self._due_s or self._read_stamps() != self._stamps):
+        if self._is_needed and (time.time() >= self._due_s or self._read_stamps() != self._stamps):
             self._wanted.set()
         return self._wanted.is_set()
 
@@ -181,9 +189,10 @@ class ApiTls:
 
     async def _load_self_signed(self) -> Certificate:
         """Load or create the certificate. A new address of the machine does not replace one that users accepted."""
-        required = configured_hosts(self._config, self._addresses)
+        required = [*configured_hosts(self._config, self._addresses), *s3_hosts(self._config, self._addresses)]
+        has_ipv6 = any(each.startswith("[") for each in (self._addresses["http"], self._addresses.get("s3", "")))
         hosts = [socket.gethostname().lower(), split_address(self._addresses["mesh"])[0].lower()]
-        hosts += [*machine_addresses(ipv6=self._addresses["http"].startswith("[")), "localhost", "127.0.0.1", "::1"]
+        hosts += [*machine_addresses(ipv6=has_ipv6), "localhost", "127.0.0.1", "::1"]
         hosts = [host for host in hosts if re.fullmatch(r"[a-z0-9.:-]+", host) and host not in ("0.0.0.0", "::")]  # noqa: S104
         key_pem = derive_key_pem(self._identity)
         certificate, self._context = await trio.to_thread.run_sync(

@@ -36,6 +36,7 @@ class Addresses(TypedDict):
     http: str  # API address; empty on an untrusted node
     ingress: str  # Address for requests to apps; empty on an untrusted node
     sql: str  # SQL address; empty on an untrusted node
+    s3: NotRequired[str]  # S3 address; absent on an untrusted node
     https: NotRequired[str]  # Address for HTTPS requests to apps; only on a node that serves them
 
 

@@ -323,7 +323,7 @@ def test_every_misspelt_flag_is_told_what_was_meant(capsys: pytest.CaptureFixtur
         (["completion", "fish"], "bash"),
         (["join"], "TOKEN"),
         (["join", ""], "no token"),
-        (["up", "--s3", "127.0.0.1:1"], "not in this version"),
+        (["up", "--s3", "somewhere"], "--s3 must be HOST:PORT"),
         (["up", "--name", "Küche"], "--name"),
         (["up", "--label", "disk"], "KEY=VALUE"),
         (["demo", "--folder", "/proc"], "--folder"),

@@ -40,7 +40,6 @@ from mesh.errors import EXIT_STATUS, Kind, UsageError, error_classes
         (["nodes", "add", "--provider", "netlify"], 2, "cannot run a node"),
         (["nodes", "add", "--provider", "render", "--url", "https://a.example"], 2, "only for --provider manual"),
         (["nodes", "add", "--provider", "manual", "--image", "a"], 2, "takes no --image"),
-        (["up", "--s3", "127.0.0.1:1"], 2, "not in this version"),
     ],
 )
 def test_a_mistake_is_one_line_with_the_right_exit_status(

@@ -50,6 +50,9 @@ class HttpLimits:
     speaks_for_itself: bool = False
     """The handler's answers are this server's own, not an app's: 400, 401 and the like are held against a client."""
 
+    allows_local_plain: bool = False
+    """A TLS server also accepts plain HTTP from its own machine, whose traffic crosses no network."""
+
     head_time_s: float = 10.0  # from the first byte (or from the connection's opening) to the end of the head
     body_idle_s: float = 30.0  # between two pieces of a body, either way
     keep_alive_s: float = 75.0  # between two requests

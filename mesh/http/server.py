@@ -26,7 +26,7 @@ from mesh.http.proxies import is_within
 from mesh.http.reactor import Reactor, reacting
 from mesh.http.slow_lane import SlowLane
 from mesh.http.streams import ByteStream, SocketByteStream, TlsStream, endpoints_of
-from mesh.http.tls_choice import ChooseContext, choose_context
+from mesh.http.tls_choice import ChooseContext, choose_context, is_local_plain
 from mesh.http.visitors import counted_address, is_private
 from mesh.loop.accepting import accept_all
 
@@ -233,6 +233,8 @@ class HttpServer:
                     self._admission.turn_away("limit.descriptors")
                     return
                 if secured is not None:
+                    if tls is not None and not isinstance(secured, TlsStream):
+                        endpoints = replace(endpoints, scheme="http")
                     await self.serve_stream(secured, endpoints, visitor=visitor)
         finally:
             stream.socket.close()  # still open if it gave way in its handshake
@@ -249,6 +251,8 @@ class HttpServer:
             return SocketByteStream.over(stream) if self.reactor is None else self.reactor.adopt(stream)
         try:
             with trio.move_on_after(self._limits.head_time_s):
+                if self._limits.allows_local_plain and await is_local_plain(stream):
+                    return SocketByteStream.over(stream)
                 transport: trio.abc.HalfCloseableStream = stream
                 if not isinstance(tls, ssl.SSLContext):
                     transport, tls = await choose_context(stream, tls)

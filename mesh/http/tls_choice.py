@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 import ssl
 from collections.abc import Awaitable, Callable
 
@@ -70,6 +71,17 @@ async def choose_context(stream: trio.SocketStream, choose: ChooseContext) -> tu
         await _refuse_plain_http(stream)
         raise trio.BrokenResourceError("the client sent plain HTTP")
     return ReplayedStream(stream, bytes(reader.received)), await choose(hello)
+
+
+async def is_local_plain(stream: trio.SocketStream) -> bool:
+    """Check whether a client on this machine begins with an HTTP method. The caller sets the deadline."""
+    try:
+        peer, own = stream.socket.getpeername()[0], stream.socket.getsockname()[0]
+        if peer != own and not peer.removeprefix("::ffff:").startswith("127."):
+            return False
+        return (await stream.socket.recv(1, socket.MSG_PEEK)).isupper()
+    except OSError as error:
+        raise trio.BrokenResourceError("the client disconnected before its first request") from error
 
 
 async def _refuse_plain_http(stream: trio.SocketStream) -> None:

@@ -78,6 +78,7 @@ SUBJECTS: dict[str, Ask] = {
     "secret": _names("/v1/secrets", "secrets"),
     "vault entry": _names("/v1/vault?stale=1", "entries"),
     "API token": _names("/v1/tokens", "tokens", "id"),
+    "access key": _names("/v1/s3/keys", "keys", "access_key_id"),
     "replica": _replicas,
     "bucket": _names("/v1/buckets", "buckets"),
     "object": _objects,

@@ -32,6 +32,7 @@ from daemon.keeper.service import Keeper
 from daemon.mesh_side import MeshSide
 from daemon.metrics.collector import Collector
 from daemon.metrics.recorder import Recorder
+from daemon.s3.service import S3Service, with_buckets
 from daemon.secrets.unlocked import UnlockedKey
 from daemon.services import Services
 from daemon.shards.calls import ShardCalls
@@ -179,6 +180,7 @@ class Serving:
         self._mesh.refusals.ask_reached(self._ingress.reached)
         self._mesh.refusals.ask_reached(lambda: dict(self._runner.statistics().reached))
         await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
+        await nursery.start(S3Service(self._api.services).run, listeners.s3)
         nursery.start_soon(self._database.run)
         nursery.start_soon(self._api.services.shards.run, self._api.services)
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
@@ -243,17 +245,16 @@ class Serving:
         zone = mesh.config.zone or (member.zone if member else "")
         probed = self._confinement.probed.sandbox
         sandbox = probed or no_rung(self._me)
-        database = split_address(mesh.listeners.addresses["sql"])[1]
+        addresses, name = mesh.listeners.addresses, member.name if member else mesh.name
+        database, s3 = split_address(addresses["sql"])[1], split_address(addresses["s3"])[1]
         return Runner(
-            RunnerConfig(
-                self._me, member.name if member else mesh.name, zone, database, for_replicas(mesh.config.limits)
-            ),
+            RunnerConfig(self._me, name, zone, database, for_replicas(mesh.config.limits), s3),
             ledger=mesh.ledger,
             bundles=self._exchange,
             runtime=ProcessRuntime(sandbox, groups=groups) if probed else RefusingRuntime(),
             sandbox=sandbox,
             folders=folders_under(mesh.home.root),
-            open_secrets=self._app_databases.open_secrets,
+            open_secrets=with_buckets(self._app_databases.open_secrets, mesh.config, addresses),
             on_change=self._apps_changed,
             rng=mesh.rng,
             wait_idle=self._local.wait_idle,

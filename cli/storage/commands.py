@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import about, client_of, duration_ms, verb, verbose, verbs
-from cli.storage import buckets
+from cli.storage import buckets, keys
 from cli.storage.paths import BUCKET, listed, path_of, size, tell
 from daemon.client import Client, segment
 from mesh.errors import MissingError, UsageError
@@ -68,6 +68,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     about(back, "key", "object", metavar="KEY", help="key of the object")
     back.add_argument("--version", required=True, metavar="VERSION", help="version ID from `storage versions`")
     buckets.configure(place)
+    keys.configure(place)
     verb(place, "buckets", "list buckets", list_buckets, "freecloud storage buckets")
     verbose(verb(place, "status", "show replication status", show_status, "freecloud storage status"))
     parser = verb(place, "check", "check all copies and list lost objects", check, "freecloud storage check")

@@ -26,6 +26,7 @@ from daemon.documents.apps import (
     Scaled,
 )
 from daemon.secrets.app_secrets import remove_app_secrets
+from scheduler.manifest.manifest import bucket_secret
 from scheduler.service import parse_manifest
 
 MANIFEST = schema(("manifest",), manifest="string")
@@ -78,9 +79,16 @@ async def check_manifest(call: Call) -> CheckedManifest:
 
 async def plan_app(call: Call) -> Plan:
     text = (await json_of(call, MANIFEST))["manifest"]
-    await check_domains(call.services, parse_manifest(text), text)
+    manifest, steps = parse_manifest(text), []
+    await check_domains(call.services, manifest, text)
+    if manifest.bucket:
+        from daemon.s3.apps import check_bucket, plan_bucket
+
+        await check_bucket(call.services, call.principal, manifest)
+        steps = await plan_bucket(call.services, manifest)
     plan = await call.services.scheduler.plan(text, deadline=change_deadline(call.services))
-    return {"steps": [{"sign": step.sign, "text": step.text} for step in plan.steps], "reasons": list(plan.reasons)}
+    steps += [{"sign": step.sign, "text": step.text} for step in plan.steps]
+    return {"steps": steps, "reasons": list(plan.reasons)}
 
 
 async def take_bundle(call: Call) -> Bundle:
@@ -116,9 +124,15 @@ async def remove_app(call: Call) -> AppRemoved:
     name, deadline = call.path("name"), change_deadline(call.services)
     await call.services.scheduler.remove(name, deadline=deadline)
     try:
-        await call.services.app_databases.close(name, deadline=deadline)
+        if any(secret.startswith(bucket_secret(name, "")) for secret in call.services.ledger.state.secrets):
+            from daemon.s3.apps import revoke_app_keys
+
+            await revoke_app_keys(call.services, name, deadline=deadline)
     finally:
-        await remove_app_secrets(call.services.ledger, name, deadline=deadline)
+        try:
+            await call.services.app_databases.close(name, deadline=deadline)
+        finally:
+            await remove_app_secrets(call.services.ledger, name, deadline=deadline)
     sites = site_documents(call.services.ledger.state, name)
     return {"name": name, "sites": sites} if sites else {"name": name}
 

@@ -51,6 +51,10 @@ async def deploy_app(call: Call) -> Lines[DeployLine]:
     wanted = await json_of(call, DEPLOY)
     manifest = parse_manifest(wanted["manifest"])  # a mistake is a plain 400, not a line in a stream
     await check_domains(call.services, manifest, wanted["manifest"])
+    if manifest.bucket:
+        from daemon.s3.apps import check_bucket
+
+        await check_bucket(call.services, call.principal, manifest)
     return Lines(lambda emit: _deploy(call.services, wanted["manifest"], wanted["bundle"], emit))
 
 
@@ -64,10 +68,14 @@ async def _deploy(services: Services, manifest_text: str, bundle: str, emit: Emi
         await services.app_databases.open_engine(name, manifest.engine, services.instances, deadline=deadline)
     elif manifest.has_database:
         await services.app_databases.open(name, deadline=deadline)
-    moved = engine_warnings(services.ledger.state, manifest)
+    notices = engine_warnings(services.ledger.state, manifest)
+    if manifest.bucket:
+        from daemon.s3.apps import open_bucket
+
+        notices += await open_bucket(services, manifest, manifest_text, deadline=deadline)
     deployed = await services.scheduler.deploy(manifest_text, bundle, deadline=deadline)
     text = f"created release {deployed.release}"
-    await emit(_line(name, deployed.release, text, debts=deployed.debts, output=(*deployed.notices, *moved)))
+    await emit(_line(name, deployed.release, text, debts=deployed.debts, output=(*deployed.notices, *notices)))
     await follow(services, name, deployed.release, emit)
 
 

@@ -16,7 +16,7 @@ from daemon.secrets.app_secrets import AppSecrets, Variables
 from daemon.secrets.keys import DATA, seal_secret
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import MissingError, UpgradeNeeded, UsageError
-from scheduler.manifest.manifest import APPS_LEVEL, Manifest, decode_manifest
+from scheduler.manifest.manifest import APPS_LEVEL, BUCKET_VARIABLES, Manifest, decode_manifest
 from scheduler.service import parse_manifest
 
 SET = schema(("value",), value="string")
@@ -143,6 +143,8 @@ def _why_unusable(name: str, value: str, manifest: Manifest | None) -> str:
         return "the manifest lists the mesh-wide secret of that name"
     if name == "DATABASE_URL" and manifest is not None and manifest.database_app:
         return "`database` in the manifest sets it"
+    if name in BUCKET_VARIABLES and manifest is not None and manifest.bucket:
+        return "`bucket` in the manifest sets it"
     if name == "DATABASE_URL" and LOCAL_URL.match(value):
         return "it points to localhost, which an app cannot reach"
     return ""

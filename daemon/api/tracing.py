@@ -42,7 +42,7 @@ class ApiTracer:
         if parent is None or not parent.is_sampled:
             await respond(scope, receive, send)
             return
-        span, meter = OpenSpan(parent, "freecloud-api", "server"), _Meter(receive, send)
+        span, meter = OpenSpan(parent, "freecloud-api", "server"), Meter(receive, send)
         try:
             await respond(scope, meter.receive, meter.send)
         except Exception as error:
@@ -56,7 +56,7 @@ class ApiTracer:
                 self._add_spans([span.finish()])
 
 
-class _Meter:
+class Meter:
     """Notes the status and the sizes of both bodies."""
 
     def __init__(self, receive: Receive, send: Send) -> None:
@@ -74,7 +74,7 @@ class _Meter:
         await self._send(message)
 
 
-def _describe(span: OpenSpan, scope: Scope, meter: _Meter) -> None:
+def _describe(span: OpenSpan, scope: Scope, meter: Meter) -> None:
     operation: Operation[Any] = scope[OPERATION]
     is_link = scope["path"].startswith(shares.LINKS)
     span.attributes |= {

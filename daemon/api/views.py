@@ -265,6 +265,7 @@ def app_document(services: Services, name: str) -> App:
         "cron": cron_documents(services.ledger.state, name),
         "runs": latest_runs(services.ledger.state, name),
         "database": manifest.database_app or None,
+        "bucket": manifest.bucket or None,
         "sites": site_documents(services.ledger.state, name),
         "project": project[1] if project else None,
     }

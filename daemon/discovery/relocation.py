@@ -23,7 +23,7 @@ from daemon.discovery.interfaces import Interface, IpAddress, ip_of, joined, lis
 from mesh.errors import FailedError, FreecloudError
 
 REMEMBERED = "interfaces.json"
-SETTINGS = {"listen": "mesh", "advertise": "advertise", "http": "http", "ingress": "ingress", "sql": "sql"}
+SETTINGS = {"listen": "mesh"} | {name: name for name in ("advertise", "http", "ingress", "sql", "s3")}
 """The settings that hold an address, with their keys in the file of remembered ports."""
 
 USUAL_PREFIX = {4: 24, 6: 64}

@@ -61,7 +61,7 @@ def _route_notices(config: Config, addresses: Addresses) -> list[str]:
     host, port = split_address(link_address(url))
     flag = "https" if url.startswith("https:") and "https" in addresses else "ingress"
     listener = addresses["https"] if flag == "https" else addresses["ingress"]
-    others = {"mesh": addresses["mesh"], "API": addresses["http"], "SQL": addresses["sql"]}
+    others = {"mesh": addresses["mesh"], "API": addresses["http"], "SQL": addresses["sql"], "S3": addresses.get("s3")}
     mistaken = [name for name, address in others.items() if address and split_address(address)[1] == port]
     notices = []
     if is_local := is_loopback(link_address(url)):

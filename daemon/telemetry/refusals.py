@@ -37,9 +37,9 @@ SETTLING_S = 2 * WATCH_S
 WHAT: Mapping[RefusalKind, str] = {
     "host": "an API request with an unknown Host header (possible DNS rebinding)",
     "origin": "a cross-origin API request from a web page",
-    "token": "an API request without a valid token",
+    "token": "an API request without a valid token, or an S3 request with a wrong key or signature",
     "password": "an SQL login with a wrong password or an unknown role",
-    "scope": "an API request outside its token's scopes",
+    "scope": "an API request outside its token's scopes, or an S3 request that its key does not allow",
     "size": "a request body or an archive over the size limit",
     "http": "a malformed, oversized or slow HTTP request, or a connection over the limit",
     "stranger": "a connection or a datagram from outside the mesh",

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Mapping
 from contextlib import closing
+from dataclasses import replace
 
 from consensus.fsm.sqlite_state import SqliteState, Value
+from consensus.ledger.ledger_facts import Context
 from mesh.dataclass import dataclass
-from storage.index.index_entries import INDEX, BucketRecord, BucketSettings, Past, opened
-from storage.index.index_rules import size_of, weight_of
-from storage.index.seal_counts import SealCounts, counted, pack_counts, unpack_counts
+from storage.index.index_entries import INDEX, BucketRecord, BucketSettings, Content, Past, opened
+from storage.index.index_rules import SIZE_MAX, size_of, weight_of
+from storage.index.seal_counts import SealCounts, added, counted, pack_counts, unpack_counts
 
 CREATE_BUCKETS = (
     """CREATE TABLE buckets (
@@ -45,7 +47,7 @@ class BucketFacts:
     bucket_id: str
     created_ms: int
     objects: int
-    size_bytes: int  # of all objects' contents, old versions' too
+    size_bytes: int  # of all objects' contents, old versions' and incomplete uploads' too
     weight: int  # of the records of all of them
     quota_bytes: int  # of the contents; 0: none
     sealed: SealCounts
@@ -96,6 +98,8 @@ class Buckets:
         self._state.run(_MAKE, (number, name, INDEX.encode(record)))
 
     def remove(self, bucket: BucketFacts) -> None:
+        if bucket.weight:  # of its incomplete uploads
+            self._weight = self.weight - bucket.weight
         self._changed.pop(bucket.name, None)
         self._found.pop(bucket.name, None)
         self._state.run(_REMOVE, (bucket.number,))
@@ -126,6 +130,19 @@ class Buckets:
             bucket.old_versions + (come is not None) - (gone is not None) - objects,
             bucket.settings,
         )
+
+    def count_parts(
+        self, bucket: BucketFacts, size_bytes: int, weight: int, generations: Mapping[int, int]
+    ) -> BucketFacts:
+        """Add these differences for a change of a multipart upload, and return the bucket as it is then."""
+        self._weight = self.weight + weight
+        size_bytes, weight, sealed = (
+            bucket.size_bytes + size_bytes,
+            bucket.weight + weight,
+            added(bucket.sealed, generations),
+        )
+        self._changed[bucket.name] = replace(bucket, size_bytes=size_bytes, weight=weight, sealed=sealed)
+        return self._changed[bucket.name]
 
     def _forget_undone(self) -> None:
         if self._known_at != self._state.generation:
@@ -163,3 +180,19 @@ def _facts(row: tuple[Value, ...]) -> BucketFacts:
         old_versions,
         opened(settings, BucketSettings) if settings else UNSET,
     )
+
+
+def time_in(bucket: BucketFacts, context: Context) -> int:
+    """When something is put or removed there: what expires must not seem old because a leader's clock is behind."""
+    return max(context.time_ms, bucket.settings.reached_ms)
+
+
+def wrong_content(bucket: BucketFacts, content: Content) -> str:
+    """Why this could not be written down, or not be read again; "" if it could."""
+    if content.size_bytes < 0 or bucket.size_bytes + content.size_bytes > SIZE_MAX:
+        return f"no bucket holds {content.size_bytes} bytes more"
+    if not 0 <= content.generation <= SIZE_MAX:
+        return f"no key has the number {content.generation}"
+    if len(content.refs) > INDEX.limits.bytes_max:
+        return f"its list of chunks has {len(content.refs)} bytes, and may have {INDEX.limits.bytes_max}"
+    return ""

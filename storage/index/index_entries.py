@@ -207,6 +207,17 @@ class SetMetadata:
     fields: Fields
 
 
+@FILES.message("files.change-upload")
+@dataclass(frozen=True, slots=True)
+class ChangeUpload:
+    """An entry about a multipart upload. It is wrapped so that only nodes that meet one import `index_uploads`."""
+
+    bucket: str
+    bucket_id: str
+    adds_data: bool  # it has to reach a second node, like a new object
+    entry: bytes
+
+
 Change = (
     MakeBucket
     | RemoveBucket
@@ -221,6 +232,7 @@ Change = (
     | RestoreVersion
     | ResealVersion
     | SetMetadata
+    | ChangeUpload
 )
 
 
@@ -283,15 +295,15 @@ class BucketRecord:
     objects: tuple[StoredObject, ...]  # by key
 
 
-def opened(record: object, expected: type[T]) -> T:
-    """What a row of the index says, of which `INDEX` has written this column.
+def opened(record: object, expected: type[T], codec: Codec = INDEX) -> T:
+    """What a row of the index says, of which `codec` has written this column.
 
     Raises:
         DamagedError: `damaged.state`.
     """
     assert isinstance(record, bytes), "the table is STRICT"
     try:
-        found: object = INDEX.decode(record)
+        found: object = codec.decode(record)
     except ProtocolError as error:  # the page did open: it is what was written
         raise DamagedError("cannot read a record of the file index", why=str(error), code="damaged.state") from error
     assert isinstance(found, expected), "nothing else is written there"

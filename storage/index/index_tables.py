@@ -4,11 +4,11 @@ node's disk, so that each can answer alone, and more objects may be there than m
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from consensus.fsm.sqlite_part import ANSWER_TABLES, SqlitePart
 from consensus.fsm.sqlite_state import SqliteState
@@ -16,12 +16,11 @@ from consensus.fsm.state_head import Tables
 from consensus.groups.directory import GROUPS_LEVEL
 from consensus.ledger.ledger_entries import Result
 from consensus.ledger.ledger_facts import Context, conflict, done, missing, refused, usage
-from mesh.errors import MissingError, ProtocolError
-from storage.index.index_buckets import CREATE_BUCKETS, CREATE_SETTINGS, BucketFacts, Buckets
+from mesh.errors import ProtocolError
+from storage.index.index_buckets import CREATE_BUCKETS, CREATE_SETTINGS, BucketFacts, time_in, wrong_content
 from storage.index.index_entries import (
     FILES,
-    INDEX,
-    Content,
+    ChangeUpload,
     DeleteMarker,
     DeleteObject,
     DeleteVersion,
@@ -38,15 +37,14 @@ from storage.index.index_entries import (
     SetQuota,
     SetVersioning,
     StoredObject,
-    Version,
     Versioning,
 )
-from storage.index.index_expiry import OLD_KEPT_MAX, is_due, wrong_expiry
-from storage.index.index_objects import CREATE_OBJECTS, CREATE_VERSIONS, CREATE_WITHIN, ObjectTables, Page
+from storage.index.index_expiry import wrong_expiry
+from storage.index.index_objects import CREATE_OBJECTS, CREATE_VERSIONS, CREATE_WITHIN
+from storage.index.index_reader import IndexReader
 from storage.index.index_rules import (
     BUCKET_NAME,
     PART,
-    SIZE_MAX,
     WEIGHT_MAX,
     another_by_now,
     is_over_quota,
@@ -64,6 +62,9 @@ from storage.index.index_rules import (
     wrong_quota,
     wrong_versioning,
 )
+
+if TYPE_CHECKING:
+    from storage.index.index_uploads import UploadTables
 
 KEYS_MAX = 1000
 """On one page."""
@@ -117,7 +118,7 @@ class _IndexPart(SqlitePart["IndexTables"]):
         return self.snapshot(at)
 
 
-class IndexTables:
+class IndexTables(IndexReader):
     """The agreed index at one moment.
 
     Args:
@@ -126,93 +127,15 @@ class IndexTables:
     """
 
     def __init__(self, state: SqliteState, *, weight_max: int = WEIGHT_MAX) -> None:
-        self._buckets = Buckets(state)
-        self._objects = ObjectTables(state)
+        super().__init__(state)
         self._weight_max = weight_max
 
-    # --- reading ----------------------------------------------------------------------------------------------
-
-    def bucket(self, name: str) -> BucketFacts | None:
-        """The bucket of this name."""
-        return self._buckets.find(name)
-
-    def known_bucket(self, name: str) -> BucketFacts:
-        """The same; raises MissingError if there is none."""
-        bucket = self.bucket(name)
-        if bucket is None:
-            raise MissingError(f"no bucket {name!r}", hint="see `freecloud storage buckets`", code="bucket.missing")
-        return bucket
-
-    def buckets(self) -> Iterator[BucketFacts]:
-        """All of them, by name, as they were before this batch. To be used up before anything changes."""
-        return self._buckets.each()
-
-    def find(self, bucket: BucketFacts, key: str) -> StoredObject | None:
-        """The object of this key."""
-        return self._objects.find(bucket, key)
-
-    def find_version(self, bucket: BucketFacts, key: str, number: int | None) -> tuple[Past, int] | None:
-        """The version of this number, or the nameless one; what it is, and its number."""
-        return self._objects.find_version(bucket, key, number)
-
-    def is_due(self, bucket: BucketFacts, key: str, number: int, now_ms: int) -> bool:
-        """Whether the bucket wants this version removed by now."""
-        found = self._objects.find_version(bucket, key, number)
-        if found is None:
-            return False
-        following, newer = self._objects.newer(bucket, key, number, limit=OLD_KEPT_MAX + 1)
-        is_alone = not newer and not self._objects.has_older(bucket, key, number)
-        return is_due(bucket.settings.expiry, found[0], following, newer, now_ms, is_alone=is_alone)
-
-    def list_page(
-        self, bucket: BucketFacts, *, prefix: str = "", delimiter: str = "", after: str = "", limit: int
-    ) -> Page:
-        """Up to `limit` objects and prefixes; small objects come without their bytes.
-
-        Args:
-            bucket: In which.
-            prefix: Only keys that begin so.
-            delimiter: Keys that have it behind the prefix are told as one, up to it; "" tells each. Not U+10FFFF.
-            after: Only keys, and prefixes, behind this.
-            limit: At most `KEYS_MAX` hold up the loop for no longer than a heartbeat may take.
-        """
-        return self._objects.list_page(bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit)
-
-    def versions(
-        self, bucket: BucketFacts, *, prefix: str = "", after: tuple[str, int] = ("", 0), limit: int
-    ) -> list[Version]:
-        """Up to `limit` versions of objects, what they are now among them; by key, later ones first.
-
-        Args:
-            bucket: In which.
-            prefix: Only keys that begin so.
-            after: Only what comes behind the version of this key and number.
-            limit: As for `list_page`.
-        """
-        return self._objects.versions(bucket, prefix=prefix, after=after, limit=limit)
-
-    def all_versions(
-        self, *, after: tuple[str, str, int] = ("", "", 0), limit: int
-    ) -> list[tuple[BucketFacts, Version]]:
-        """The same for all buckets, by name; `after` begins with the bucket's.
-
-        Whoever looks through all of them, as for the chunks that are in use, lets others work between two calls. He
-        misses none that stays: one that becomes an old version keeps its place in this order.
-        """
-        name, key, number = after
-        found: list[tuple[BucketFacts, Version]] = []
-        with closing(self._buckets.each(name)) as buckets:
-            for bucket in buckets:
-                behind = (key, number) if bucket.name == name else ("", 0)
-                found += [(bucket, each) for each in self.versions(bucket, after=behind, limit=limit - len(found))]
-                if len(found) == limit:
-                    break
-        return found
-
     @property
-    def weight(self) -> int:
-        """How much of `weight_max` is in use."""
-        return self._buckets.weight
+    def uploads(self) -> UploadTables:
+        """The multipart uploads. Ask `has_uploads` first to avoid importing their code for nothing."""
+        from storage.index.index_uploads import UploadTables
+
+        return UploadTables(self._state, self, self._buckets, self._weight_max)
 
     # --- as a part of the ledger ------------------------------------------------------------------------------
 
@@ -241,6 +164,8 @@ class IndexTables:
                 return self._delete_version(change)
             case RestoreVersion():
                 return self._restore(change, context)
+            case ChangeUpload():
+                return self.uploads.run(change, context)
             case SetMetadata():
                 return self._set_metadata(change, context)
             case ResealObject() | ResealVersion():
@@ -274,6 +199,8 @@ class IndexTables:
             return no_bucket(name)
         if bucket.objects or bucket.old_versions:
             return not_empty(name, bucket.objects, bucket.old_versions)
+        if self.has_uploads:
+            self.uploads.clear(bucket)
         self._buckets.remove(bucket)
         return done(bucket.bucket_id)
 
@@ -302,15 +229,15 @@ class IndexTables:
             return no_bucket(change.bucket)
         if why := wrong_key(change.key):
             return usage("this cannot be an object's key", why)
-        if why := _wrong_content(bucket, change.content):
+        if why := wrong_content(bucket, change.content):
             return usage("this cannot be an object's contents", why)
         known = self.find(bucket, change.key)
         if unmet := unmet_condition(known, change.if_match, change.if_none_match):
             return unmet
         stored = StoredObject(
-            change.key, change.etag, change.content_type, change.fields, change.content, _time_in(bucket, context)
+            change.key, change.etag, change.content_type, change.fields, change.content, time_in(bucket, context)
         )
-        return self._add(bucket, known, stored, context)
+        return self.add(bucket, known, stored, context)
 
     def _restore(self, change: RestoreVersion, context: Context) -> Result:
         bucket = self.bucket(change.bucket)
@@ -322,10 +249,10 @@ class IndexTables:
         past, _ = found
         if isinstance(past, DeleteMarker):
             return was_removed(change.key)
-        if why := _wrong_content(bucket, past.content):
+        if why := wrong_content(bucket, past.content):
             return usage("this cannot be an object's contents", why)
         known = self.find(bucket, change.key)
-        return self._add(bucket, known, replace(past, modified_ms=_time_in(bucket, context)), context)
+        return self.add(bucket, known, replace(past, modified_ms=time_in(bucket, context)), context)
 
     def _set_metadata(self, change: SetMetadata, context: Context) -> Result:
         bucket = self.bucket(change.bucket)
@@ -336,15 +263,23 @@ class IndexTables:
             return unmet
         assert known is not None, "it has that ETag"
         stored = replace(known, content_type=change.content_type, fields=change.fields)
-        return self._add(bucket, known, replace(stored, modified_ms=_time_in(bucket, context)), context)
+        return self.add(bucket, known, replace(stored, modified_ms=time_in(bucket, context)), context)
 
-    def _add(self, bucket: BucketFacts, known: StoredObject | None, stored: StoredObject, context: Context) -> Result:
-        """Have this be the object instead of `known`, if there is room for it."""
+    def add(
+        self,
+        bucket: BucketFacts,
+        known: StoredObject | None,
+        stored: StoredObject,
+        context: Context,
+        *,
+        has_room: bool = False,
+    ) -> Result:
+        """Have this be the object instead of `known`, if there is room for it. Only for applying an entry."""
         gone = self._gone_with_next(bucket, stored.key, known)
-        if is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, stored.content.size_bytes):
+        if not has_room and is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, stored.content.size_bytes):
             return over_quota(bucket.name, bucket.quota_bytes)
         grown = weight_of(stored) - weight_of(gone)
-        if grown > 0 and self.weight + grown > self._weight_max:
+        if not has_room and grown > 0 and self.weight + grown > self._weight_max:
             return too_many(self._weight_max)
         self._make_way(bucket, stored.key)
         self._objects.put(bucket, stored, version_number(bucket.settings.versioning, context.index))
@@ -361,7 +296,7 @@ class IndexTables:
         if unmet := unmet_condition(known, change.if_match, ()):
             return unmet
         gone, versioning = self._gone_with_next(bucket, change.key, known), bucket.settings.versioning
-        marker = None if versioning is Versioning.NEVER else DeleteMarker(change.key, _time_in(bucket, context))
+        marker = None if versioning is Versioning.NEVER else DeleteMarker(change.key, time_in(bucket, context))
         self._make_way(bucket, change.key)
         self._objects.delete(bucket, change.key)
         if marker is not None:
@@ -433,25 +368,9 @@ class IndexTables:
         known, number = found or (None, 0)
         if not isinstance(known, StoredObject) or known.content != change.before:
             return another_by_now(change.key)
-        if why := _wrong_content(bucket, change.now):
+        if why := wrong_content(bucket, change.now):
             return usage("this cannot be an object's contents", why)
         now = replace(known, content=change.now)
         self._objects.rewrite(bucket, now, number)
         self._buckets.count(bucket, known, now, objects=0)
         return done(known.etag)
-
-
-def _time_in(bucket: BucketFacts, context: Context) -> int:
-    """When something is put or removed there: what expires must not seem old because a leader's clock is behind."""
-    return max(context.time_ms, bucket.settings.reached_ms)
-
-
-def _wrong_content(bucket: BucketFacts, content: Content) -> str:
-    """Why this could not be written down, or not be read again; "" if it could."""
-    if content.size_bytes < 0 or bucket.size_bytes + content.size_bytes > SIZE_MAX:
-        return f"no bucket holds {content.size_bytes} bytes more"
-    if not 0 <= content.generation <= SIZE_MAX:
-        return f"no key has the number {content.generation}"
-    if len(content.refs) > INDEX.limits.bytes_max:
-        return f"its list of chunks has {len(content.refs)} bytes, and may have {INDEX.limits.bytes_max}"
-    return ""

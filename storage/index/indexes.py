@@ -29,7 +29,7 @@ from consensus.proposals.refusal_texts import error_of
 from consensus.raft.quorum import is_quorum
 from mesh.errors import FreecloudError, UnavailableError
 from storage.index.index_buckets import FOUND_MAX, BucketFacts
-from storage.index.index_entries import FILES, Change, MakeBucket, PutObject
+from storage.index.index_entries import FILES, Change, ChangeUpload, MakeBucket, PutObject, SetMetadata
 from storage.index.index_rules import PART, no_bucket
 from storage.index.index_tables import IndexTables
 from storage.replication.redundancy import Log, Redundancy
@@ -51,6 +51,12 @@ Opened = Callable[[], AbstractContextManager[IndexTables]]
 def slot_of(bucket_name: str) -> int:
     """Of the group that a bucket of this name lies in, for ever: the one on whose arc of the ring the name falls."""
     return SLOTS[partition_of(bucket_name.encode(errors="surrogatepass")) // ARC]
+
+
+def _adds_data(change: Change) -> bool:
+    if isinstance(change, ChangeUpload):
+        return change.adds_data
+    return isinstance(change, PutObject | MakeBucket | SetMetadata)
 
 
 def _has_no_quorum(log: Log, *, is_late: bool) -> bool:
@@ -255,7 +261,7 @@ class Indexes:
 
     async def _propose(self, log: Log, entry: ForPart, change: Change, deadline: float) -> Committed:
         """Commit an entry; one that adds an object or a bucket also has to reach a second node."""
-        if self.redundancy is None or not isinstance(change, PutObject | MakeBucket):
+        if self.redundancy is None or not _adds_data(change):
             return await log.propose(entry, deadline=deadline)
         began = trio.current_time()
         was_replicated = await self.redundancy.prepare(log)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Mapping
 
 from storage.index.index_entries import Past, StoredObject
 
 SealCounts = tuple[tuple[int, int], ...]
-"""(generation of the key, objects), by generation; none that opens nothing."""
+"""(generation of the key, objects and parts), by generation; none that opens nothing."""
 
 _ONE = struct.Struct(">QQ")
 
@@ -17,10 +18,14 @@ def counted(counts: SealCounts, before: Past | None, now: Past | None) -> SealCo
     old, new = _generation(before), _generation(now)
     if old == new:
         return counts
+    return added(counts, {generation: sign for generation, sign in ((old, -1), (new, 1)) if generation is not None})
+
+
+def added(counts: SealCounts, differences: Mapping[int, int]) -> SealCounts:
+    """Add a difference to the count of each generation."""
     changed = dict(counts)
-    for generation, sign in ((old, -1), (new, 1)):
-        if generation is not None:
-            changed[generation] = changed.get(generation, 0) + sign
+    for generation, difference in differences.items():
+        changed[generation] = changed.get(generation, 0) + difference
     return tuple(sorted(each for each in changed.items() if each[1]))
 
 

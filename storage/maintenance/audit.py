@@ -26,7 +26,7 @@ from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import WITHIN, StoredObject, Version
-from storage.objects.bloom import pages_of
+from storage.objects.bloom import PART, pages_of
 from storage.objects.service import Files
 from storage.replication.chunk_calls import VOUCH, FetchChunk
 from storage.replication.guest_calls import GUEST_ASK, Named
@@ -49,7 +49,7 @@ ASK_S = 5.0
 GIVE_S = 60.0
 
 Owner = tuple[str, str, int]
-"""Of a chunk: bucket, key, and the number of an old version; -1 for the object as it is."""
+"""Of a chunk: bucket, key, and the number of an old version; -1 for the current one, `PART` for an upload."""
 
 Readers = Callable[[set[NodeId], set[NodeId]], set[NodeId]]
 """Who of those that say they have a chunk is to read it, before that is believed; it is told who answers, too."""
@@ -164,7 +164,7 @@ class Census:
                 async for page in pages_of(opened):
                     for bucket, version in page:
                         await self._add(bucket, version, count, waiting, counted)
-                    job.done += len(page)
+                    job.done += sum(version.number != PART for _, version in page)
             await self._count(count, waiting, counted)
         if count.rescued:
             self._note("files.rescued", f"{count.rescued} chunks were restored from untrusted nodes")
@@ -240,7 +240,7 @@ class Census:
         """The chunks of one version to those that are to be asked for; None stands for those of an unreadable list."""
         if not isinstance(version.past, StoredObject):
             return
-        count.objects += 1
+        count.objects += version.number != PART
         owner = bucket.name, version.past.key, -1 if version.is_newest else version.number
         if version.past.content.depth == WITHIN:
             return

@@ -1,4 +1,5 @@
 """Objects and old versions that go by themselves, where their bucket wants that (`index_expiry` says when).
+Incomplete multipart uploads expire in every bucket.
 
 The leader looks through such buckets now and then; whoever sets something has it looked at once. Nothing hangs on who
 looks, or how often: each entry is judged anew where it is applied. But what time it is does matter, for a clock that is
@@ -9,11 +10,12 @@ what is put under a leader whose clock is behind counts from the last look (`Buc
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 import trio
 
 from consensus.ledger.ledger import Ledger
-from mesh.errors import FreecloudError, MissingError
+from mesh.errors import FreecloudError, MissingError, UnavailableError
 from mesh.job import Job, Jobs
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import Expire, Expiry, SetExpiry
@@ -133,6 +135,9 @@ class Expirer:
             where = f"in bucket {short_id(bucket.bucket_id)}"
             total = bucket.objects + bucket.old_versions
             try:
+                await self._expire_uploads(bucket, now_ms)
+                if not bucket.settings.expiry:
+                    continue
                 with self._jobs.running("files.expire", f"deleting expired objects {where}", total) as job:
                     expired = await self._expire(bucket, now_ms, job)
             except MissingError:
@@ -149,9 +154,24 @@ class Expirer:
 
     async def _look(self) -> tuple[list[BucketFacts], int]:
         """Where anything expires, and what time it is; nowhere, if nobody can say that."""
-        wanted = [bucket for bucket in self._files.indexes.buckets_at_hand() if bucket.settings.expiry]
+        buckets = self._files.indexes.buckets_at_hand()
+        wanted = [bucket for bucket in buckets if bucket.settings.expiry or self._has_uploads(bucket)]
         wall_ms = await self._now_ms() if wanted else None
         return ([], 0) if wall_ms is None else (wanted, self._time.told(wall_ms, self._boottime()))
+
+    def _has_uploads(self, bucket: BucketFacts) -> bool:
+        with suppress(UnavailableError):  # another index is being fetched
+            return self._files.incomplete_uploads(bucket)[0] > 0
+        return False
+
+    async def _expire_uploads(self, bucket: BucketFacts, now_ms: int) -> None:
+        if not self._has_uploads(bucket):
+            return
+        from storage.objects.multipart import Multipart
+
+        if aborted := await Multipart(self._files).expire(bucket, now_ms, change_s=CHANGE_S):
+            text = f"{aborted} incomplete multipart uploads in bucket {short_id(bucket.bucket_id)} have expired"
+            self._note("files.expired", text)
 
     async def _expire(self, bucket: BucketFacts, now_ms: int, job: Job) -> int:
         after, removed = ("", 0), 0

@@ -7,8 +7,9 @@ outlives the daemon, and so does the work on them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
+from contextlib import aclosing, suppress
+from functools import partial
 from typing import Protocol
 
 import trio
@@ -19,6 +20,7 @@ from mesh.errors import FreecloudError, MissingError
 from mesh.job import Job, Jobs
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import FIRST_KEY, StoredObject
+from storage.objects.bloom import parts_of
 from storage.objects.bucket_keys import BucketKeys
 from storage.objects.redact import short_id, without_names
 from storage.objects.service import Files
@@ -156,8 +158,31 @@ class Rekey:
 
     async def _reseal_all(self, name: str, job: Job) -> None:
         """Raises what the last object has failed with, if any did; the others are sealed all the same."""
-        after, failures = ("", 0), 0
+        failures = 0
         failure: FreecloudError | None = None
+        async with aclosing(self._old_in(name)) as steps:
+            async for reseal in steps:
+                try:
+                    job.done += await reseal(change_s=CHANGE_S, rest=REST)
+                    failures = 0
+                except FreecloudError as error:
+                    failure, failures = error, failures + 1
+                    if failures == FAILURES_MAX:
+                        raise
+        if failure is not None:
+            raise failure
+
+    async def _old_in(self, name: str) -> AsyncGenerator[Callable[..., Awaitable[bool]], None]:
+        """Yield a call that re-encrypts it for each part and each version that is under an old key."""
+        bucket = self._files.bucket(name)
+        async for parts in parts_of(partial(self._files.index, name), bucket):
+            from storage.objects.multipart import Multipart
+
+            newest = self._keys.generations(bucket.bucket_id)[0]
+            for place, part in parts:
+                if part.content.generation != newest:
+                    yield partial(Multipart(self._files).reseal, bucket, place, part.content)
+        after = "", 0
         while True:
             await trio.lowlevel.checkpoint()  # there may be millions, and few of them old
             bucket = self._files.bucket(name)
@@ -166,20 +191,11 @@ class Rekey:
             newest = self._keys.generations(bucket.bucket_id)[0]
             for version in page:
                 stored = version.past
-                if not isinstance(stored, StoredObject) or stored.content.generation == newest:
-                    continue
-                try:
-                    job.done += await self._files.reseal(name, stored, version.number, change_s=CHANGE_S, rest=REST)
-                    failures = 0
-                except FreecloudError as error:
-                    failure, failures = error, failures + 1
-                    if failures == FAILURES_MAX:
-                        raise
+                if isinstance(stored, StoredObject) and stored.content.generation != newest:
+                    yield partial(self._files.reseal, name, stored, version.number)
             if not page:
                 break
             after = page[-1].past.key, page[-1].number
-        if failure is not None:
-            raise failure
 
     async def tidy(self) -> None:
         """Have the mesh forget keys that open nothing; a bucket that needs many is sealed anew."""

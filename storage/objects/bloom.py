@@ -11,6 +11,8 @@ from __future__ import annotations
 import random
 import struct
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -19,6 +21,12 @@ from storage.index.content import unpack_refs
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import Content, StoredObject, Version
 from storage.index.indexes import Opened
+
+if TYPE_CHECKING:
+    from storage.index.index_uploads import PartPlace
+
+PART = -2
+"""The version number under which `pages_of` lists a part of an incomplete upload."""
 
 OBJECTS_AT_ONCE = 200
 """Are looked at in one turn of the loop."""
@@ -64,7 +72,7 @@ async def needed_by(
     indexes: Iterable[Opened],
     listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]],
 ) -> NeededNames:
-    """The names of all chunks that any version of an object needs; raises what `listed` raises.
+    """The names of all chunks that any version of an object, or any part, needs; raises what `listed` raises.
 
     Args:
         buckets: All of them, to know about how many there are.
@@ -78,8 +86,33 @@ async def needed_by(
     return needed
 
 
+async def parts_of(opened: Opened, bucket: BucketFacts) -> AsyncIterator[list[tuple[PartPlace, StoredObject]]]:
+    """Yield the parts of all incomplete uploads in a bucket, a few at a time. Raises as `opened`."""
+    after = "", "", 0
+    while True:
+        await trio.lowlevel.checkpoint()
+        with opened() as index:
+            now = index.bucket(bucket.name)  # the number of a removed bucket may be another one's by now
+            if now is None or now.bucket_id != bucket.bucket_id or not index.has_uploads:
+                return
+            parts = index.uploads.all_parts(bucket, after=after, limit=OBJECTS_AT_ONCE)
+        if not parts:
+            return
+        after = parts[-1][0]
+        yield parts
+
+
 async def pages_of(opened: Opened) -> AsyncIterator[list[tuple[BucketFacts, Version]]]:
-    """All versions of all objects in an index, a few at a time. Raises as `opened`."""
+    """All parts of incomplete uploads in an index, then all versions of all objects, a few at a time.
+
+    Parts come first because completing an upload moves their chunks to an object: a part that is gone by the time the
+    scan reaches it has become an object before the scan of objects starts. Raises as `opened`.
+    """
+    with opened() as index:
+        buckets = list(index.buckets()) if index.has_uploads else []
+    for bucket in buckets:
+        async for parts in parts_of(opened, bucket):
+            yield [(bucket, Version(PART, False, replace(part, key=key))) for (key, _, _), part in parts]
     after = "", "", 0
     while True:
         await trio.lowlevel.checkpoint()  # there may be millions

@@ -18,7 +18,16 @@ from mesh.errors import FreecloudError
 from mesh.rpc.failures import sole_error
 from storage.chunks.chunk_work import ChunkWork
 from storage.chunks.chunks import ChunkCipher, ChunkCutter, ChunkRef, Plain, SealedChunk
-from storage.index.content import INLINE_REFS_MAX, LIST_REFS, pack_chunk, pack_refs, unpack_chunk, unpack_refs, within
+from storage.index.content import (
+    INLINE_REFS_MAX,
+    LIST_REFS,
+    pack_chunk,
+    pack_refs,
+    reach_bytes,
+    unpack_chunk,
+    unpack_refs,
+    within,
+)
 from storage.index.index_entries import WITHIN, Content
 from storage.objects.cache import OpenChunk
 from storage.objects.reader import CHUNK_S, Opener
@@ -145,10 +154,7 @@ class Objects:
                 refs = await self._keep_all(chunks(), cipher)
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
-        depth = 0
-        while len(refs) > INLINE_REFS_MAX:
-            refs, depth = await self._keep_all(_lists_of(refs), cipher), depth + 1
-        return Written(Content(size, depth, pack_refs(refs)), digest.hexdigest())
+        return Written(await self._listed(size, 0, refs, cipher), digest.hexdigest())
 
     async def rewrite(self, content: Content, old: ChunkCipher, new: ChunkCipher, *, rest: float = 0.0) -> Written:
         """The same bytes once more, under another key; of a large object, a few chunks are here at a time.
@@ -184,6 +190,36 @@ class Objects:
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
         return written
+
+    async def join(self, contents: Sequence[Content], cipher: ChunkCipher) -> Content:
+        """List the chunks of these contents as one object, without reading or writing their bytes.
+
+        All of them must be in chunks under this key, and all but the last must be a whole number of chunks long.
+        """
+        size = sum(content.size_bytes for content in contents)
+
+        async def lists() -> AsyncGenerator[bytes, None]:
+            refs: list[ChunkRef] = []
+            for content in contents:
+                leaves = self._leaves(unpack_refs(content.refs), content.depth, cipher, 0, content.size_bytes)
+                async with aclosing(leaves):
+                    async for ref, _, _ in leaves:
+                        refs.append(ref)
+                        if len(refs) == LIST_REFS:
+                            yield pack_refs(refs)
+                            refs = []
+            if refs:
+                yield pack_refs(refs)
+
+        if size <= INLINE_REFS_MAX * reach_bytes(0):
+            return Content(size, 0, b"".join([content.refs for content in contents]))
+        return await self._listed(size, 1, await self._keep_all(lists(), cipher), cipher)
+
+    async def _listed(self, size_bytes: int, depth: int, refs: Sequence[ChunkRef], cipher: ChunkCipher) -> Content:
+        """Store references in lists, level by level, until the rest is short enough for the index."""
+        while len(refs) > INLINE_REFS_MAX:
+            refs, depth = await self._keep_all(_lists_of(refs), cipher), depth + 1
+        return Content(size_bytes, depth, pack_refs(refs))
 
     async def replicate(self, content: Content, cipher: ChunkCipher) -> None:
         """Store each chunk of an object again, on as many nodes as are required now. Raises as `read` and `write`."""

@@ -110,8 +110,8 @@ class Files:
         self._ledger = ledger
         self.indexes = indexes
         self._keys = keys
-        self._keyring = Keyring(ledger, keys)
-        self._objects = objects
+        self.keyring = Keyring(ledger, keys)
+        self.objects = objects
         self._uploads = uploads
         self.read_bytes = self.written_bytes = 0  # of objects, for this node's clients since its start
 
@@ -122,7 +122,7 @@ class Files:
     async def refresh(self, bucket_name: str, *, or_old: bool = False) -> float:
         """Bring this node's copy of a bucket and its keys up to date; see `Indexes.refresh`."""
         age_s = await self.indexes.refresh(bucket_name, or_old=or_old)
-        if (bucket := self._if_known(bucket_name)) is not None and not self._keyring.has_all(bucket):
+        if (bucket := self._if_known(bucket_name)) is not None and not self.keyring.has_all(bucket):
             await self.indexes.refresh_ledger()
         return age_s
 
@@ -183,6 +183,12 @@ class Files:
         """Raises MissingError if there is none."""
         with self.index(name) as index:
             return index.known_bucket(name)
+
+    def incomplete_uploads(self, bucket: BucketFacts) -> tuple[int, int]:
+        """Return the number of a bucket's incomplete multipart uploads, and the size of their parts in bytes."""
+        with self.index(bucket.name) as index:
+            uploads, _, size_bytes = index.uploads.totals(bucket) if index.has_uploads else (0, 0, 0)
+        return uploads, size_bytes
 
     def _if_known(self, name: str) -> BucketFacts | None:
         try:
@@ -255,7 +261,7 @@ class Files:
         if self._ledger.age() > FRESH_S:  # it may not know who holds chunks now
             return None
         bucket = self._if_known(bucket_name)
-        return None if bucket is None or bucket.quota_bytes or not self._keyring.has_all(bucket) else bucket
+        return None if bucket is None or bucket.quota_bytes or not self.keyring.has_all(bucket) else bucket
 
     async def _put_chunks(
         self, bucket: BucketFacts, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
@@ -265,24 +271,46 @@ class Files:
         if unmet := unmet_condition(known, upload.if_match, upload.if_none_match):
             # It may be met once all has come; whoever asks for this wants to know before he sends it.
             raise error_of(unmet)
-        with self._uploads.running():
-            begun = self._boottime()
-            seal = await self._keyring.sealing(bucket, wait_s=change_s)
-            gone = None if bucket.settings.versioning is Versioning.ON else known
-            checked = within_quota(pieces, bucket, gone, upload.size_bytes)
-            write = partial(self._write_chunks, checked, seal.cipher(), upload.size_bytes)
-            written = await self._in_time(begun, write)
+        with self._uploads.running() as running:
+            with running.unproposed():
+                begun = self._boottime()
+                seal = await self.keyring.sealing(bucket, wait_s=change_s)
+                gone = None if bucket.settings.versioning is Versioning.ON else known
+                checked = within_quota(pieces, bucket, gone, upload.size_bytes)
+                write = partial(self.write_chunks, checked, seal.cipher(), upload.size_bytes)
+                written = await self._in_time(begun, write)
             return await self._put_written(bucket, key, written, seal, upload, begun=begun, change_s=change_s)
 
-    async def _write_chunks(self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, size_bytes: int) -> Written:
+    async def store(
+        self,
+        bucket: BucketFacts,
+        write: Callable[[BucketKey], Awaitable[Written]],
+        wanted: Callable[[str, Content], Change],
+        *,
+        change_s: float,
+    ) -> tuple[str, Committed]:
+        """Write chunks under the newest key and commit the entry that `wanted` makes of their ETag and content.
+
+        The collector spares the chunks meanwhile. Returns the ETag and the result. Raises as `put_version`.
+        """
+        with self._uploads.running() as running:
+            with running.unproposed():
+                begun = self._boottime()
+                seal = await self.keyring.sealing(bucket, wait_s=change_s)
+                written = await self._in_time(begun, partial(write, seal))
+            entry = partial(wanted, written.etag)
+            _, done = await self._agree(bucket, written.content, seal, entry, begun=begun, change_s=change_s)
+        return written.etag, done
+
+    async def write_chunks(self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, size_bytes: int) -> Written:
         """Store the chunks. If a second node joins meanwhile, also give it those that were stored with one copy."""
         if (redundancy := self.indexes.redundancy) is None:
-            return await self._objects.write(pieces, cipher, size_bytes=size_bytes)
+            return await self.objects.write(pieces, cipher, size_bytes=size_bytes)
         needed = redundancy.copies_needed()
         try:
-            written = await self._objects.write(pieces, cipher, size_bytes=size_bytes)
+            written = await self.objects.write(pieces, cipher, size_bytes=size_bytes)
             if redundancy.copies_needed() > needed:
-                await self._objects.replicate(written.content, cipher)
+                await self.objects.replicate(written.content, cipher)
         except UnavailableError as error:
             raise redundancy.explain(error) from None
         return written
@@ -292,7 +320,7 @@ class Files:
         mesh = self._ledger.state.mesh
         if mesh is None or mesh.feature_level < WITHIN_LEVEL:
             return False
-        if (bucket := self._if_known(bucket_name)) is None or not self._keyring.has_all(bucket):
+        if (bucket := self._if_known(bucket_name)) is None or not self.keyring.has_all(bucket):
             await self.refresh(bucket_name)
         with self.index(bucket_name) as index:
             return index.weight < WITHIN_WEIGHT_MAX
@@ -300,7 +328,7 @@ class Files:
     async def _put_within(self, bucket_name: str, key: str, plaintext: bytes, upload: Upload, change_s: float) -> Put:
         """One entry brings the bytes, too; conditions and quotas are looked at where it is applied."""
         bucket = self.bucket(bucket_name)
-        seal = await self._keyring.sealing(bucket, wait_s=change_s)
+        seal = await self.keyring.sealing(bucket, wait_s=change_s)
         written = written_within(plaintext, seal.cipher())
         return await self._put_written(bucket, key, written, seal, upload, begun=self._boottime(), change_s=change_s)
 
@@ -353,10 +381,10 @@ class Files:
         """
         bucket = self.bucket(bucket_name)
         begun = self._boottime()
-        seal = await self._keyring.sealing(bucket, wait_s=change_s)
+        seal = await self.keyring.sealing(bucket, wait_s=change_s)
         if stored.content.generation == seal.generation:
             return False
-        old = self._keyring.opening(bucket, stored.content.generation)
+        old = self.keyring.opening(bucket, stored.content.generation)
 
         def wanted(content: Content) -> Change:
             if bucket.settings.versioning is Versioning.NEVER:
@@ -395,14 +423,14 @@ class Files:
                     raise
             else:
                 return content, done
-            old, seal = seal, await self._keyring.sealing(bucket, wait_s=change_s, after=seal.generation)
+            old, seal = seal, await self.keyring.sealing(bucket, wait_s=change_s, after=seal.generation)
             content = await self._rewritten(content, old, seal, begun)
 
     async def _rewritten(
         self, content: Content, old: BucketKey, new: BucketKey, begun: float, rest: float = 0.0
     ) -> Content:
         written = await self._in_time(
-            begun, lambda: self._objects.rewrite(content, old.cipher(), new.cipher(), rest=rest)
+            begun, lambda: self.objects.rewrite(content, old.cipher(), new.cipher(), rest=rest)
         )
         return replace(written.content, generation=new.generation)
 
@@ -438,13 +466,13 @@ class Files:
         end: int | None = None,
     ) -> None:
         """Give the bytes of an object that `find` found. Raises as `Objects.read`."""
-        cipher = self._keyring.opening(self.bucket(bucket_name), stored.content.generation).cipher()
+        cipher = self.keyring.opening(self.bucket(bucket_name), stored.content.generation).cipher()
 
         def count_and_emit(piece: Plain) -> Awaitable[None]:
             self.read_bytes += len(piece)
             return emit(piece)
 
-        await self._objects.read(stored.content, cipher, count_and_emit, first=first, end=end)
+        await self.objects.read(stored.content, cipher, count_and_emit, first=first, end=end)
 
     def share(self, bucket_name: str, key: str, until_ms: int) -> str:
         """The proof of a link to this object that is good until then, or until a node is removed that could read it.
@@ -453,14 +481,14 @@ class Files:
             MissingError: There is no such object.
         """
         self.find(bucket_name, key)
-        return proof_of(self._keyring.for_links(self.bucket(bucket_name)), key, until_ms)
+        return proof_of(self.keyring.for_links(self.bucket(bucket_name)), key, until_ms)
 
     def check_share(self, bucket_name: str, key: str, until_ms: int, proof: str) -> None:
         """Raises RefusedError unless this node's mesh has made that link; what does not exist is refused alike."""
         bucket = None
         with suppress(MissingError):
             bucket = self.bucket(bucket_name)
-        if bucket is None or not is_proof(proof, self._keyring.for_links(bucket), key, until_ms):
+        if bucket is None or not is_proof(proof, self.keyring.for_links(bucket), key, until_ms):
             why = "the link was altered, its bucket was deleted, or a node removal revoked it"
             raise RefusedError("invalid share link", why=why, hint="ask for a new link", code="share.altered")
 
@@ -481,19 +509,23 @@ class Files:
         with self.index(bucket_name) as index:
             return index.list_page(bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit)
 
-    async def needed_chunks(self) -> NeededNames:
-        """The names of all chunks that any version of an object needs; behind a barrier of the ledger.
+    async def needed_chunks(self, *, is_fresh: bool = True) -> NeededNames:
+        """The names of all chunks that any version of an object, or any part, needs; behind a barrier of the ledger.
+
+        Args:
+            is_fresh: False gives an estimate from this node's copies, which wakes no group. Delete nothing by it.
 
         Raises:
             FreecloudError: The copy of a group may be behind, or a list of chunks could not be read.
         """
-        await self.indexes.catch_up_groups(deadline=trio.current_time() + CATCH_UP_S)
+        if is_fresh:
+            await self.indexes.catch_up_groups(deadline=trio.current_time() + CATCH_UP_S)
         return await needed_by(self.buckets(), self.indexes.each(), self.chunks_of)
 
     async def chunks_of(self, bucket: BucketFacts, content: Content) -> AsyncIterator[bytes]:
         """The names of all chunks of one object, those included that list others."""
-        cipher = self._keyring.opening(bucket, content.generation).cipher()
-        async for ref in self._objects.refs_of(content, cipher):
+        cipher = self.keyring.opening(bucket, content.generation).cipher()
+        async for ref in self.objects.refs_of(content, cipher):
             yield ref.name
 
     # --- agreement --------------------------------------------------------------------------------------------

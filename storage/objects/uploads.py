@@ -30,6 +30,17 @@ TRIES, AGAIN_S = 3, 5.0
 """A link that broke a moment ago is a poor reason to keep everything for hours."""
 
 
+class RunningUpload:
+    may_be_proposed = True
+
+    @contextmanager
+    def unproposed(self) -> Iterator[None]:
+        """Mark work that comes before any proposal. An upload that fails in it can never become an object."""
+        self.may_be_proposed = False
+        yield
+        self.may_be_proposed = True
+
+
 class Uploads:
     """Those of this node, and what the others say of theirs.
 
@@ -38,10 +49,17 @@ class Uploads:
         server: Where they ask.
         members: Who could have any, this node included.
         boottime: Seconds that go on counting while the machine sleeps.
+        is_first_start: The node has never run before, so no earlier start can have proposed anything.
     """
 
     def __init__(
-        self, peers: Peers, server: RpcServer, *, members: Callable[[], Sequence[NodeId]], boottime: Callable[[], float]
+        self,
+        peers: Peers,
+        server: RpcServer,
+        *,
+        members: Callable[[], Sequence[NodeId]],
+        boottime: Callable[[], float],
+        is_first_start: bool = False,
     ) -> None:
         self._peers = peers
         self._members = members
@@ -50,19 +68,22 @@ class Uploads:
         self._count = 0
         self._late: dict[int, tuple[float, float]] = {}
         """Failed ones, by the second, for there may be thousands: when the first began, and when the last failed."""
-        self._note_late(boottime() - UPLOAD_S_MAX)  # of the node's last start it is not known how they ended
+        if not is_first_start:
+            self._note_late(boottime() - UPLOAD_S_MAX)  # of the node's last start it is not known how they ended
         server.register(UPLOADS, self._serve)
 
     @contextmanager
-    def running(self) -> Iterator[None]:
+    def running(self) -> Iterator[RunningUpload]:
         """From the first piece that is kept until the index refers to all."""
         self._count += 1
         number, began = self._count, self._boottime()
         self._running[number] = began
+        upload = RunningUpload()
         try:
-            yield
+            yield upload
         except BaseException:
-            self._note_late(began)
+            if upload.may_be_proposed:
+                self._note_late(began)
             raise
         finally:
             del self._running[number]

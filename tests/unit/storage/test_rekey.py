@@ -113,15 +113,15 @@ async def test_what_somebody_changes_or_removes_meanwhile_is_his(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     place = await made_in(tmp_path)
-    rewrite = place.files._objects.rewrite
+    rewrite = place.files.objects.rewrite
 
     async def meanwhile(*args: Any, **options: Any) -> Any:
-        monkeypatch.setattr(place.files._objects, "rewrite", rewrite)
+        monkeypatch.setattr(place.files.objects, "rewrite", rewrite)
         await place.files.put("photos", "a", stream(b"newer"), PLAIN, change_s=1)
         await place.files.delete("photos", "b", deadline=1)
         return await rewrite(*args, **options)
 
-    monkeypatch.setattr(place.files._objects, "rewrite", meanwhile)
+    monkeypatch.setattr(place.files.objects, "rewrite", meanwhile)
     assert await place.rekey.reseal("photos") == 1
     assert await contents(place.files, "a") == b"newer"
     assert place.sealed == ((2, 2),)
@@ -131,18 +131,18 @@ async def test_what_cannot_be_read_now_stays_as_it_is_and_the_next_time_goes_on_
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     place = await made_in(tmp_path)
-    rewrite, lost = place.files._objects.rewrite, place.files.find("photos", "b").content
+    rewrite, lost = place.files.objects.rewrite, place.files.find("photos", "b").content
 
     async def without_one(content: Any, *args: Any, **options: Any) -> Any:
         if content == lost:
             raise UnavailableError("no node gave a chunk in time")
         return await rewrite(content, *args, **options)
 
-    monkeypatch.setattr(place.files._objects, "rewrite", without_one)
+    monkeypatch.setattr(place.files.objects, "rewrite", without_one)
     assert await place.rekey.reseal("photos") == 2
     assert place.sealed == ((1, 1), (2, 2))
     assert place.notes == ["files.rekey", "files.rekeyed"]
-    monkeypatch.setattr(place.files._objects, "rewrite", rewrite)
+    monkeypatch.setattr(place.files.objects, "rewrite", rewrite)
     assert await place.rekey.reseal("photos") == 1
     assert place.sealed == ((2, 3),)
 

@@ -24,6 +24,13 @@ KEY_CHARS_MAX = 512
 TIMEOUT_S = 120.0
 """For a whole request, from connecting to the end of the response."""
 
+PAGE_ENTRIES = 1000
+
+WRITING = "cannot write to the remote"
+READING = "cannot read from the remote"
+DELETING = "cannot delete from the remote"
+LISTING = "cannot list the remote"
+
 _SEGMENT = r"[A-Za-z0-9_-][A-Za-z0-9._-]*"
 
 
@@ -77,6 +84,10 @@ class RemoteUnreachable(BackendError):
 class Entry:
     key: str
     size: int
+
+
+Page = tuple[list[Entry], str]
+"""Part of a listing, and the cursor of the next part or ""."""
 
 
 class Backend(ABC):
@@ -137,7 +148,17 @@ def open_backend(
         UsageError: The settings or the credential are invalid.
     """
     settings, credential = check_settings(kind, settings), check_credential(kind, credential)
-    raise UsageError(f"cannot open a remote of kind {kind}", why="this version has no client for it")
+    if kind == "s3":
+        from storage.backends.s3 import S3Backend
+
+        return S3Backend(settings, credential, timeout_s)
+    if kind == "supabase":
+        from storage.backends.supabase import SupabaseBackend
+
+        return SupabaseBackend(settings, credential, timeout_s)
+    from storage.backends.firebase import FirebaseBackend
+
+    return FirebaseBackend(settings, credential, timeout_s)
 
 
 def check_key(key: str) -> None:

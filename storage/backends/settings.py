@@ -83,6 +83,8 @@ def check_url(name: str, url: str, allow_http: bool) -> str:
         host = parts.hostname or ""
         is_valid = parts.port != 0 and re.fullmatch(r"[!-~]+", url) and re.fullmatch(r"[a-z0-9_.:-]+", host)
         host.encode("idna")
+        if ":" in host or "[" in parts.netloc:
+            ipaddress.IPv6Address(host)
     except ValueError:
         is_valid = False
     if not is_valid or parts.scheme not in ("http", "https"):
@@ -92,7 +94,11 @@ def check_url(name: str, url: str, allow_http: bool) -> str:
     if parts.scheme == "http" and not allow_http and not is_private_host(host):
         why = f"plain HTTP to {host} would expose the requests, and it is not a loopback or private address"
         raise UsageError(what, why=why, hint="use https://, or pass --allow-http")
-    authority = parts.netloc.lower().removesuffix(":443" if parts.scheme == "https" else ":80").removesuffix(":")
+    if not re.fullmatch(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/*", parts.path):
+        raise UsageError(what, why="its path may have only letters, digits, `.`, `_`, `~` and `-`")
+    authority = f"[{host}]" if ":" in host else host
+    if parts.port not in (None, 443 if parts.scheme == "https" else 80):
+        authority += f":{parts.port}"
     return f"{parts.scheme}://{authority}{parts.path.rstrip('/')}"
 
 

@@ -1,0 +1,177 @@
+"""A bucket of an S3-compatible service, with path-style URLs and Signature V4."""
+
+from __future__ import annotations
+
+import base64
+import email.utils
+import hashlib
+import hmac
+import re
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from urllib.parse import quote, unquote_plus, urlsplit
+
+from storage.backends.base import (
+    DELETING,
+    LISTING,
+    PAGE_ENTRIES,
+    READING,
+    WRITING,
+    Backend,
+    BackendError,
+    BucketMissing,
+    CredentialRefused,
+    Entry,
+    Page,
+    RemoteFull,
+    RemotePaused,
+    RemoteUnreachable,
+    Throttled,
+    check_content,
+    check_key,
+    check_prefix,
+)
+from storage.backends.transport import Reply, Transport, encode_query
+from storage.s3.errors import S3Error
+from storage.s3.signature import ALGORITHM
+from storage.s3.xml_text import read_xml
+
+_CODES: dict[str, type[BackendError]] = {
+    "NoSuchBucket": BucketMissing,
+    "ExpiredToken": CredentialRefused,
+    "InvalidToken": CredentialRefused,
+    "SlowDown": Throttled,
+    "RequestTimeout": RemoteUnreachable,
+    "AccountProblem": RemotePaused,
+    "AllAccessDisabled": RemotePaused,
+    "UserSuspended": RemotePaused,
+    "QuotaExceeded": RemoteFull,
+    "XMinioAdminBucketQuotaExceeded": RemoteFull,
+}
+_FULL = re.compile(r"(?i)quota is reached|storage cap exceeded")  # Garage and Backblaze use the code AccessDenied
+_REGION = re.compile(r"[A-Za-z0-9_-]{1,63}")
+
+
+class S3Backend(Backend):
+    def __init__(self, settings: Mapping[str, str], credential: Mapping[str, str], timeout_s: float) -> None:
+        endpoint = urlsplit(settings["endpoint"])
+        self._bucket = f"{endpoint.path}/{quote(settings['bucket'])}"
+        self._credential, self._region = credential, settings["region"]
+        self._clock_offset_s = 0.0
+        self._http = Transport(f"{endpoint.scheme}://{endpoint.netloc}", timeout_s)
+        self._http.hide(*credential.values())
+
+    def put(self, key: str, content: bytes) -> None:
+        check_key(key)
+        check_content(content)
+        digest = base64.b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
+        headers = {"content-md5": digest, "content-type": "application/octet-stream"}
+        reply = self._send(WRITING, "PUT", f"/{key}", "", headers, content)
+        if reply.status != 200:
+            raise self._error(WRITING, reply)
+        # The service has checked Content-MD5. The ETag is not compared, because it is no MD5 in an encrypted bucket.
+        if "etag" not in reply.headers:
+            raise self._http.malformed(WRITING)
+
+    def get(self, key: str) -> bytes | None:
+        check_key(key)
+        reply = self._send(READING, "GET", f"/{key}", "", {})
+        if reply.status == 200:
+            return reply.body
+        if _error_fields(reply).get("Code") == "NoSuchKey":
+            return None
+        raise self._error(READING, reply)
+
+    def delete(self, key: str) -> None:
+        check_key(key)
+        reply = self._send(DELETING, "DELETE", f"/{key}", "", {})
+        if reply.status not in (200, 204) and _error_fields(reply).get("Code") != "NoSuchKey":
+            raise self._error(DELETING, reply)
+
+    def list(self, prefix: str) -> Iterator[Entry]:
+        check_prefix(prefix)
+        return self._http.pages(LISTING, prefix, lambda cursor: self._page(prefix, cursor))
+
+    def close(self) -> None:
+        self._http.close()
+
+    def _page(self, prefix: str, cursor: str) -> Page:
+        query = {"list-type": "2", "encoding-type": "url", "max-keys": str(PAGE_ENTRIES)}
+        reply = self._send(
+            LISTING, "GET", "", encode_query(query | {"prefix": prefix, "continuation-token": cursor}), {}
+        )
+        if reply.status != 200:
+            raise self._error(LISTING, reply)
+        try:
+            page = read_xml(reply.body, "ListBucketResult")
+        except S3Error:
+            raise self._http.malformed(LISTING) from None
+        decode = unquote_plus if page.findtext("EncodingType") == "url" else str
+        with self._http.parsing(LISTING):
+            found = page.iterfind("Contents")
+            entries = [Entry(decode(each.findtext("Key", "")), int(each.findtext("Size", ""))) for each in found]
+            if page.findtext("IsTruncated") != "true":
+                return entries, ""
+            if not (following := page.findtext("NextContinuationToken")):
+                raise ValueError("no cursor")
+            return entries, following
+
+    def _send(
+        self, what: str, method: str, path: str, query: str, headers: dict[str, str], body: bytes | None = None
+    ) -> Reply:
+        """Send a request, and again if the service corrects the region or the time that it was signed with."""
+        path, payload_hash = self._bucket + path, hashlib.sha256(body or b"").hexdigest()
+        for _ in range(3):
+            region = self._region
+            signed = self._sign(method, path, query, headers | {"x-amz-content-sha256": payload_hash}, region)
+            reply = self._http.send(what, method, f"{path}?{query}" if query else path, signed, body)
+            fields = _error_fields(reply)
+            named = fields.get("Region", region)
+            if fields.get("Code") == "AuthorizationHeaderMalformed" and named != region and _REGION.fullmatch(named):
+                self._region = named
+            elif fields.get("Code") != "RequestTimeTooSkewed" or not self._set_clock(reply.headers.get("date", "")):
+                break
+        return reply
+
+    def _set_clock(self, date: str) -> bool:
+        with suppress(ValueError, OverflowError):
+            self._clock_offset_s = email.utils.parsedate_to_datetime(date).timestamp() - time.time()
+            return True
+        return False
+
+    def _sign(self, method: str, path: str, query: str, headers: dict[str, str], region: str) -> dict[str, str]:
+        """Return the headers with a signature. The path, the query and the values are already in canonical form."""
+        timestamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time.time() + self._clock_offset_s))
+        headers = headers | {"host": self._http.host, "x-amz-date": timestamp}
+        if "session_token" in self._credential:
+            headers["x-amz-security-token"] = self._credential["session_token"]
+        names, scope = ";".join(sorted(headers)), f"{timestamp[:8]}/{region}/s3/aws4_request"
+        lines = [f"{name}:{headers[name]}" for name in sorted(headers)]
+        request = "\n".join([method, path, query, *lines, "", names, headers["x-amz-content-sha256"]])
+        text = f"{ALGORITHM}\n{timestamp}\n{scope}\n{hashlib.sha256(request.encode()).hexdigest()}"
+        signature = f"AWS4{self._credential['secret_access_key']}".encode()
+        for part in (*scope.split("/"), text):
+            signature = hmac.digest(signature, part.encode(), "sha256")
+        signer = f"Credential={self._credential['access_key_id']}/{scope}"
+        return headers | {"authorization": f"{ALGORITHM} {signer}, SignedHeaders={names}, Signature={signature.hex()}"}
+
+    def _error(self, what: str, reply: Reply) -> BackendError:
+        fields = _error_fields(reply)
+        code, message = fields.get("Code", ""), fields.get("Message", "")
+        said = f"{code}: {message}" if code and message else code or reply.text()
+        kind = RemoteFull if _FULL.search(message) else _CODES.get(code)
+        region, hint = reply.headers.get("x-amz-bucket-region", ""), ""
+        if 300 <= reply.status < 400 and _REGION.fullmatch(region):
+            hint = f"the bucket is in the region {self._http.quote(region)}; pass it as --region, with its endpoint"
+        elif not code and reply.status in (400, 404, 405):
+            hint = "check that the endpoint is the service's S3 API"
+        return self._http.error(what, reply, said, kind, hint=hint)
+
+
+def _error_fields(reply: Reply) -> dict[str, str]:
+    """Return the elements of an error document, or nothing for any other response."""
+    if reply.status >= 300:
+        with suppress(S3Error):
+            return {each.tag: each.text or "" for each in read_xml(reply.body, "Error")}
+    return {}

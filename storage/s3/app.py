@@ -8,7 +8,7 @@ from urllib.parse import unquote_to_bytes
 from mesh.errors import FreecloudError
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import BROKEN_OFF, HttpRefused, PeerGone
-from storage.s3 import buckets, copy, listing, objects
+from storage.s3 import buckets, copy, listing, multipart, objects
 from storage.s3.context import S3Context
 from storage.s3.errors import S3Error, access_denied, not_implemented, s3_error
 from storage.s3.operation import Operation, S3Request, Target
@@ -22,6 +22,7 @@ OPERATIONS: tuple[Operation, ...] = (
     *copy.OPERATIONS,
     *buckets.OPERATIONS,
     *listing.OPERATIONS,
+    *multipart.OPERATIONS,
 )
 
 SCOPE_OPERATION = "freecloud.s3.operation"

@@ -60,6 +60,7 @@ from tests.fuzz import (
     links,
     messages,
     provider_logins,
+    s3_requests,
     shard_parameters,
     traces,
     vault,
@@ -624,6 +625,24 @@ TARGETS = (
         {"query/defining/shard_values.py": "default_directory check_setting"},
         0.2,
         swollen_bytes=16 * 1024,  # an input is parsed once for each type of key
+    ),
+    Target(
+        "s3-signatures",
+        s3_requests.signature,
+        s3_requests.HEADS,
+        s3_requests.HEAD_WORDS,
+        {"storage/s3/signature.py": ""},
+        0.2,
+        swollen_bytes=16 * 1024,
+    ),
+    Target(
+        "s3-bodies",
+        s3_requests.body,
+        s3_requests.BODIES,
+        s3_requests.BODY_WORDS,
+        {"storage/s3/chunked.py": "", "storage/s3/payload.py": "Payload"},
+        0.2,
+        swollen_bytes=16 * 1024,
     ),
     Target("answers", wire.answers, wire.ANSWERS, wire.WORDS, {"query/pgwire/client_protocol.py": ""}),
 )

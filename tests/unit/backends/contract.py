@@ -26,8 +26,6 @@ def backend_of(service, **settings: str) -> Backend:
 
 
 class BackendContract:
-    missing_bucket_error: type[Exception] = BucketMissing
-
     @pytest.fixture
     def backend(self, service) -> Iterator[Backend]:
         with backend_of(service) as opened:
@@ -80,7 +78,7 @@ class BackendContract:
     def test_a_missing_bucket_is_not_a_missing_object(self, service):
         with backend_of(service, bucket="absent") as backend:
             for call in (backend.probe, lambda: backend.get("a"), lambda: backend.delete("a")):
-                with pytest.raises(self.missing_bucket_error):
+                with pytest.raises(BucketMissing):
                     call()
 
     def test_a_wrong_credential_is_refused(self, service):

@@ -79,6 +79,11 @@ def compile_glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[byt
     return re.compile(expression, re.DOTALL | (re.IGNORECASE if ignore_case else 0))
 
 
+def is_malformed(glob: re.Pattern[bytes]) -> bool:
+    """Return whether `compile_glob` made this expression from a malformed glob."""
+    return _NOTHING in glob.pattern
+
+
 def _stars(pattern: bytes, start: int) -> tuple[bytes, int]:
     """Translate a run of asterisks. Two or more cross folders only if they are a whole path component."""
     rest = pattern[start:].lstrip(b"*")

@@ -104,6 +104,7 @@ class Serving:
             pulse=mesh.pulse,
             jobs=self._jobs,
             note=mesh.events.add,
+            is_first_start=mesh.boot_counter == 1,
         )
         self._sponsoring = Sponsoring(
             self._me,
@@ -392,6 +393,7 @@ class Serving:
                 instances=self._instances,
                 expirer=self._filing.expirer,
                 rekey=self._filing.rekey,
+                reclaim=self._filing.reclaim,
                 sponsoring=self._sponsoring,
                 sleep=self._sleep,
                 guest_copies=self._filing.guest_copies,

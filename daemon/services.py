@@ -50,6 +50,7 @@ from storage.maintenance.audit import Census
 from storage.maintenance.backlog import Debts
 from storage.maintenance.expiry import Expirer
 from storage.maintenance.guest_copies import GuestCopies
+from storage.maintenance.reclaim import Reclaim
 from storage.maintenance.rekey import Rekey
 from storage.objects.service import Files
 from storage.objects.versions import Versions
@@ -96,6 +97,7 @@ class Services:
     debts: Debts
     census: Census
     rekey: Rekey
+    reclaim: Reclaim
     sponsoring: Sponsoring
     sleep: SleepService
     guest_copies: GuestCopies

@@ -36,6 +36,7 @@ from storage.maintenance.backlog import Debts
 from storage.maintenance.expiry import Expirer
 from storage.maintenance.guest_copies import GuestCopies
 from storage.maintenance.rebalance import Moves
+from storage.maintenance.reclaim import Reclaim
 from storage.maintenance.rekey import Rekey
 from storage.maintenance.repair import Upkeep
 from storage.maintenance.scrub import Scrub
@@ -83,6 +84,7 @@ class Filing:
         pulse: Pulse,
         jobs: Jobs,
         note: Callable[[str, str], None],
+        is_first_start: bool,
     ) -> None:
         self._me = me
         self._note = note
@@ -96,7 +98,7 @@ class Filing:
         self.chunks = Shelf(home.chunks)
         self._copies = self._make_copies(peers, server)
         keys = SealedBucketKeys(ledger, secrets)
-        uploads = Uploads(peers, server, members=self._trusted, boottime=boottime)
+        uploads = Uploads(peers, server, members=self._trusted, boottime=boottime, is_first_start=is_first_start)
         self._objects = Objects(self._copies)
         indexes = Indexes(ledger, groups, self._redundancy)
         self.files = Files(ledger, indexes, keys, self._objects, uploads, boottime=boottime)
@@ -113,6 +115,7 @@ class Filing:
         self._scrub = Scrub(self.chunks, self._copies, jobs, note)
         self._checks = PartChecks(me, ledger, peers, server, diverged=self._part_diverged, groups=groups)
         self._compaction = Compaction(self.chunks, jobs)
+        self.reclaim = Reclaim(self.chunks, self.files, self.upkeep, self._compaction, self._room_bytes)
 
     def _make_copies(self, peers: Peers, server: RpcServer) -> Copies:
         return Copies(
@@ -205,6 +208,7 @@ class Filing:
                 nursery.start_soon(self.rekey.run)
                 nursery.start_soon(self._checks.run)
                 nursery.start_soon(self._compaction.run)
+                nursery.start_soon(self.reclaim.run)
                 task_status.started()
         finally:
             self.chunks.close()

@@ -228,6 +228,7 @@ def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
         "copies": f"{status['copies']} of each chunk{short}",
         "nodes": ", ".join(f"{each['node']} ({each['zone'] or 'no zone'})" for each in holders) or "-",
         "on this node": f"{output.count(status['pieces_here'], 'chunk')}, {size(status['bytes_here'])}",
+        "to be freed": _pending_text(status),
         "rebalancing": "; ".join(moves) or "no",
         "missing copies": "; ".join(missing) or "0",
         "time remaining": "unknown" if left_s is None else f"about {output.age(left_s)}" if left_s else "-",
@@ -238,6 +239,16 @@ def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
     if is_verbose:
         fields["index"] = _groups_text(status.get("groups", []))
     return fields
+
+
+def _pending_text(status: FilesStatus) -> str:
+    pending = status.get("pending_bytes")
+    if not pending:
+        return "unknown" if pending is None else "0"
+    if status["is_short_of_space"]:
+        when = "once running uploads have ended and every node responds (up to 30 minutes after a node restarts)"
+        return f"{size(pending)} of removed files; the disk is short, so this is freed {when}"
+    return f"{size(pending)} of removed files, within 2 hours"
 
 
 def _groups_text(groups: Sequence[GroupState]) -> str:

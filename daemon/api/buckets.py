@@ -200,6 +200,8 @@ async def files_status(call: Call) -> FilesStatus:
         "pieces_here": here.chunks,
         "chunks_here": here.chunks,
         "bytes_here": here.stored_bytes,
+        "pending_bytes": await services.reclaim.pending_bytes(),
+        "is_short_of_space": services.reclaim.is_short(),
         "missing": sum(holder["missing"] for holder in holders),
         "lost": services.census.lost,
         "done_in_s": ceil(max(left_s, default=0.0)) if is_known else None,

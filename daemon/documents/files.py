@@ -172,6 +172,8 @@ class FilesStatus(TypedDict):
     pieces_here: int  # Same as `chunks_here`
     chunks_here: int  # Chunks stored on this node
     bytes_here: int  # Size of the chunks on this node
+    pending_bytes: int | None  # Space on this node that removed files still take; null if it could not be measured
+    is_short_of_space: bool  # Whether this node is short of disk space, and so frees that space without the usual delay
     missing: int  # Missing copies across the mesh that are waiting for repair
     lost: int  # Objects with a chunk that no node had at this node's last check
     done_in_s: int | None  # Estimated seconds to finish repairs and moves; null if unknown, stalled or a node is down

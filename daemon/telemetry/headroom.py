@@ -228,9 +228,8 @@ class Headroom:
 
     def _disk_full(self, what: str, limit: str) -> UnavailableError:
         why = f"its disk is full: {self._disk_share(limit)}"
-        return UnavailableError(
-            what, why=why, hint="free some space; the node then resumes automatically", code="limit.disk-mark"
-        )
+        hint = "free some space or remove stored files; the node then resumes automatically"
+        return UnavailableError(what, why=why, hint=hint, code="limit.disk-mark")
 
     def _disk_share(self, limit: str) -> str:
         return f"{self.disk_use().used_percent:.0f}% in use, limits.{limit} is {getattr(self.limits, limit)}"

@@ -217,6 +217,10 @@ class ChunkStore:
         """Those of these chunks that are here, with their generations."""
         return {name: entry.generation for name, entry in self._index.get_many(names).items()}
 
+    def size_of(self, names: Sequence[bytes]) -> int:
+        """Add up the stored bytes of those of these chunks that are here."""
+        return sum(entry.stored_bytes for entry in self._index.get_many(names).values())
+
     def unread_for(self, names: Sequence[bytes], seconds: float) -> list[bytes]:
         """Those of these chunks that nobody has compared with their names for so long, or that the index has lost."""
         known = self._index.get_many(names)
@@ -393,7 +397,7 @@ class ChunkStore:
             raise NoSpace(
                 "this node has no disk space for more chunks",
                 why=why,
-                hint="free some disk space; the node resumes automatically",
+                hint="free some disk space or remove stored files; see `freecloud storage status`",
             )
 
     def _now_s(self) -> int:

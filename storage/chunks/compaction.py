@@ -27,6 +27,7 @@ class Compaction:
     def __init__(self, store: Shelf, jobs: Jobs) -> None:
         self._store = store
         self._jobs = jobs
+        self._compacting = trio.Lock()
 
     async def run(self) -> None:
         """Look for room that can be given back, until cancelled. A full disk passes: the node goes on with it.
@@ -41,6 +42,10 @@ class Compaction:
 
     async def round(self) -> int:
         """Empty all segments of which little is in use; returns how many."""
+        async with self._compacting:
+            return await self._round()
+
+    async def _round(self) -> int:
         segments = await trio.to_thread.run_sync(self._store.sparse_segments)
         if segments:
             text = "reclaiming disk space from deleted chunks"

@@ -76,6 +76,9 @@ class Shelf:
         store = self._opened_if_used()
         return {} if store is None else store.has(names)
 
+    def size_of(self, names: Sequence[bytes]) -> int:
+        return self._opened().size_of(names)
+
     def unread_for(self, names: Sequence[bytes], seconds: float) -> list[bytes]:
         return self._opened().unread_for(names, seconds)
 

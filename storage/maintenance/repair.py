@@ -111,6 +111,7 @@ class Upkeep:
         self._jobs = jobs
         self._note = note
         self._needless: dict[bytes, tuple[int, float]] = {}  # chunks, their generation, and since when
+        self._sweeping = trio.Lock()
         self._swept_at = -inf  # when that was last found
         self._sure_until = -inf  # what has been needless for longer was on no object's way then
         self._again_at = -inf  # from when on `repair` may sweep
@@ -295,13 +296,21 @@ class Upkeep:
         """Whether no object needed a chunk that is here at the last sweep."""
         return name in self._needless and trio.current_time() < self._swept_at + KNOWN_S
 
-    async def sweep(self) -> int:
-        """Throw away what no object refers to, and nobody has put here for long; returns how many chunks.
+    def is_clean_since(self, moment: float) -> bool:
+        """Check whether a sweep has succeeded since then and left no unused chunk behind."""
+        return self._swept_at >= moment and not self._needless
+
+    async def sweep(self, kept_s: float | None = None) -> int:
+        """Delete the chunks that have been unused for `kept_s`, by default `KEPT_S`, and return their number.
 
         A copy of the index that is behind would miss what is new, and a list of chunks that cannot be read may name
         any: then nothing is thrown away. Uploads are asked for first: what has ended since is in the index, and what
         has begun since has put its chunks here anew.
         """
+        async with self._sweeping:
+            return await self._sweep(KEPT_S if kept_s is None else kept_s)
+
+    async def _sweep(self, kept_s: float) -> int:
         self._again_at = trio.current_time() + AGAIN_S
         names = await trio.to_thread.run_sync(self._store.names)
         batch = await _next(names)
@@ -309,7 +318,7 @@ class Upkeep:
             return 0  # whoever has never held a file does without the index as well
         began = await self._uploads.all_began_after()
         asked_at = trio.current_time()
-        until = min(began, asked_at - KEPT_S)
+        until = min(began, asked_at - kept_s)
         try:
             needed = await self.needed()
         except FreecloudError:

@@ -27,6 +27,7 @@ from daemon.documents import (
     status,
     system,
     telemetry,
+    uploads,
     vault,
 )
 from daemon.documents.nodes import Node
@@ -184,6 +185,7 @@ PRINTED: dict[str, Any] = {
     "storage cat": ObjectContent,
     "storage share": files.Share,
     "storage rm": files.ObjectRemoved,
+    "storage uploads": uploads.UploadPage,
     "storage versions": files.VersionPage,
     "storage restore": files.ObjectRestored,
     "storage mb": files.BucketChanged,

@@ -9,7 +9,7 @@ from cli import output
 from cli.options import client_of
 
 if TYPE_CHECKING:
-    from daemon.documents.files import FilesChecked
+    from daemon.documents.files import FilesChecked, LostObject
 
 
 def run(options: argparse.Namespace) -> int:
@@ -31,6 +31,10 @@ def run(options: argparse.Namespace) -> int:
     return 1 if found["lost"] or found["unchecked"] or found["stale_groups"] else 0
 
 
+def _version_of(lost: LostObject) -> str:
+    return "(incomplete upload)" if lost.get("is_upload") else lost["version"] or "-"
+
+
 def _tell(found: FilesChecked) -> None:
     output.fields(
         {
@@ -45,7 +49,7 @@ def _tell(found: FilesChecked) -> None:
     if found["stale_groups"]:
         output.warn("no quorum, so recent objects may not have been checked; see `freecloud status`")
     if found["lost"]:
-        rows = [[each["bucket"], each["key"], each["version"] or "-"] for each in found["named"]]
+        rows = [[each["bucket"], each["key"], _version_of(each)] for each in found["named"]]
         output.table(["bucket", "key", "old version"], rows, empty="")
         first = "restart the nodes that are not responding, or " if found["silent"] else ""
         output.note(f"{first}upload these objects again with `freecloud storage upload --force`, or remove them")

@@ -67,6 +67,10 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     back = _in_bucket(place, "restore", "restore an old version of an object", restore, RESTORE_EXAMPLE)
     about(back, "key", "object", metavar="KEY", help="key of the object")
     back.add_argument("--version", required=True, metavar="VERSION", help="version ID from `storage versions`")
+    open_ = _in_bucket(place, "uploads", "list or abort incomplete S3 uploads", uploads, "freecloud storage uploads")
+    which = open_.add_mutually_exclusive_group()
+    which.add_argument("--abort", metavar="ID", help="abort this upload and delete its parts")
+    which.add_argument("--abort-all", action="store_true", help="abort every upload, including running ones")
     buckets.configure(place)
     keys.configure(place)
     verb(place, "buckets", "list buckets", list_buckets, "freecloud storage buckets")
@@ -104,6 +108,12 @@ def sync(options: argparse.Namespace) -> int:
 
 def check(options: argparse.Namespace) -> int:
     from cli.storage.check import run
+
+    return run(options)
+
+
+def uploads(options: argparse.Namespace) -> int:
+    from cli.storage.uploads import run
 
     return run(options)
 
@@ -188,6 +198,11 @@ def list_buckets(options: argparse.Namespace) -> int:
         rows,
         empty=NO_BUCKETS,
     )
+    for bucket in answer["buckets"]:
+        if count := bucket.get("incomplete_uploads"):
+            name, taken = bucket["name"], size(bucket["incomplete_upload_bytes"])
+            what = f"{name} includes {taken} in {output.count(count, 'incomplete upload')}"
+            output.note(f"{what}; see `freecloud storage uploads --bucket {name}`")
     if stale := [each["name"] for each in answer["buckets"] if each.get("group") in answer.get("stale_groups", [])]:
         output.warn(f"no quorum; the figures for these buckets may be out of date: {', '.join(stale)}")
     buckets.note_unavailable(answer)

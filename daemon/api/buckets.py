@@ -88,9 +88,11 @@ async def list_buckets(call: Call) -> Buckets:
                     for each in bucket.settings.expiry
                 ],
                 "size_bytes": bucket.size_bytes,
+                "incomplete_uploads": uploads,
+                "incomplete_upload_bytes": upload_bytes,
                 "quota_bytes": bucket.quota_bytes or None,
             }
-            for bucket in found
+            for bucket, (uploads, upload_bytes) in zip(found, map(files.incomplete_uploads, found), strict=True)
         ],
         "stale_groups": stale,
         "unavailable_groups": [] if name else files.indexes.unavailable(),

@@ -11,6 +11,7 @@ from daemon.services import Services
 from mesh.errors import UsageError
 from storage.index.index_rules import version_name
 from storage.maintenance.audit import Count
+from storage.objects.bloom import PART
 
 CHECK = schema((), read="boolean")
 
@@ -47,7 +48,12 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
         "short": count.short,
         "lost": count.lost,
         "named": [
-            {"bucket": bucket, "key": key, "version": None if number < 0 else version_name(number)}
+            {
+                "bucket": bucket,
+                "key": key,
+                "version": None if number < 0 else version_name(number),
+                "is_upload": number == PART,
+            }
             for bucket, key, number in (count.named if done else ())
         ],
         "unchecked": count.unlisted,

@@ -25,7 +25,9 @@ class Bucket(TypedDict):
     old_versions: int  # Number of old versions, including those of removed objects
     versioning: Literal["never", "on", "off"]  # Whether old versions are kept; never if it was never enabled
     expiry: list[Expiry]  # Expiry rules, at most one per prefix
-    size_bytes: int  # Total size, including old versions
+    size_bytes: int  # Total size, including old versions and incomplete uploads
+    incomplete_uploads: int  # Number of multipart uploads that are neither completed nor aborted
+    incomplete_upload_bytes: int  # Size of their parts
     quota_bytes: int | None  # Maximum total size; null for no quota
 
 
@@ -69,7 +71,7 @@ class ObjectVersion(TypedDict):
     version: str  # Version id; "null" for a version uploaded while versioning was off
     is_newest: bool  # Whether this is the current version
     size_bytes: int | None  # Size of the content; null for a delete marker
-    etag: str | None  # MD5 of the content, in hexadecimal; null for a delete marker
+    etag: str | None  # As for an object: usually the MD5 of the content; null for a delete marker
     modified_at: str  # Time of the upload or removal (ISO 8601, UTC)
 
 
@@ -145,6 +147,7 @@ class LostObject(TypedDict):
     bucket: str  # Bucket name
     key: str  # Object key
     version: str | None  # Version id; null for the current version
+    is_upload: bool  # Whether the chunk belongs to an incomplete multipart upload of this key instead
 
 
 class FilesChecked(TypedDict):

@@ -78,3 +78,17 @@ async def test_who_does_not_answer_may_have_the_oldest_one_there_can_be() -> Non
     members.append(NodeId("c" * 52))
     now = trio.current_time()
     assert await uploads.all_began_after() == now - UPLOAD_S_MAX - LATE_S
+
+
+async def test_an_upload_that_fails_before_it_proposes_anything_ends_at_once() -> None:
+    nobody: Any = SimpleNamespace(register=lambda method, handler: None)
+    uploads = Uploads(nobody, nobody, members=list, boottime=trio.current_time, is_first_start=True)
+    with pytest.raises(UnreachableError), uploads.running() as running, running.unproposed():
+        await trio.sleep(60)
+        raise UnreachableError("the client hung up")
+    assert uploads.oldest_s() == 0
+    with pytest.raises(UnreachableError), uploads.running() as running:
+        with running.unproposed():
+            await trio.sleep(60)
+        raise UnreachableError("the answer was lost")
+    assert uploads.oldest_s() == 60

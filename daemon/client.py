@@ -1,6 +1,6 @@
-"""How the command talks to a daemon: over its unix socket, or over TLS to a node elsewhere.
+"""The API client. It connects to the local daemon's unix socket, or to a remote node over TLS.
 
-Plain `http.client`, because a command makes one call and must start in a moment; nothing of the daemon is imported.
+It uses plain `http.client` and imports nothing of the daemon, so that a command starts quickly.
 A remote node is authenticated by the pin that its API token carries, never by a name or an authority.
 """
 
@@ -79,7 +79,7 @@ class Client:
         socket_path: The daemon's unix socket; used when no `node` is given.
         node: https://HOST:PORT (or http:// for loopback) of a node elsewhere.
         token: An API token, needed with `node`.
-        on_stale: Told, before an answer is read, for how many seconds that node has known no leader.
+        on_stale: Called before a response is read, with the seconds for which the node has had no leader.
     """
 
     def __init__(
@@ -95,7 +95,7 @@ class Client:
         self._node = node
         self._token = token
         self.was_stale = False
-        """Whether any answer came from a copy that no leader vouched for."""
+        """Whether any response came from a node without a quorum."""
 
     def get(self, path: str, **query: object) -> Any:
         return self.call("GET", path, query=query)
@@ -114,14 +114,11 @@ class Client:
         query: Mapping[str, object] | None = None,
         body: Mapping[str, Any] | None = None,
         timeout: float = DEFAULT_TIMEOUT_S,
+        headers: Mapping[str, str] | None = None,
     ) -> Any:
-        """One request with a JSON answer.
-
-        Raises:
-            FreecloudError: What the daemon answered, rebuilt; or why it could not be asked.
-        """
+        """Send a request and return its JSON response. Raises the daemon's error, or why it could not be reached."""
         payload = None if body is None else json.dumps(body).encode()
-        headers = {} if payload is None else {"Content-Type": "application/json"}
+        headers = {**(headers or {}), **({} if payload is None else {"Content-Type": "application/json"})}
         connection, response = self._request(method, _with_query(path, query), payload, headers, timeout)
         with connection:
             return self._document(response)
@@ -135,20 +132,22 @@ class Client:
         kind: str = "application/octet-stream",
         timeout: float = 600.0,
         on_sent: Callable[[int], None] = lambda size_bytes: None,
+        headers: Mapping[str, str] | None = None,
     ) -> Any:
-        """Stream a file as the request's body; JSON answer.
+        """Stream a file as the request's body, and return the JSON response.
 
         Args:
-            kind: Its media type.
-            timeout: Seconds for each piece to be taken, and for the answer after the last.
-            on_sent: Told after each piece how many bytes have gone so far.
+            kind: The file's media type.
+            timeout: Seconds to wait for each write, and for the response after the last.
+            on_sent: Called after each write with the number of bytes sent so far.
 
         Raises:
-            FreecloudError: Also if the file cannot be read, or changes its size; the daemon keeps nothing of it then.
+            FreecloudError: Also if the file cannot be read or changes; the daemon then stores nothing.
         """
         size_bytes, pieces = body_of(content, on_sent)
         framing = {"Transfer-Encoding": "chunked"} if size_bytes is None else {"Content-Length": str(size_bytes)}
-        connection, response = self._request(method, path, pieces, {"Content-Type": kind, **framing}, timeout)
+        headers = {**(headers or {}), "Content-Type": kind, **framing}
+        connection, response = self._request(method, path, pieces, headers, timeout)
         with connection:
             return self._document(response)
 
@@ -161,7 +160,7 @@ class Client:
         body: Mapping[str, Any] | None = None,
         timeout: float | None = None,
     ) -> Generator[Any, None, None]:
-        """A streamed answer, one JSON document a line; ends when the daemon ends it."""
+        """Yield the JSON documents of a streamed response, one per line, until the daemon ends it."""
         payload = None if body is None else json.dumps(body).encode()
         headers = {} if payload is None else {"Content-Type": "application/json"}
         connection, response = self._request(method, _with_query(path, query), payload, headers, timeout)
@@ -185,7 +184,7 @@ class Client:
         timeout: float | None = 60.0,
         **query: object,
     ) -> Generator[bytes, None, None]:
-        """The bytes of an answer, as they come. Raises UnreachableError if they end too soon."""
+        """Stream the bytes of a response. Raises UnreachableError if it ends early."""
         payload = None if body is None else json.dumps(body).encode()
         headers = {"Accept": accept} if accept else {}
         connection, response = self._request(method, _with_query(path, query), payload, headers, timeout)
@@ -193,10 +192,10 @@ class Client:
             yield from _pieces_of(response)
 
     def rest(self, path: str, etag: str, first: int, *, timeout: float = 60.0) -> Generator[bytes, None, None]:
-        """The bytes of an object from this one on, as they come.
+        """Stream an object from the byte offset `first`.
 
         Raises:
-            FreecloudError: With the code "precondition" if its tag is another one by now.
+            FreecloudError: With the code "precondition" if its ETag has changed.
         """
         headers = {"If-Match": f'"{etag}"'} | ({"Range": f"bytes={first}-"} if first else {})
         connection, response = self._request("GET", path, None, headers, timeout)
@@ -225,14 +224,14 @@ class Client:
         try:
             connection.connect()
             connection.sock.settimeout(timeout)
-            # Who refuses early has answered before it hung up.
+            # A daemon that refuses a request early responds before it closes the connection.
             with suppress(BrokenPipeError, ConnectionResetError, ConnectionAbortedError, ssl.SSLEOFError):
                 connection.request(method, path, body=payload, headers=headers, encode_chunked=True)
             response = connection.getresponse()
-        except FreecloudError:  # of the body: the daemon must not wait for the rest of it
+        except FreecloudError:  # the body failed, and the daemon must not wait for the rest of it
             connection.close()
             raise
-        except ValueError as error:  # of http.client and the codecs: a host that no header and no resolver can hold
+        except ValueError as error:  # http.client or a codec refused the host name
             connection.close()
             raise UsageError("invalid request", why=str(error)) from error
         except (OSError, http.client.HTTPException) as error:
@@ -290,7 +289,7 @@ class Client:
 
 
 def _unreachable_elsewhere(node: str, error: Exception) -> FreecloudError:
-    """Most often it is the wrong port, or the wrong of the two schemes."""
+    """Explain a failed connection to a remote node. The usual cause is a wrong port or scheme."""
     hint = LOOK_THERE
     if isinstance(error, TimeoutError):
         why = "timed out"
@@ -324,7 +323,7 @@ def _pieces_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
 
 
 def _lines_of(response: http.client.HTTPResponse) -> Iterator[bytes]:
-    """Not by `readline`: that takes the end of a connection for the end of the answer."""
+    """Split a response into lines. `readline` would mistake a lost connection for the end of the response."""
     rest = bytearray()
     while piece := response.read1(PIECE_BYTES):
         *ends, begun = piece.split(b"\n")
@@ -357,10 +356,10 @@ class _Closing:
 
 
 def segment(text: str) -> str:
-    """One path segment, escaped.
+    """Escape one path segment.
 
     Raises:
-        UsageError: It is no text; an argument in another encoding than the locale's arrives so.
+        UsageError: It is not valid Unicode, like an argument that is not in the locale's encoding.
     """
     try:
         return quote(text, safe="")
@@ -369,7 +368,7 @@ def segment(text: str) -> str:
 
 
 def problem_to_error(problem: Mapping[str, Any]) -> FreecloudError:
-    """The error that a problem document (RFC 9457) describes."""
+    """Build the error that a problem document (RFC 9457) describes."""
     try:
         kind = Kind(problem.get("kind", "failed"))
     except ValueError:
@@ -411,7 +410,7 @@ def _parsed(content: bytes) -> dict[str, Any]:
 
 
 def _parts_of(node: str) -> tuple[str, str, int]:
-    """(scheme, host, port) of a node's URL; the API's own port if it names none."""
+    """Split a node's URL into scheme, host and port. The port defaults to the API's."""
     try:
         parts = urlsplit(node)
         host, port = parts.hostname, parts.port or DEFAULT_PORT
@@ -431,7 +430,7 @@ def _with_query(path: str, query: Mapping[str, object] | None) -> str:
 
 
 def _pin_of(token: str) -> bytes:
-    """The certificate hash inside fct_ID_SECRET_PIN; what is no token is told without showing it."""
+    """Return the certificate hash in fct_ID_SECRET_PIN. The error for an invalid token does not show it."""
     found = TOKEN.fullmatch(token)
     if found is None:
         raise UsageError(

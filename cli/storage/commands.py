@@ -1,4 +1,4 @@
-"""`freecloud storage`: files go in through any node, and come back through any other."""
+"""`freecloud storage`: the commands for objects and buckets."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 NO_BUCKETS = "no buckets yet; create one with `freecloud storage mb` or `freecloud storage upload`"
 KEPT_VERSIONS = {"never": "-", "on": "{}", "off": "{} (versioning off)"}
+EXCLUDE_HELP = "leave alone what matches this .gitignore pattern, such as '*.tmp' or cache/ (repeatable)"
 RESTORE_EXAMPLE = "freecloud storage restore notes.txt --version 00000000002a"
 
 
@@ -50,6 +51,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     both.add_argument("--down", action="store_true", help="sync from the bucket to DIR instead of uploading")
     both.add_argument("--delete", action="store_true", help="delete files at the destination that the source lacks")
     both.add_argument("--dry-run", action="store_true", help="show the changes without making them")
+    for transfer in (put, get, both):
+        transfer.add_argument("--exclude", action="append", default=[], metavar="PATTERN", help=EXCLUDE_HELP)
     cat = _in_bucket(place, "cat", "write an object to stdout", cat_object, "freecloud storage cat notes.txt")
     about(cat, "key", "object", metavar="KEY", help="key of the object")
     cat.add_argument("--version", metavar="VERSION", help="version to read (default: the current one)")
@@ -236,7 +239,7 @@ def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
         for each in holders
         if each["partitions"] and not each.get("answers", True)
     ]
-    left_s = status.get("done_in_s")  # a daemon that was not restarted since an upgrade tells none of these
+    left_s = status.get("done_in_s")  # an older daemon does not send this field
     short = f" once there are {status['copies']} trusted nodes" if len(holders) < status["copies"] else ""
     old, damaged = status["under_old_keys"], status["damaged"]
     fields = {
@@ -267,7 +270,7 @@ def _pending_text(status: FilesStatus) -> str:
 
 
 def _groups_text(groups: Sequence[GroupState]) -> str:
-    """How many agree on which objects there are, and what is out of the ordinary about them."""
+    """Describe the index groups: their number, their leaders, and any that are not in their normal state."""
     leaders = Counter(group["leader"] for group in groups if group["leader"])
     told = [f"{len(groups)} of 16 groups in use, {sum(group['asleep'] for group in groups)} idle"]
     if leaders:
@@ -294,7 +297,7 @@ def remove_objects(options: argparse.Namespace) -> int:
         if options.all_versions:
             from cli.storage.versions import of_one
 
-            # The newest last: without it the object would be again what it was, and stay so if this ends too soon.
+            # Remove the newest last, or an interrupted command would leave an old version as the current one.
             for version in reversed(of_one(client, options.bucket, key)):
                 removed = client.delete(path_of(options.bucket, key), version=version)
         else:
@@ -311,12 +314,12 @@ def remove_objects(options: argparse.Namespace) -> int:
 
 
 def _keys_under(client: Client, options: argparse.Namespace, key: str) -> list[str]:
-    """The object of this key, and those in the folder of this name; for --all-versions also those that were."""
+    """Return this key and the keys in the folder of this name. With --all-versions, include removed objects."""
     from cli.storage import versions
 
     if options.version is not None:
         raise UsageError("--version cannot be used with --recursive", hint="omit --recursive, or use --all-versions")
-    if not key.strip("/"):  # what a script makes of an empty variable
+    if not key.strip("/"):  # an unset variable in a script
         raise UsageError(f"refusing to remove the whole bucket ({key!r})", hint="name each folder to remove")
     if options.all_versions:
         keys = (each["key"] for page in versions.listed(client, options.bucket, key) for each in page["versions"])

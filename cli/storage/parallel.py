@@ -1,4 +1,4 @@
-"""One thing done to many files, some at once; a terminal is shown how far it is, and Ctrl-C waits for none of them."""
+"""Running one operation on many files in parallel, with progress on a terminal. Ctrl-C waits for none of them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from cli.storage.paths import size
 from mesh.errors import FailedError, FreecloudError
 
 AT_ONCE = 4
-"""Files on their way."""
+"""The number of files in flight."""
 
 SHOWN_EVERY_S = 0.1
 
@@ -24,28 +24,46 @@ Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 Reached = Callable[[int], None]
-"""Is told how many bytes of one file are where they should be; raises if nobody waits for that file any more."""
+"""A callback for the number of bytes of one file that have arrived. It raises once the command is interrupted."""
 
 
 def in_parallel(
     items: Sequence[Item],
     act: Callable[[Item, Reached], Result],
     done: str,
-    tell: Callable[[Result], None],
+    report: Callable[[Result], None],
     sizes: Sequence[int] = (),
     names: Sequence[str] = (),
 ) -> int:
-    """Do it to each, and tell of each in their order; what fails does not stop the others, and is told at the end.
+    """Run `try_each`, then print its errors and raise the last one."""
+    errors = try_each(items, act, done, report, sizes, names)
+    for failure in errors[:-1]:
+        output.fail(failure)
+    if errors:
+        raise errors[-1]
+    return 0
+
+
+def try_each(
+    items: Sequence[Item],
+    act: Callable[[Item, Reached], Result],
+    done: str,
+    report: Callable[[Result], None],
+    sizes: Sequence[int] = (),
+    names: Sequence[str] = (),
+) -> list[FreecloudError]:
+    """Act on every item and report the results in order. Returns the errors; one failure does not stop the others.
 
     Args:
-        sizes: The bytes of each, if bytes are moved.
-        names: Of each, to stand before what it fails with.
+        done: The verb of the progress line, such as "uploaded".
+        sizes: The size of each item, if bytes are transferred.
+        names: The name of each item, to put before an error that does not name it.
     """
     work = _Work(items, act, sizes or [0] * len(items))
-    line = _Line(lambda: work.how_far(done))
+    line = _Line(lambda: work.progress(done))
     errors: list[FreecloudError] = []
     try:
-        # Not a pool's threads: the program would wait for those at its end, and they for a daemon that says nothing.
+        # Python waits for a pool's threads at exit, and they might be waiting for a daemon that does not respond.
         for _ in range(min(AT_ONCE, len(items))):
             Thread(target=work.run, daemon=True).start()
         for number in range(len(items)):
@@ -60,19 +78,15 @@ def in_parallel(
                 errors.append(error)
             else:
                 line.clear()
-                tell(result)
+                report(result)
     finally:
         work.is_given_up = True
         line.clear()
-    for failure in errors[:-1]:
-        output.fail(failure)
-    if errors:
-        raise errors[-1]
-    return 0
+    return errors
 
 
 class _Work(Generic[Item, Result]):
-    """What the threads share. They print nothing: one that is left behind must not hold a stream's lock."""
+    """The state that the threads share. They never print, because an abandoned thread must not hold a stream's lock."""
 
     def __init__(self, items: Sequence[Item], act: Callable[[Item, Reached], Result], sizes: Sequence[int]) -> None:
         self.is_given_up = False
@@ -81,7 +95,7 @@ class _Work(Generic[Item, Result]):
         self._all_bytes = sum(sizes)
         self._waiting = deque(enumerate(items))
         self._changed = Condition()
-        self._underway: dict[int, int] = {}  # bytes of each
+        self._underway: dict[int, int] = {}  # bytes transferred, by item number
         self._results: dict[int, Result] = {}
         self._errors: dict[int, BaseException] = {}
         self._done = self._done_bytes = 0
@@ -122,8 +136,8 @@ class _Work(Generic[Item, Result]):
             raise self._errors.pop(number)
         return self._results.pop(number)
 
-    def how_far(self, done: str) -> str:
-        """Such as "2 of 7 uploaded, 12 MiB of 1.5 GiB"; "" where there is nothing to count."""
+    def progress(self, done: str) -> str:
+        """Return a text such as "2 of 7 uploaded, 12 MiB of 1.5 GiB", or "" if there is nothing to count."""
         with self._changed:
             count, moved = self._done, self._done_bytes + sum(self._underway.values())
         files = f"{count} of {len(self._sizes)} {done}"
@@ -133,7 +147,7 @@ class _Work(Generic[Item, Result]):
 
 
 class _Line:
-    """The progress, on a terminal alone, and not more often than anybody can read it."""
+    """The progress line. It is shown only on a terminal, at a limited rate."""
 
     def __init__(self, text: Callable[[], str]) -> None:
         self.patience_s = SHOWN_EVERY_S if sys.stderr.isatty() else None

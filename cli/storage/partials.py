@@ -1,8 +1,8 @@
-"""Partial files: where a download lies until it is whole, so that the next command can go on with it.
+"""Partial files, which hold a download until it is complete so that the next command can resume it.
 
-One lies beside the file that it will be, and its name says which that is and of which object it holds the beginning:
-`.freecloud-HASH-ETAG.part`. By a hash, for the file's own name may be as long as a name can be. Whoever writes, renames
-or removes one holds its lock, which the kernel gives back however a command ends.
+A partial file is beside its target and is named `.freecloud-HASH-ETAG.part`. HASH stands for the target's name, which
+may already be as long as a name can be. ETAG is the object's ETag without a multipart suffix. A command locks a partial
+file before it writes, renames or removes it, and the kernel releases the lock however the command ends.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from secrets import token_hex
 from typing import BinaryIO
 
 from cli.storage import file_names
+from cli.storage.etags import ETAG
 from mesh.errors import ProtocolError
 
 _NAME = re.compile(r"\.freecloud-[0-9a-f]{16}-[0-9a-f]{32}\.part")
@@ -35,42 +36,42 @@ def is_partial(name: str) -> bool:
 
 
 def stem_of(target: Path) -> Path:
-    """What the paths of all partial files for this file begin with."""
+    """Return the common beginning of the paths of all partial files for a target."""
     return target.with_name(f".freecloud-{hashlib.sha256(os.fsencode(target.name)).hexdigest()[:16]}")
 
 
 def stem_in(partial: Path) -> Path:
-    """The same, by one of them."""
+    """Return the same stem, given one of those partial files."""
     return partial.with_name(partial.name.rpartition("-")[0])
 
 
 def found_in(folder: Path) -> list[Path]:
     try:
         return [path for path in folder.iterdir() if is_partial(path.name)]
-    except PermissionError:  # a folder may take files without showing any
+    except PermissionError:  # a folder can be writable without being readable
         return []
 
 
 def path_for(target: Path, etag: str) -> Path:
-    path = Path(f"{stem_of(target)}-{etag}.part")
-    if path.parent != target.parent or not is_partial(path.name):
+    found = ETAG.fullmatch(etag)
+    if found is None:
         raise ProtocolError("the daemon returned an ETag that is not an MD5 checksum", why=repr(etag[:100]))
-    return path
+    return Path(f"{stem_of(target)}-{found[1]}.part")
 
 
 @contextmanager
-def held(target: Path, etag: str) -> Iterator[tuple[Path, BinaryIO]]:
-    """The partial file for this object, with what it holds already; nobody else touches it meanwhile.
+def held(target: Path, etag: str, mode: int) -> Iterator[tuple[Path, BinaryIO]]:
+    """Open and lock the partial file for an object, creating it with `mode` if there is none.
 
-    If another command has it, or something else has its name, it is a new one that nobody will go on with.
+    If another command holds it, or something else has its name, use a new file that no later command will resume.
     """
     path = path_for(target, etag)
-    descriptor = _made(path)
+    descriptor = _create(path, mode)
     if descriptor is None:
-        descriptor = _taken(path)
+        descriptor = _open_existing(path)
     while descriptor is None:
         path = path_for(target, token_hex(16))
-        descriptor = _made(path)
+        descriptor = _create(path, mode)
     with os.fdopen(descriptor, "r+b") as file:
         try:
             yield path, file
@@ -118,24 +119,24 @@ def _lock_on_windows(descriptor: int) -> None:
 
 
 def remove_unused(path: Path) -> None:
-    """Unless a command writes to it, or it only has such a name."""
-    if (descriptor := _taken(path)) is not None:
-        with os.fdopen(descriptor, "r+b") as file, suppress(OSError):  # it takes room, and does no other harm
+    """Remove a partial file, unless a command holds it or it is something else with such a name."""
+    if (descriptor := _open_existing(path)) is not None:
+        with os.fdopen(descriptor, "r+b") as file, suppress(OSError):  # a file that stays only takes up space
             _close_on_windows(file)
             path.unlink()
 
 
-def _made(path: Path) -> int | None:
-    """A new one, locked; None if there is one, or somebody was quicker to lock it."""
+def _create(path: Path, mode: int) -> int | None:
+    """Create and lock a partial file. Returns None if it exists, or if another command locked it first."""
     try:
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | _flags("O_BINARY"), 0o666)
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | _flags("O_BINARY"), mode)
     except FileExistsError:
         return None
     try:
         _lock(descriptor)
         is_ours = _is_at(path, descriptor)
     except OSError as error:
-        # On a file system without locks nobody else gets one either, and so nobody takes it.
+        # On a file system without locks, no other command can lock the file and take it over either.
         is_ours = not isinstance(error, BlockingIOError)
     if is_ours:
         return descriptor
@@ -143,8 +144,8 @@ def _made(path: Path) -> int | None:
     return None
 
 
-def _taken(path: Path) -> int | None:
-    """One that is there, locked; None if it is in use, or if to write to it would change somebody else's file."""
+def _open_existing(path: Path) -> int | None:
+    """Open and lock a partial file. Returns None if it is in use, or if writing would change another file."""
     try:
         descriptor = os.open(path, os.O_RDWR | _flags("O_NOFOLLOW", "O_NONBLOCK", "O_BINARY"))
     except OSError:
@@ -154,7 +155,7 @@ def _taken(path: Path) -> int | None:
         is_own = not hasattr(os, "geteuid") or facts.st_uid == os.geteuid()
         if stat.S_ISREG(facts.st_mode) and facts.st_nlink == 1 and is_own:
             _lock(descriptor)
-            if _is_at(path, descriptor):  # else its holder has finished it between the opening and the lock
+            if _is_at(path, descriptor):  # otherwise its holder renamed it between the open and the lock
                 return descriptor
     os.close(descriptor)
     return None

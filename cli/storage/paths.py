@@ -14,16 +14,16 @@ if TYPE_CHECKING:
     from daemon.documents.files import ObjectPage, StoredObject
 
 BUCKET = "files"
-"""Where what is put somewhere without a word goes; it is made when it is needed."""
+"""The default bucket. It is created on first use."""
 
 
 def path_of(bucket: str, key: str) -> str:
-    """Of an object; a slash in its key is one in the path."""
+    """Return the API path of an object. Slashes in the key stay slashes."""
     return f"/v1/buckets/{segment(bucket)}/{segment(key).replace('%2F', '/')}"
 
 
 def make_if_missing(client: Client) -> None:
-    """The bucket for what is put somewhere without a word."""
+    """Create the default bucket unless it exists."""
     if buckets.find(client, BUCKET) is None:
         client.call("PUT", f"/v1/buckets/{BUCKET}")
 
@@ -37,7 +37,7 @@ def listed(client: Client, bucket: str, prefix: str) -> Iterator[StoredObject]:
 
 
 def size(size_bytes: int) -> str:
-    """Bytes for people: 512 B, 3.4 KiB, 12 MiB."""
+    """Format a size for people: 512 B, 3.4 KiB, 12 MiB."""
     value, unit = float(size_bytes), "B"
     for larger in ("KiB", "MiB", "GiB", "TiB"):
         if value < 1000:
@@ -47,7 +47,7 @@ def size(size_bytes: int) -> str:
 
 
 def tell(options: argparse.Namespace, document: Any, text: str) -> None:
-    """One thing that was done, for a program or for a person."""
+    """Print one result, as JSON or as a line of text."""
     if options.json:
         output.result(document)
     else:

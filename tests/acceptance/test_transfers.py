@@ -120,7 +120,7 @@ def test_a_download_goes_on_however_it_was_ended(nodes: list[Daemon], tmp_path: 
             held = partial.stat().st_size
         way.bytes_max = len(LARGE) - held + 4096
         done = way.node.run("storage", *words)
-        assert (done.status, done.err) == (0, "")
+        assert (done.status, done.err) == (0, "downloaded 1 file (3.0 MiB), 0 skipped, 0 failed\n")
         assert b'If-Match: "%s"' % hashlib.md5(LARGE, usedforsecurity=False).hexdigest().encode() in way.asked[-1]
         assert {path.name: path.read_bytes() for path in folder.iterdir()} == {"a": LARGE}
         way.asked.clear()

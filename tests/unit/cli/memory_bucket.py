@@ -1,8 +1,9 @@
-"""What `freecloud storage` talks to in unit tests."""
+"""A double of the API client for unit tests of `freecloud storage`."""
 
 from __future__ import annotations
 
 import hashlib
+import io
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -12,7 +13,7 @@ import pytest
 
 from cli.storage import buckets, sync, transfers
 from cli.storage import commands as storage
-from mesh.errors import ConflictError, UnreachableError
+from mesh.errors import ConflictError, UnreachableError, UsageError
 
 PLACE = "/v1/buckets/files/"
 
@@ -23,6 +24,10 @@ class Bucket:
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}
         self.kinds: dict[str, str] = {}
+        self.metadata: dict[str, dict[str, str]] = {}
+        self.stores_metadata = True  # False for a daemon that is too old
+        self.part_sizes: dict[str, list[int]] = {}  # of multipart objects
+        self.patched: list[str] = []
         self.breaks_off_at: int | None = None
         self.expiry: list[dict[str, Any]] = []
         self.was_stale = False
@@ -37,6 +42,10 @@ class Bucket:
     def document(self, key: str) -> dict[str, Any]:
         content = self.objects[key]
         etag = hashlib.md5(content, usedforsecurity=False).hexdigest()
+        if sizes := self.part_sizes.get(key):
+            parts = io.BytesIO(content)
+            digests = b"".join(hashlib.md5(parts.read(size), usedforsecurity=False).digest() for size in sizes)
+            etag = f"{hashlib.md5(digests, usedforsecurity=False).hexdigest()}-{len(sizes)}"
         return {"key": key, "size_bytes": len(content), "etag": etag, "content_type": self.kinds.get(key, "")}
 
     def get(self, path: str, **query: Any) -> Any:
@@ -44,17 +53,32 @@ class Bucket:
             return {"buckets": [{"name": "files", "expiry": self.expiry}]}
         if path == "/v1/versions/files":
             return {"versions": [{"key": "a", "version": version} for version in ("removal", "2", "1")], "after": ""}
+        if "metadata" in query and not self.stores_metadata:
+            raise UsageError("unknown query parameter 'metadata'")
         keys = [key for key in sorted(self.objects) if key.startswith(query["prefix"])][: query.get("limit")]
         self.listed += len(keys)
-        return {"objects": [self.document(key) for key in keys], "prefixes": [], "after": ""}
+        objects = [self.document(key) for key in keys]
+        if "metadata" in query:
+            objects = [each | {"metadata": dict(self.metadata.get(each["key"], {}))} for each in objects]
+        return {"objects": objects, "prefixes": [], "after": ""}
 
-    def call(self, method: str, path: str, *, body: dict[str, Any]) -> Any:
+    def call(self, method: str, path: str, *, body: Any = None, headers: Any = None) -> Any:
+        if path.startswith(PLACE):
+            key = unquote(path.removeprefix(PLACE))
+            assert (method, headers["If-Match"]) == ("PATCH", f'"{self.document(key)["etag"]}"')
+            self.metadata[key] = self.metadata.get(key, {}) | _metadata_in(headers)
+            self.patched.append(key)
+            return self.document(key) | {"metadata": self.metadata[key]}
         self.expiry = body.get("expiry", self.expiry)
         return {"name": "files"}
 
-    def send_file(self, method: str, path: str, content: BinaryIO, *, kind: str, on_sent: Callable[[int], None]) -> Any:
+    def send_file(
+        self, method: str, path: str, content: BinaryIO, *, kind: str, headers: Any, on_sent: Any = None
+    ) -> Any:
         key = unquote(path.removeprefix(PLACE))
         self.objects[key], self.kinds[key] = content.read(), kind
+        self.metadata[key] = _metadata_in(headers) if self.stores_metadata else {}
+        self.part_sizes.pop(key, None)
         self.sent.append(key)
         return self.document(key)
 
@@ -78,6 +102,12 @@ class Bucket:
                 self.breaks_off_at = None
                 raise UnreachableError("the daemon went away in the middle of its answer")
             yield bytes([byte ^ self.garbles])
+
+
+def _metadata_in(headers: dict[str, str]) -> dict[str, str]:
+    return {
+        name.removeprefix("x-amz-meta-"): value for name, value in headers.items() if name.startswith("x-amz-meta-")
+    }
 
 
 def put_in_place(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Bucket:

@@ -1,0 +1,97 @@
+"""The objects that represent a local folder, and the upload of each.
+
+A folder gets a marker, an empty object whose key ends in a slash, only if it is empty or has an unusual mode. A marker
+that exists stays up to date for as long as its folder exists, so that a folder that is opened again is restored open.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Literal
+
+from cli import output
+from cli.storage import local_tree
+from cli.storage.attributes import Attributes, is_folder, is_ordinary_folder
+from cli.storage.excludes import Excludes
+from cli.storage.local_tree import Tree
+from cli.storage.object_store import ObjectStore
+from cli.storage.parallel import Reached
+from cli.storage.summary import Outcome, Summary
+
+if TYPE_CHECKING:
+    from daemon.documents.files import StoredObject
+
+Difference = Literal["content", "attributes", "none"]
+
+UNFINISHED = "it is an unfinished download"
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """A local file or folder, and the key that it is stored under."""
+
+    path: Path
+    key: str
+    size_bytes: int
+    attributes: Attributes
+
+    @property
+    def is_folder(self) -> bool:
+        return self.key.endswith("/")
+
+
+def scan(top: Path, excludes: Excludes, summary: Summary) -> Tree:
+    """List a folder for uploading, and count the entries that are left out."""
+    tree = local_tree.scan(top, excludes, summary)
+    for path in tree.partials:
+        local_tree.skip(path, UNFINISHED, summary)
+    for _ in tree.excluded:
+        summary.add("excluded")
+    return tree
+
+
+def sources_in(
+    store: ObjectStore, top: Path, tree: Tree, prefix: str, objects: Mapping[str, StoredObject]
+) -> Iterator[Source]:
+    """Yield the folders that need a marker, and then the files."""
+    empty = tree.empty_folders()
+    for path, status in tree.folders.items():
+        key = prefix + "".join(f"{part}/" for part in path.relative_to(top).parts)
+        attributes, stored = Attributes.of_file(status), objects.get(key)
+        is_marked = stored is not None and is_folder(stored) and Attributes.of_object(stored).mode is not None
+        if key and (path in empty or is_marked or (store.has_metadata and not is_ordinary_folder(attributes))):
+            yield Source(path, key, 0, attributes)
+    for path, status in tree.files.items():
+        yield Source(path, prefix + path.relative_to(top).as_posix(), status.st_size, Attributes.of_file(status))
+
+
+def compare(store: ObjectStore, source: Source, stored: StoredObject | None) -> Difference:
+    """Find what an upload would have to send."""
+    # A node without a quorum may list an object that is gone, and a user who reads "done" may delete the original.
+    if stored is None or store.client.was_stale:
+        return "content"
+    if not (is_folder(stored) if source.is_folder else store.has_content_of(stored, source.path)):
+        return "content"
+    known = Attributes.of_object(stored)
+    return "attributes" if "metadata" in stored and source.attributes.or_else(known) != known else "none"
+
+
+def send(
+    store: ObjectStore, source: Source, stored: StoredObject | None, difference: Difference, reached: Reached
+) -> tuple[StoredObject, Outcome]:
+    """Make the object like its source."""
+    if stored is not None and difference == "none":
+        return stored, "unchanged"
+    if stored is not None and difference == "attributes" and (new := store.set_attributes(stored, source.attributes)):
+        return new, "updated"
+    previous = Attributes() if stored is None else Attributes(Attributes.of_object(stored).mode)
+    if source.is_folder:
+        return store.put_folder(source.key, source.attributes.or_else(previous)), "folder"
+    return store.put_file(source.path, source.key, previous, reached), "file"
+
+
+def warn_if_modes_are_lost(store: ObjectStore, sources: Sequence[Source], summary: Summary) -> None:
+    if sources and not (store.has_metadata if summary.errors else store.stores_metadata(sources[0].key)):
+        output.warn("modes and times are not stored, because a node is too old; upgrade it, then upload again")

@@ -1,0 +1,149 @@
+"""The requests that uploads, downloads and syncs send to one bucket."""
+
+from __future__ import annotations
+
+import io
+import mimetypes
+import os
+from collections.abc import Generator
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO
+
+from cli.storage import paths
+from cli.storage.attributes import Attributes, is_folder
+from cli.storage.etags import Checksum
+from cli.storage.local_tree import read_error
+from cli.storage.parallel import Reached
+from daemon.client import Client, segment
+from mesh.errors import FreecloudError, UsageError
+
+if TYPE_CHECKING:
+    from daemon.documents.files import ObjectPage, StoredObject
+
+READ_BYTES = 1024 * 1024
+FOLDER_TYPE = "application/x-directory"
+
+
+class ObjectStore:
+    """One bucket, seen through a daemon that may be too old to store metadata."""
+
+    def __init__(self, client: Client, bucket: str) -> None:
+        self.client = client
+        self.bucket = bucket
+        self.has_metadata = True
+        """False once a listing has shown that the daemon stores no modes and times."""
+        self._has_listed_objects = False
+
+    def listing(self, prefix: str) -> dict[str, StoredObject]:
+        """Return the objects whose keys begin with a prefix, by key."""
+        objects: dict[str, StoredObject] = {}
+        after: str | None = None
+        while after != "":
+            page = self._page(prefix=prefix, after=after)
+            objects.update((each["key"], each) for each in page["objects"])
+            after = page["after"]
+        return objects
+
+    def find(self, key: str) -> StoredObject | None:
+        """Return one object. A key sorts before all others that begin with it, so a page of one is enough."""
+        return next((each for each in self._page(prefix=key, limit=1)["objects"] if each["key"] == key), None)
+
+    def has_any(self, prefix: str) -> bool:
+        return bool(self._page(prefix=prefix, limit=1)["objects"])
+
+    def stores_metadata(self, uploaded_key: str) -> bool:
+        """Return whether modes and times are stored. Only a listed object shows it, so list this one if need be."""
+        if self.has_metadata and not self._has_listed_objects:
+            self.find(uploaded_key)
+        return self.has_metadata
+
+    def _page(self, **query: object) -> ObjectPage:
+        path = f"/v1/buckets/{segment(self.bucket)}"
+        page: ObjectPage
+        if self.has_metadata:
+            try:
+                page = self.client.get(path, metadata="true", **query)
+            except UsageError:  # an older daemon refuses the parameter; any other mistake is raised again below
+                page = self.client.get(path, **query)
+                self.has_metadata = False
+            self._has_listed_objects |= bool(page["objects"])
+            if any("metadata" not in each for each in page["objects"]):
+                self.has_metadata = False
+            return page
+        page = self.client.get(path, **query)
+        return page
+
+    def put_file(self, path: Path, key: str, previous: Attributes, reached: Reached) -> StoredObject:
+        """Upload a file. On a system without modes, the object keeps the mode in `previous`."""
+        place = paths.path_of(self.bucket, key)
+        try:
+            with path.open("rb") as content:
+                headers = Attributes.of_file(os.fstat(content.fileno())).or_else(previous).headers(is_folder=False)
+                stored: StoredObject = self.client.send_file(
+                    "PUT", place, content, kind=content_type(path), on_sent=reached, headers=headers
+                )
+        except OSError as error:
+            raise read_error(path, error) from error
+        except UsageError as error:
+            if isinstance(error.__cause__, OSError):  # the file failed while it was being sent
+                raise read_error(path, error.__cause__) from error
+            raise
+        return stored
+
+    def put_folder(self, key: str, attributes: Attributes) -> StoredObject:
+        """Store a folder marker."""
+        place, headers = paths.path_of(self.bucket, key), attributes.headers(is_folder=True)
+        stored: StoredObject = self.client.send_file("PUT", place, io.BytesIO(), kind=FOLDER_TYPE, headers=headers)
+        return stored
+
+    def set_attributes(self, stored: StoredObject, attributes: Attributes) -> StoredObject | None:
+        """Change an object's mode and time alone. Returns None if the content has to be uploaded instead."""
+        headers = attributes.headers(is_folder=is_folder(stored)) | {"If-Match": f'"{stored["etag"]}"'}
+        try:
+            changed: StoredObject = self.client.call(
+                "PATCH", paths.path_of(self.bucket, stored["key"]), headers=headers
+            )
+        except FreecloudError as error:
+            if error.stable_code in ("precondition", "object.missing", "feature.behind"):
+                return None
+            raise
+        return changed
+
+    def remove(self, key: str) -> None:
+        self.client.delete(paths.path_of(self.bucket, key))
+
+    def read(self, stored: StoredObject, first: int) -> closing[Generator[bytes, None, None]]:
+        """Stream an object from a byte offset. Raises the error `precondition` if it has been replaced."""
+        return closing(self.client.rest(paths.path_of(self.bucket, stored["key"]), stored["etag"], first))
+
+    def has_content_of(self, stored: StoredObject, path: Path) -> bool:
+        """Return whether a local file has exactly the object's bytes."""
+        try:
+            with path.open("rb") as file:
+                if os.fstat(file.fileno()).st_size != stored["size_bytes"]:
+                    return False
+                checksum = Checksum(stored["etag"], stored["size_bytes"])
+                while data := file.read(READ_BYTES):
+                    checksum.update(data)
+                return self.verify(stored, file, checksum)
+        except OSError as error:
+            raise read_error(path, error) from error
+        except FreecloudError as error:
+            if error.stable_code in ("precondition", "object.missing"):
+                return False
+            raise
+
+    def verify(self, stored: StoredObject, file: BinaryIO, checksum: Checksum) -> bool:
+        """Check a file whose bytes are all in `checksum`. If the ETag cannot decide, compare with the object itself."""
+        if checksum.matches():
+            return True
+        if checksum.is_conclusive:
+            return False
+        file.seek(0)
+        with self.read(stored, 0) as stream:
+            return all(file.read(len(data)) == data for data in stream) and not file.read(1)
+
+
+def content_type(path: Path) -> str:
+    return mimetypes.guess_type(path.name)[0] or "application/octet-stream"

@@ -33,6 +33,7 @@ _CREDENTIALS = {
     "supabase": ("key",),
     "firebase": ("service_account",),
 }
+_WRAPPING = " \t\r\n\u00a0\u200b\ufeff\"'“”‘’"
 _PRIVATE_NETWORKS = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
 _REGION_IN_HOST = r"s3[.-](?:dualstack\.)?([a-z0-9-]+)\.(?:amazonaws\.com|backblazeb2\.com|wasabisys\.com|scw\.cloud)"
 
@@ -122,7 +123,7 @@ def _cleaned(kind: str, values: Mapping[str, str], known: Collection[str]) -> di
     for name, value in values.items():
         if not isinstance(value, str) or len(value) > VALUE_CHARS_MAX:
             raise UsageError(f"invalid {name[:40]!r}", why=f"it must be text of at most {VALUE_CHARS_MAX} characters")
-        if text := value.strip().lstrip("\ufeff").strip().strip("\"'“”‘’").strip():
+        if text := value.strip(_WRAPPING):
             if name not in known:
                 raise UsageError(f"{name[:40]!r} does not apply to a remote of kind {kind}")
             cleaned[name] = text
@@ -130,7 +131,7 @@ def _cleaned(kind: str, values: Mapping[str, str], known: Collection[str]) -> di
 
 
 def _bucket(text: str) -> str:
-    name = re.sub(r"^(s3|gs)://", "", text).rstrip("/")
+    name = re.sub(r"^(s3|gs)://", "", text).rstrip("/ ")
     if not name:
         raise UsageError("the remote has no bucket", hint="pass --bucket with the name of an existing bucket")
     if not re.fullmatch(r"[A-Za-z0-9_][A-Za-z0-9 ._-]{0,221}", name):

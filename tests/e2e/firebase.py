@@ -24,9 +24,17 @@ _ROUTE = re.compile(r"(/upload)?/storage/v1/b/([^/]+)/o(?:/([^/]+))?")  # a `/` 
 
 
 @cache
-def private_key(name: str = "") -> rsa.RSAPrivateKey:
+def private_key(name: str) -> rsa.RSAPrivateKey:
     """Return a key that stays the same for each name."""
     return rsa.generate_private_key(65537, 2048)
+
+
+def service_account(token_url: str, key_name: str = "") -> str:
+    """Return the text of a key file. The double knows only the key without a name."""
+    form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    account = {"type": "service_account", "project_id": "example", "private_key_id": "1" * 40, "client_id": "1"}
+    account |= {"private_key": private_key(key_name).private_bytes(*form).decode(), "client_email": EMAIL}
+    return json.dumps(account | {"token_uri": token_url}, indent=2)
 
 
 class FirebaseDouble(StorageDouble):
@@ -44,14 +52,7 @@ class FirebaseDouble(StorageDouble):
 
     @property
     def credential(self) -> dict[str, str]:
-        return {"service_account": self.service_account(private_key())}
-
-    def service_account(self, key: rsa.RSAPrivateKey) -> str:
-        """Return the text of a key file. Its `token_uri` is this double's."""
-        form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-        account = {"type": "service_account", "project_id": "example", "private_key_id": "1" * 40}
-        account |= {"private_key": key.private_bytes(*form).decode(), "client_email": EMAIL, "client_id": "1"}
-        return json.dumps(account | {"token_uri": f"{self.url}/token"}, indent=2)
+        return {"service_account": service_account(f"{self.url}/token")}
 
     def respond(self, request: Request) -> Response:
         if (request.method, request.path) == ("POST", "/token"):
@@ -99,7 +100,7 @@ class FirebaseDouble(StorageDouble):
         assert claimed["iat"] - 300 <= time.time() < claimed["exp"] <= claimed["iat"] + 3600
         try:
             signed = form["assertion"].rpartition(".")[0].encode()
-            private_key().public_key().verify(signature, signed, padding.PKCS1v15(), hashes.SHA256())
+            private_key("").public_key().verify(signature, signed, padding.PKCS1v15(), hashes.SHA256())
         except InvalidSignature:
             return json_response(400, {"error": "invalid_grant", "error_description": "Invalid JWT Signature."})
         if self.revoked:

@@ -18,7 +18,7 @@ from storage.backends.base import (
     Entry,
     open_backend,
 )
-from tests.e2e.firebase import private_key
+from tests.e2e.firebase import service_account
 
 
 def backend_of(service, **settings: str) -> Backend:
@@ -83,7 +83,7 @@ class BackendContract:
 
     def test_a_wrong_credential_is_refused(self, service):
         if service.kind == "firebase":
-            wrong = {"service_account": service.service_account(private_key("another"))}
+            wrong = {"service_account": service_account(f"{service.url}/token", "another")}
         else:
             wrong = service.credential | {"key" if service.kind == "supabase" else "secret_access_key": "0" * 64}
         with open_backend(service.kind, service.settings, wrong) as backend:

@@ -8,7 +8,7 @@ from urllib.parse import unquote_to_bytes
 from mesh.errors import FreecloudError
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import BROKEN_OFF, HttpRefused, PeerGone
-from storage.s3 import buckets, copy, listing, multipart, objects
+from storage.s3 import buckets, copy, cors, listing, multipart, objects, public
 from storage.s3.context import S3Context
 from storage.s3.errors import S3Error, access_denied, not_implemented, s3_error
 from storage.s3.operation import Operation, S3Request, Target
@@ -23,6 +23,7 @@ OPERATIONS: tuple[Operation, ...] = (
     *buckets.OPERATIONS,
     *listing.OPERATIONS,
     *multipart.OPERATIONS,
+    *cors.OPERATIONS,
 )
 
 SCOPE_OPERATION = "freecloud.s3.operation"
@@ -59,12 +60,17 @@ class S3App:
                 await self._send(head, ErrorResponse(error), send)
 
     async def _send(self, head: RequestHead | None, response: Response, send: Send) -> None:
+        if head is not None and self._context.public is not None:
+            cors.add_headers(self._context.public, head, response)
         await response.send(send, head_only=head is not None and head.method == "HEAD")
 
     async def _answer(self, head: RequestHead, scope: Scope, receive: Receive) -> Response:
-        signed = await self._authenticate(head)
+        published = self._context.public
+        signed = None if published is not None and public.takes(published, head) else await self._authenticate(head)
         if signed is None:
-            raise access_denied("the request is not signed")
+            if published is None:
+                raise access_denied("the request is not signed")
+            return await public.answer(self._context, published, head)
         head, key = signed.head, signed.key
         if head.bucket and not key.covers(head.bucket):
             raise access_denied("the access key is not valid for this bucket")

@@ -8,6 +8,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from storage.objects.service import Files
 from storage.objects.versions import Versions
+from storage.s3.public_settings import PublicBuckets
 from storage.s3.request import AccessKey
 
 CHANGE_S = 10.0
@@ -24,3 +25,4 @@ class S3Context:
     deadline: Callable[[], float]  # in trio time, for a change that starts now
     check_room: Callable[[int], Awaitable[None]]  # raises ExhaustedError if the nodes cannot hold so many more bytes
     report: Callable[[FreecloudError], None]  # counts a failure of the file store; its text may hold object keys
+    public: PublicBuckets | None = None  # None: every request must be signed

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from storage.s3.errors import not_implemented
 
-_SUBRESOURCES = frozenset(
+SUBRESOURCES = frozenset(
     [
         "abac",
         "accelerate",
@@ -109,7 +109,7 @@ def subresource_of(query: Mapping[str, str]) -> str:
     return "&".join(
         name
         for name, value in query.items()
-        if name in _SUBRESOURCES
+        if name in SUBRESOURCES
         or not (value or name in _PARAMETERS or name.lower().startswith(("x-amz-", "response-", "content-")))
     )
 

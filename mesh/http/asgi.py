@@ -40,10 +40,11 @@ async def serve_asgi(
     tls: Tls | None = None,
     shed: Shed | None = None,
     is_tight: Callable[[], bool] | None = None,
+    is_exempt: Callable[[str], bool] | None = None,
     task_status: trio.TaskStatus[HttpServer] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve an application until cancelled or drained; started with the server, for its `drain` and `statistics`."""
-    server = HttpServer(asgi_handler(application), limits, tls=tls, shed=shed, is_tight=is_tight)
+    server = HttpServer(asgi_handler(application), limits, tls=tls, shed=shed, is_tight=is_tight, is_exempt=is_exempt)
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, listeners)
         task_status.started(server)

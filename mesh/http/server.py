@@ -63,6 +63,8 @@ class HttpServer:
         is_tight: Whether memory is; see `admission`.
         shortcut: Answers some requests in the handler's place.
         reserved: Handles the paths under `RESERVED_PREFIX`, which are never shed. The shortcut must not take them.
+        is_exempt: Whether a peer's address stands for many clients, as a CDN's does. It is then exempt from the limit
+            of connections per address and from the slow lane, but its headers are not trusted.
     """
 
     def __init__(
@@ -75,7 +77,9 @@ class HttpServer:
         is_tight: Callable[[], bool] | None = None,
         shortcut: Shortcut | None = None,
         reserved: Handler | None = None,
+        is_exempt: Callable[[str], bool] | None = None,
     ) -> None:
+        self._is_exempt = is_exempt
         if limits.gateway is not None:
             handler = _limiting_visitors(handler, limits.connections_an_address_max)
         handler = handler if shed is None else _shedding(handler, shed)
@@ -175,7 +179,7 @@ class HttpServer:
             self._shortcut,
             lane=self._lane,
             overdue=self._overdue,
-            address=counted_address(endpoints),
+            address=self._counted_address(endpoints),
             detach=lambda: None if visitor is None else self._leave(visitor),
         )
         self._connections[connection] = None
@@ -221,7 +225,7 @@ class HttpServer:
             stream.socket.close()
             return
         endpoints = _with_proxies(endpoints, self._limits)
-        visitor = self._admission.enter(counted_address(endpoints), stream.socket.fileno())
+        visitor = self._admission.enter(self._counted_address(endpoints), stream.socket.fileno())
         if visitor is None:
             stream.socket.close()
             return
@@ -239,6 +243,12 @@ class HttpServer:
         finally:
             stream.socket.close()  # still open if it gave way in its handshake
             self._leave(visitor)
+
+    def _counted_address(self, endpoints: Endpoints) -> str:
+        address = counted_address(endpoints)
+        if address and self._is_exempt is not None and endpoints.client and self._is_exempt(endpoints.client[0]):
+            return ""
+        return address
 
     def _leave(self, visitor: Visitor) -> None:
         self._admission.leave(visitor)

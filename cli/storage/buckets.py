@@ -129,8 +129,13 @@ def _in_words(rule: Expiry) -> str:
 def _fate(after_s: int | None) -> str:
     if not after_s:
         return "never expire" if after_s is None else "expire immediately"
-    unit, unit_s = next(each for each in (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)) if not after_s % each[1])
-    return f"expire after {after_s // unit_s}{unit}"
+    return f"expire after {duration_text(after_s)}"
+
+
+def duration_text(seconds: int) -> str:
+    """Format a duration in the largest unit that divides it, such as 90s or 2h."""
+    unit, unit_s = next(each for each in (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)) if not seconds % each[1])
+    return f"{seconds // unit_s}{unit}"
 
 
 def _seconds(time: str | None) -> int | None:

@@ -120,12 +120,17 @@ class Child:
         self.write({"attempt": message["attempt"], "delivery": asdict(delivery)})
 
 
-def main() -> None:
+def prepare_process() -> None:
+    """End with the daemon, and keep secrets out of core dumps."""
     die_with(int(sys.argv[1]))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     if ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 0, 0, 0, 0) != 0:  # the limit does not apply to piped core dumps
         sys.exit("cannot disable core dumps")
     sys.modules.update(dict.fromkeys(UNUSED))  # type: ignore[arg-type]
+
+
+def main() -> None:
+    prepare_process()
     child = Child()
 
     def crash(error: BaseException) -> None:

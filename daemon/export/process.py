@@ -42,9 +42,20 @@ class ExportProcess:
     Args:
         on_progress: Receives each progress message.
         on_end: Is called with the cause ("" for a requested stop) when everything offered so far is settled or lost.
+        program: Another process that takes attempts in the same way, such as the one that purges CDNs.
+        name: Its name in error messages.
     """
 
-    def __init__(self, on_progress: Callable[[Message], None], on_end: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        on_progress: Callable[[Message], None],
+        on_end: Callable[[str], None],
+        *,
+        program: tuple[str, ...] | None = None,
+        name: str = "the export process",
+    ) -> None:
+        self._program = program
+        self._name = name
         self._on_progress = on_progress
         self._on_end = on_end
         self._configuration: Message = {"configure": []}
@@ -119,9 +130,9 @@ class ExportProcess:
         """Run one process to its end. Return the cause of a failure, or ""."""
         self._cause, self._configured, self._was_stopped = "", None, False
         try:
-            process, lifeline = await _start()
+            process, lifeline = await _start(self._program or PROGRAM)
         except OSError as error:
-            self._cause = f"the export process cannot be started: {error.strerror}"
+            self._cause = f"{self._name} cannot be started: {error.strerror}"
             self._ended()
             return self._cause
         try:
@@ -156,7 +167,7 @@ class ExportProcess:
             async for received in process.stdout:
                 *lines, rest = (rest + received).split(b"\n")
                 if len(rest) > LINE_BYTES_MAX or not all(map(self._receive, lines)):
-                    self._cause = "the export process wrote invalid output"
+                    self._cause = f"{self._name} wrote invalid output"
                     break
             else:
                 with trio.move_on_after(1):
@@ -170,7 +181,7 @@ class ExportProcess:
             if "progress" in message:
                 self._on_progress(message)
             elif "crash" in message:
-                self._cause = f"the export process failed with an {message['crash']}"
+                self._cause = f"{self._name} failed with an {message['crash']}"
             elif (waiting := self._attempts.pop(message["attempt"], None)) is not None:
                 waiting.send_nowait(message)
         except (ValueError, TypeError, KeyError):
@@ -204,7 +215,7 @@ class ExportProcess:
         with trio.move_on_after(STALLED_S) as stalled, suppress(trio.BrokenResourceError):  # the reader sees the end
             await process.stdin.send_all(data)
         if stalled.cancelled_caught:
-            self._cause = f"the export process did not respond for {STALLED_S:.0f} s"
+            self._cause = f"{self._name} did not respond for {STALLED_S:.0f} s"
             process.kill()
 
     async def _reap(self, process: trio.Process) -> None:
@@ -214,7 +225,7 @@ class ExportProcess:
         status = await process.wait()
         if not self._cause and not self._was_stopped:
             how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
-            self._cause = f"the export process {how}"
+            self._cause = f"{self._name} {how}"
 
     def _ended(self) -> None:
         """Give up on what the process had. Anything that came after a requested stop is for the next process."""
@@ -226,13 +237,13 @@ class ExportProcess:
         self._on_end(self._cause)
 
 
-async def _start() -> tuple[trio.Process, int]:
+async def _start(program: tuple[str, ...]) -> tuple[trio.Process, int]:
     """Start the process. The kernel kills it when the returned descriptor is closed."""
     lifeline, held = os.pipe()
     try:
         with trio.CancelScope(shield=True):
             process = await trio.lowlevel.open_process(
-                (*PROGRAM, str(lifeline)),
+                (*program, str(lifeline)),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.DEVNULL,  # a traceback may quote a token

@@ -120,7 +120,10 @@ class Poster:
         self._client: httpx.Client | None = None
 
     def post(self, body: bytes, headers: Mapping[str, str]) -> Reply:
-        """Make one request. A failure of the network is a reply with status 0."""
+        return self.request("POST", self._url, body, headers)
+
+    def request(self, method: str, url: str, body: bytes, headers: Mapping[str, str]) -> Reply:
+        """Make one request to a URL of the target's server. A failure of the network is a reply with status 0."""
         try:
             client = self._client = self._client or _open_client(self._url, self._timeout_s)
         except (ImportError, ValueError, httpx.InvalidURL):  # the message may quote the proxy's password
@@ -129,7 +132,7 @@ class Poster:
         with _Deadline(self._timeout_s) as deadline:
             try:
                 options = {"trace": deadline.watch}
-                with client.stream("POST", self._url, content=body, headers=merged, extensions=options) as response:
+                with client.stream(method, url, content=body, headers=merged, extensions=options) as response:
                     return Reply(response.status_code, _read(response), _retry_after_s(response.headers))
             except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
                 if deadline.has_passed or isinstance(error, httpx.TimeoutException):

@@ -14,6 +14,7 @@ from daemon.alerts.service import AlertService
 from daemon.api.app import Api
 from daemon.api.clock import wall_ms
 from daemon.autoscaling.service import AutoscalingService
+from daemon.cdn.service import Cdn
 from daemon.cluster.handover import Succession
 from daemon.cluster.leaders_clock import LeadersClock
 from daemon.cluster.own_record import OwnRecord
@@ -167,6 +168,7 @@ class Serving:
         nursery.start_soon(self._vault_key.run)
         await nursery.start(self._api.services.keeper.run, self._api.services)
         await nursery.start(self._api.services.exports.run, self._api.services)
+        await nursery.start(self._api.services.cdn.run, self._api.services)
         nursery.start_soon(follow_destinations, self._api)
         listeners = self._mesh.listeners
         await nursery.start(self.api_tls.run)
@@ -401,6 +403,7 @@ class Serving:
                 metrics=self._metrics,
                 alerts=AlertService(),
                 exports=Exports(mesh.server),
+                cdn=Cdn(mesh.server),
                 events=mesh.events,
                 refusals=mesh.refusals,
                 pulse=mesh.pulse,

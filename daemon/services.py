@@ -8,6 +8,7 @@ from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
 from consensus.ledger.ledger import Ledger
 from daemon.alerts.service import AlertService
+from daemon.cdn.service import Cdn
 from daemon.cluster.handover import Succession
 from daemon.cluster.leaders_clock import LeadersClock
 from daemon.cluster.own_record import OwnRecord
@@ -105,6 +106,7 @@ class Services:
     metrics: Recorder
     alerts: AlertService
     exports: Exports
+    cdn: Cdn
     events: EventLog
     refusals: Refusals
     pulse: Pulse

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import about, client_of, duration_ms, verb, verbose, verbs
-from cli.storage import buckets, keys
+from cli.storage import buckets, cdn, keys, public
 from cli.storage.paths import BUCKET, listed, path_of, size, tell
 from daemon.client import Client, segment
 from mesh.errors import MissingError, UsageError
@@ -76,6 +76,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     which.add_argument("--abort-all", action="store_true", help="abort every upload, including running ones")
     buckets.configure(place)
     keys.configure(place)
+    public.configure(place)
+    cdn.configure(place)
     verb(place, "buckets", "list buckets", list_buckets, "freecloud storage buckets")
     verbose(verb(place, "status", "show replication status", show_status, "freecloud storage status"))
     parser = verb(place, "check", "check all copies and list lost objects", check, "freecloud storage check")
@@ -191,13 +193,14 @@ def list_buckets(options: argparse.Namespace) -> int:
             "-" if bucket["quota_bytes"] is None else size(bucket["quota_bytes"]),
             KEPT_VERSIONS[bucket["versioning"]].format(bucket["old_versions"]),
             ", ".join(each["prefix"] or "all" for each in bucket["expiry"]) or "-",
+            public.access_text(bucket),
             bucket["created_at"],
             bucket.get("id", "-"),
         ]
         for bucket in answer["buckets"]
     ]
     output.table(
-        ["bucket", "objects", "size", "quota", "old versions", "expires", "created", "id"],
+        ["bucket", "objects", "size", "quota", "old versions", "expires", "access", "created", "id"],
         rows,
         empty=NO_BUCKETS,
     )

@@ -91,6 +91,8 @@ async def list_buckets(call: Call) -> Buckets:
                 "incomplete_uploads": uploads,
                 "incomplete_upload_bytes": upload_bytes,
                 "quota_bytes": bucket.quota_bytes or None,
+                "public": call.services.cdn.access(bucket.bucket_id)[0],
+                "website": call.services.cdn.access(bucket.bucket_id)[1],
             }
             for bucket, (uploads, upload_bytes) in zip(found, map(files.incomplete_uploads, found), strict=True)
         ],

@@ -22,6 +22,7 @@ from urllib.parse import urlsplit
 import trio
 
 from daemon.api.clock import when
+from daemon.config.api_settings import split_name
 from daemon.config.api_urls import api_origin, configured_hosts, machine_addresses, s3_hosts, s3_origin
 from daemon.config.certificate_child import (
     RENEW_BEFORE_S,
@@ -194,6 +195,8 @@ class ApiTls:
         hosts = [socket.gethostname().lower(), split_address(self._addresses["mesh"])[0].lower()]
         hosts += [*machine_addresses(ipv6=has_ipv6), "localhost", "127.0.0.1", "::1"]
         hosts = [host for host in hosts if re.fullmatch(r"[a-z0-9.:-]+", host) and host not in ("0.0.0.0", "::")]  # noqa: S104
+        names = [split_name(name)[0] for name in self._config.api.names]
+        hosts += [f"*.{name}" for name in names if re.fullmatch(r".+\.[a-z][a-z0-9-]*", name)]  # for websites
         key_pem = derive_key_pem(self._identity)
         certificate, self._context = await trio.to_thread.run_sync(
             self_signed_certificate, key_pem, self._stored, required, hosts, abandon_on_cancel=True

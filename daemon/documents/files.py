@@ -29,6 +29,8 @@ class Bucket(TypedDict):
     incomplete_uploads: int  # Number of multipart uploads that are neither completed nor aborted
     incomplete_upload_bytes: int  # Size of their parts
     quota_bytes: int | None  # Maximum total size; null for no quota
+    public: bool  # Whether anyone may read its objects
+    website: bool  # Whether it is also served as a website
 
 
 class Buckets(TypedDict):

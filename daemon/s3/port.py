@@ -36,6 +36,7 @@ class S3Port:
                 deadline=partial(change_deadline, services),
                 check_room=partial(check_room, services),
                 report=services.refusals.add_error,
+                public=services.cdn.directory(),
             )
         )
 

@@ -35,6 +35,7 @@ class S3Service:
         limits, room = replace(for_api(services.config.limits), allows_local_plain=True), services.headroom
         tls = None if is_loopback(services.addresses["s3"]) else services.api_tls.choose_for_s3
         serve = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_tight=room.is_tight)
+        serve = partial(serve, is_exempt=services.cdn.is_exempt)
         async with trio.open_nursery() as nursery:
             server = await nursery.start(serve, self._respond, [trio_listener(bound)])
             services.refusals.ask_http(server.statistics)

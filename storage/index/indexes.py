@@ -27,7 +27,7 @@ from consensus.ledger.ledger_entries import ForPart
 from consensus.proposals.outcomes import Committed
 from consensus.proposals.refusal_texts import error_of
 from consensus.raft.quorum import is_quorum
-from mesh.errors import FreecloudError, UnavailableError
+from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError, UsageError
 from storage.index.index_buckets import FOUND_MAX, BucketFacts
 from storage.index.index_entries import FILES, Change, ChangeUpload, MakeBucket, PutObject, SetMetadata
 from storage.index.index_rules import PART, no_bucket
@@ -78,6 +78,8 @@ class Indexes:
 
     def __init__(self, ledger: Ledger, groups: Groups | None = None, redundancy: Redundancy | None = None) -> None:
         self.redundancy = redundancy
+        self.on_change: Callable[[str, Change], None] | None = None
+        """Is called with the bucket's name after each change through this node that was, or may be, committed."""
         self._ledger = ledger
         self._groups = groups
         self._strangers_at = deque([-inf] * STRANGERS_MAX, STRANGERS_MAX)
@@ -243,6 +245,17 @@ class Indexes:
 
     async def change(self, bucket_name: str, change: Change, *, sealed_under: int = 0, deadline: float) -> Committed:
         """Have the index of this bucket take this. Raises as `Ledger.propose`; for `sealed_under` see `ForPart`."""
+        is_refused = False
+        try:
+            return await self._change(bucket_name, change, sealed_under, deadline)
+        except (ConflictError, MissingError, UsageError):
+            is_refused = True
+            raise
+        finally:
+            if self.on_change is not None and not is_refused:
+                self.on_change(bucket_name, change)
+
+    async def _change(self, bucket_name: str, change: Change, sealed_under: int, deadline: float) -> Committed:
         payload, log = FILES.encode(change), self._at_hand(bucket_name)
         if log is self._ledger:
             try:

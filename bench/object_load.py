@@ -6,6 +6,8 @@ one in each of its MiB, and nothing can make it smaller, so that nobody gets by 
 
 from __future__ import annotations
 
+import hashlib
+import hmac
 import json
 import os
 import socket
@@ -20,6 +22,8 @@ MIB = 1024 * 1024
 PIECE_BYTES = 256 * 1024
 ANSWER_S = 120.0
 ANSWER_BYTES = 1024
+REGION = "us-east-1"
+UNSIGNED = "UNSIGNED-PAYLOAD"
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +38,7 @@ class Load:
     seconds: float = 1.0
     count: int = 0
     token: str = ""
+    key: str = ""  # ID:SECRET, to sign each request with Signature V4
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +50,28 @@ class Done:
     p99_s: float
 
 
+class Signer:
+    """Signature V4 with an unsigned payload, for paths that need no escaping."""
+
+    def __init__(self, host: str, key: str) -> None:
+        self._host = host
+        self._key_id, _, secret = key.partition(":")
+        self._scope = f"{time.strftime('%Y%m%d', time.gmtime())}/{REGION}/s3/aws4_request"
+        self._key = f"AWS4{secret}".encode()
+        for part in self._scope.split("/"):
+            self._key = hmac.digest(self._key, part.encode(), "sha256")
+
+    def headers(self, method: str, path: str) -> str:
+        now, names = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), "host;x-amz-content-sha256;x-amz-date"
+        signed = f"host:{self._host}\nx-amz-content-sha256:{UNSIGNED}\nx-amz-date:{now}\n"
+        request = hashlib.sha256(f"{method}\n{path}\n\n{signed}\n{names}\n{UNSIGNED}".encode()).hexdigest()
+        signature = hmac.digest(self._key, f"AWS4-HMAC-SHA256\n{now}\n{self._scope}\n{request}".encode(), "sha256")
+        return (
+            f"x-amz-content-sha256: {UNSIGNED}\r\nx-amz-date: {now}\r\nAuthorization: AWS4-HMAC-SHA256 "
+            f"Credential={self._key_id}/{self._scope}, SignedHeaders={names}, Signature={signature.hex()}\r\n"
+        )
+
+
 class Connection:
     """One client's."""
 
@@ -54,11 +81,14 @@ class Connection:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._answers = self._socket.makefile("rb", PIECE_BYTES)
         told = f"Host: {load.address}\r\n" + (f"Authorization: Bearer {load.token}\r\n" if load.token else "")
-        self._head = f"{{}} {{}} HTTP/1.1\r\n{told}Content-Length: {{}}\r\n\r\n"
+        self._head = f"{{}} {{}} HTTP/1.1\r\n{told}{{}}Content-Length: {{}}\r\n\r\n"
+        self._signer = Signer(load.address, load.key) if load.key else None
 
     def ask(self, method: str, path: str, body: bytes | bytearray = b"") -> int:
         """One request; the status of its answer, which is read to its end."""
-        head = self._head.format(method, path, len(body)).encode()
+        head = self._head.format(
+            method, path, self._signer.headers(method, path) if self._signer else "", len(body)
+        ).encode()
         if len(body) < PIECE_BYTES:
             self._socket.sendall(head + body)
         else:

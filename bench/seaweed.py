@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,9 +19,10 @@ BUCKET = "bench"
 
 
 class SeaweedCluster:
-    """Runs while the context does."""
+    """Runs while the context does. With a `key` (ID:SECRET) it checks signatures."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, key: str = "") -> None:
+        self._key = key
         self._program = str(packages("seaweed", REQUIREMENTS) / "bin" / "weed")
         self._folder = folder
         self._stack = ExitStack()
@@ -28,12 +30,16 @@ class SeaweedCluster:
         self.address = ""
 
     def __enter__(self) -> SeaweedCluster:
-        port = self._start("master", "-mdir={folder}", "-volumeSizeLimitMB=1024", "-defaultReplication=002")
+        port = self._start(
+            "master", "-mdir={folder}", "-volumeSizeLimitMB=1024", "-telemetry=false", "-defaultReplication=002"
+        )
         master = f"127.0.0.1:{port}"
         for _ in range(VOLUMES):
             self._start("volume", "-dir={folder}", f"-master={master}", "-max=20")
         port = _port()
-        self._start("filer", f"-master={master}", "-defaultReplicaPlacement=002", "-s3", f"-s3.port={port}")
+        self._start(
+            "filer", f"-master={master}", "-defaultReplicaPlacement=002", "-s3", f"-s3.port={port}", *self._identity()
+        )
         self.address = f"127.0.0.1:{port}"
         try:
             moment("SeaweedFS to take an object", self._takes_objects)
@@ -57,8 +63,16 @@ class SeaweedCluster:
         self.processes.append(subprocess.Popen([*command, *words], cwd=folder, stdout=quiet, stderr=quiet))
         return port
 
+    def _identity(self) -> list[str]:
+        if not self._key:
+            return []
+        key_id, _, secret = self._key.partition(":")
+        user = {"name": "bench", "credentials": [{"accessKey": key_id, "secretKey": secret}], "actions": ["Admin"]}
+        (path := self._folder / "s3.json").write_text(json.dumps({"identities": [user]}))
+        return [f"-s3.config={path}"]
+
     def _takes_objects(self) -> bool:
-        connection = Connection(Load(self.address, "PUT", "", 0))
+        connection = Connection(Load(self.address, "PUT", "", 0, key=self._key))
         connection.ask("PUT", f"/{BUCKET}")
         return connection.ask("PUT", f"/{BUCKET}/first", b"content") == 200
 

@@ -6,7 +6,7 @@ that exists stays up to date for as long as its folder exists, so that a folder 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
@@ -90,6 +90,15 @@ def send(
     if source.is_folder:
         return store.put_folder(source.key, source.attributes.or_else(previous)), "folder"
     return store.put_file(source.path, source.key, previous, reached), "file"
+
+
+def held_back(sources: Sequence[Source], stored_keys: Container[str]) -> tuple[str, ...]:
+    """Return the prefixes of private folders whose marker failed. Their files would be downloaded into open folders."""
+    failed = [each for each in sources if each.is_folder and each.key not in stored_keys]
+    private = [each for each in failed if not is_ordinary_folder(each.attributes)]
+    for folder in private:
+        output.warn(f"left out the files in {output.one_line(str(folder.path))}, because its mode could not be stored")
+    return tuple(folder.key for folder in private)
 
 
 def warn_if_modes_are_lost(store: ObjectStore, sources: Sequence[Source], summary: Summary) -> None:

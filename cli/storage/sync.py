@@ -92,14 +92,17 @@ def _upload(sync: Sync, options: argparse.Namespace) -> list[Step]:
         return file_uploads.send(sync.store, step.source, sync.objects.get(step.key), difference, reached)[1]
 
     # Markers are stored first and removed last, so that no file is ever without the marker of its private folder.
-    for are_folders in (True, False):
-        _take(sync, options, [step for step in steps if step.source and step.is_folder is are_folders], send)
+    sources = [step.source for step in steps if step.source]
+    stored_keys = _take(sync, options, [step for step in steps if step.source and step.is_folder], send)
+    unmarked = file_uploads.held_back(sources, stored_keys)
+    files = [step for step in steps if step.source and not step.is_folder]
+    _take(sync, options, [step for step in files if not step.key.startswith(unmarked)], send)
     for are_folders in (False, True):
         some = [step for step in removals if step.is_folder is are_folders]
         if not _may_remove(sync, some):
             break
         _take(sync, options, some, send)
-    file_uploads.warn_if_modes_are_lost(sync.store, [step.source for step in steps if step.source], sync.summary)
+    file_uploads.warn_if_modes_are_lost(sync.store, sources, sync.summary)
     return steps
 
 
@@ -151,11 +154,15 @@ def _show(sync: Sync, options: argparse.Namespace, steps: list[Step]) -> list[St
     return steps
 
 
-def _take(sync: Sync, options: argparse.Namespace, steps: list[Step], act: Callable[[Step, Reached], Outcome]) -> None:
-    """Take steps in parallel, and record their outcomes and errors."""
+def _take(
+    sync: Sync, options: argparse.Namespace, steps: list[Step], act: Callable[[Step, Reached], Outcome]
+) -> set[str]:
+    """Take steps in parallel, and record their outcomes and errors. Returns the keys of those that succeeded."""
+    succeeded: set[str] = set()
 
     def report(result: tuple[Step, Outcome]) -> None:
         step, outcome = result
+        succeeded.add(step.key)
         sync.summary.add(outcome, step.size_bytes)
         _print(options, step, done=True)
 
@@ -164,6 +171,7 @@ def _take(sync: Sync, options: argparse.Namespace, steps: list[Step], act: Calla
     sync.summary.errors += try_each(
         steps, lambda step, reached: (step, act(step, reached)), "done", report, sizes, keys
     )
+    return succeeded
 
 
 def _no_quorum() -> NoQuorumError:

@@ -40,7 +40,7 @@ def upload(options: argparse.Namespace) -> int:
         objects |= store.listing(prefix)
         sources += file_uploads.sources_in(store, folder, tree, prefix, objects)
     sources = _without_repeats(sources)
-    named = {source.key for source in files}
+    named, stored_keys = {source.key for source in files}, set[str]()
     # An object that will expire is uploaded again, so that it gets its whole lifetime.
     rules = buckets.expiry_of(store.client, options.bucket)
     expiring = tuple(rule["prefix"] for rule in rules if rule["after_s"] is not None)
@@ -54,14 +54,18 @@ def upload(options: argparse.Namespace) -> int:
 
     def report(result: tuple[StoredObject, Outcome]) -> None:
         stored, outcome = result
+        stored_keys.add(stored["key"])
         summary.add(outcome, stored["size_bytes"])
         paths.tell(options, {name: value for name, value in stored.items() if name != "metadata"}, stored["key"])
 
-    # Markers go first, so that an interrupted upload leaves no file without the marker of its private folder.
-    for are_folders in (True, False):
-        some = [source for source in sources if source.is_folder is are_folders]
+    def put_all(some: list[Source]) -> None:
         sizes, keys = [source.size_bytes for source in some], [source.key for source in some]
         summary.errors += try_each(some, put, "uploaded", report, sizes, keys)
+
+    # Markers go first, so that an interrupted upload leaves no file without the marker of its private folder.
+    put_all([source for source in sources if source.is_folder])
+    unmarked = file_uploads.held_back(sources, stored_keys)
+    put_all([source for source in sources if not source.is_folder and not source.key.startswith(unmarked)])
     file_uploads.warn_if_modes_are_lost(store, sources, summary)
     return summary.finish("uploaded", is_json=options.json)
 

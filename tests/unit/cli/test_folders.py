@@ -19,7 +19,8 @@ from hypothesis import strategies as st
 from cli.main import main
 from cli.storage import etags, file_names
 from cli.storage.attributes import Attributes
-from mesh.errors import ConflictError
+from cli.storage.object_store import ObjectStore
+from mesh.errors import ConflictError, UnreachableError
 from tests.unit.cli.memory_bucket import Bucket, put_in_place
 
 Capture = pytest.CaptureFixture[str]
@@ -153,6 +154,14 @@ def test_nothing_private_is_ever_open(
     monkeypatch.setattr("cli.storage.parallel.AT_ONCE", 1)
     monkeypatch.setattr(os, "chmod", look_and_chmod)
     assert (main(down), seen) == (0, {0o600, 0o700})
+
+
+def test_the_files_of_a_private_folder_wait_for_its_marker(
+    bucket: Bucket, up: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    make("mine", {"a": 0o644, "secret/": 0o700, "secret/a": 0o644})
+    monkeypatch.setattr(ObjectStore, "put_folder", Mock(side_effect=UnreachableError("no response")))
+    assert (main(up), bucket.sent) == (5, ["mine/a"])
 
 
 def test_a_file_system_without_modes_takes_only_what_is_not_private(

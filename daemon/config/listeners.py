@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
@@ -30,6 +30,10 @@ answers with cookies, some of which it refuses afterwards: a client that thinks 
 one cookie in a hundred)."""
 
 PRIVILEGED_BELOW = 1024
+
+S3_ELSEWHERE = "127.0.0.1:16790"
+"""The S3 port's default on a node that was given a port near the usual one. Its owner probably numbers this machine's
+nodes from there, and the next number must stay free for the next node."""
 
 ADVERTISED = "advertise"
 """Kept beside the ports."""
@@ -99,6 +103,7 @@ def open_listeners(config: Config, home: Home) -> Listeners:
     """
     stored = load_ports(home)
     named = {"mesh": config.listen, "http": config.http, "ingress": config.ingress, "sql": config.sql}
+    stored.setdefault("s3", _default_for_s3(named.values()))
     # A named port comes first, so that no default port takes its place.
     named = {**named, "s3": None} if config.s3 is None else {"s3": config.s3, **named}
     if config.domains.https is not None:
@@ -127,6 +132,12 @@ def open_listeners(config: Config, home: Home) -> Listeners:
         notices += _https_notices(config, addresses["ingress"])
     sockets_in_order = tcp["mesh"], gossip, tcp["http"], tcp["ingress"], tcp["sql"], tcp["s3"], unix, sql_unix
     return Listeners(*sockets_in_order, addresses, tuple(notices), tcp.get("https"))
+
+
+def _default_for_s3(named: Iterable[str | None]) -> str:
+    usual = split_address(DEFAULT_ADDRESS["s3"])[1]
+    is_near = any(usual <= split_address(address)[1] < usual + TRIES for address in named if address)
+    return S3_ELSEWHERE if is_near else DEFAULT_ADDRESS["s3"]
 
 
 def _advertised(config: Config, name: str, stored: Mapping[str, str]) -> str | None:

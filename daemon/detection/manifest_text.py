@@ -18,6 +18,7 @@ SUGGESTIONS = {
     "domains": "[www.example.com]",
     "health": "{path: /health}",
     "database": "true  # a SQL database at DATABASE_URL",
+    "bucket": "uploads  # S3 storage, with the AWS_* variables set",
     "secrets": "[API_KEY]  # set it with `freecloud secrets set API_KEY`",
 }
 
@@ -33,7 +34,7 @@ def manifest_text(choices: Mapping[str, Choice]) -> str:
     for key, (value, reason) in ordered(choices):
         lines += [f"# {reason}", f"{key}: {yaml_of(value)}"]
     unfit: tuple[str, ...] = ("domains", "health") if "kind" in choices else ()
-    unfit += ("health", "database", "secrets") if "runtime" in choices else ()
+    unfit += ("health", "database", "bucket", "secrets") if "runtime" in choices else ()
     lines += ["", "# Other keys that you may want:"]
     lines += [f"# {key}: {example}" for key, example in SUGGESTIONS.items() if key not in (*choices, *unfit)]
     return "\n".join(lines) + "\n"

@@ -7,9 +7,11 @@ from daemon.api.patience import change_deadline
 from daemon.documents.apps import Step
 from daemon.s3.keys import KeyStore, new_key, require_s3_level
 from daemon.s3.management import ensure_bucket, has_bucket, is_in_a_release
+from daemon.secrets.app_secrets import AppSecrets
+from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.services import Services
-from mesh.errors import FailedError, FreecloudError, RefusedError
-from scheduler.manifest.manifest import Manifest, bucket_secret
+from mesh.errors import ConflictError, FailedError, FreecloudError, RefusedError
+from scheduler.manifest.manifest import BUCKET_VARIABLES, Manifest, bucket_secret
 
 
 async def check_bucket(services: Services, principal: Principal, manifest: Manifest) -> None:
@@ -27,6 +29,22 @@ async def check_bucket(services: Services, principal: Principal, manifest: Manif
             why=f"giving {manifest.name} the bucket {manifest.bucket} requires the scope 'data'",
             hint="deploy it once as the node's owner, or with a token that has the scopes deploy and data",
             code="scope",
+        )
+    _check_own_secrets(services, manifest)
+
+
+def _check_own_secrets(services: Services, manifest: Manifest) -> None:
+    """Refuse to move an app from the S3 service that its own secrets name to a bucket without its files."""
+    name, ledger = manifest.name, services.ledger
+    if name in ledger.state.apps and services.scheduler.manifest_of(name).bucket:
+        return
+    own = AppSecrets(ledger, SealedSecrets(ledger, services.keys)).read(name)
+    if taken := [each for each in BUCKET_VARIABLES if each in own and not each.endswith("_REGION")]:
+        raise ConflictError(
+            f"`bucket` would move {name} to another S3 service, without its files",
+            why=f"the app's own secrets set {', '.join(taken)}",
+            hint="to keep its storage, remove `bucket` from the manifest; "
+            f"to use the built-in one, run `freecloud secrets rm NAME --app {name}` for each",
         )
 
 

@@ -14,8 +14,8 @@ from daemon.documents.s3 import NewS3Key, S3Endpoint, S3Key, S3KeyRemoved, S3Key
 from daemon.s3.keys import REGION, USER_KEY, KeyStore, StoredKey, new_key, require_s3_level
 from daemon.services import Services
 from mesh.errors import ConflictError, ExhaustedError, MissingError, UsageError
-from scheduler.manifest.manifest import decode_manifest
-from scheduler.manifest.manifest_reader import BUCKET_NAME, BUCKET_NAME_RULE
+from scheduler.manifest.manifest import BUCKET_NAME_RULE, decode_manifest
+from storage.index.index_rules import BUCKET_NAME
 
 KEYS_MAX = 200
 """Users' keys in a mesh. They count against the limit on secrets, which buckets and apps need too."""

@@ -47,6 +47,8 @@ ENGINE_NAME = r"[a-z][a-z0-9_-]{0,39}"
 BUCKET_KEY = "s3:app:"
 """With `APP:BUCKET`, the secret that holds an app's access key. A release lists it, like its `DATABASE` secret."""
 
+BUCKET_NAME_RULE = "use 3 to 63 lowercase letters, digits and hyphens, starting and ending with a letter or digit"
+
 BUCKET_VARIABLES = (
     "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_REGION",
     "AWS_DEFAULT_REGION", "AWS_STORAGE_BUCKET_NAME", "BUCKET_NAME",

@@ -12,6 +12,7 @@ from mesh.errors import ManifestError
 from scheduler.manifest.app_kinds import command_of, inner_path, optional_command, read_cron, read_domains, read_kind
 from scheduler.manifest.autoscale import read_autoscale
 from scheduler.manifest.manifest import (
+    BUCKET_NAME_RULE,
     BUCKET_VARIABLES,
     DATABASE,
     ENGINE,
@@ -55,10 +56,8 @@ KEYS = (
     "release_command", "cron", "domains", "public", "autoscale", "bucket",
 )  # fmt: skip
 
-BUCKET_NAME = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
-BUCKET_NAME_RULE = "use 3 to 63 lowercase letters, digits and hyphens, starting and ending with a letter or digit"
-
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
+_BUCKET = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 _LABEL = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._/-]{0,61}[A-Za-z0-9])?")
 _ROLLOUT_KEYS = ("max_unavailable", "max_surge", "deadline", "rollback")
@@ -131,7 +130,7 @@ def _with_bucket(top: Section, manifest: Manifest) -> Manifest:
     if not isinstance(node, Scalar) or node.kind in (ScalarKind.FLAG, ScalarKind.NULL):
         hint = f"for example, `bucket: {manifest.name}-files`"
         raise mistake(node, "bucket must be the name of a bucket", why=f"got {describe(node)}", hint=hint)
-    if not BUCKET_NAME.fullmatch(node.text):
+    if not _BUCKET.fullmatch(node.text):
         raise mistake(node, f"invalid bucket name {node.text!r}", why=BUCKET_NAME_RULE)
     if manifest.runtime == STATIC:
         raise mistake(node, "a static site runs no code that could use a bucket", hint="remove `bucket`")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import client_of, verb
-from mesh.errors import FreecloudError, UsageError
+from mesh.errors import FreecloudError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from daemon.client import Client
@@ -29,10 +29,14 @@ def run(options: argparse.Namespace) -> int:
     from cli.providers.login_steps import showing_waits
     from daemon.providers.vault import no_entry, vault_status
     from scheduler.providers.catalog import PROVIDERS, find_provider
+    from scheduler.providers.remote_entries import remote_of
 
+    if remote := remote_of(options.provider or ""):
+        raise _manual_remote(remote[:40])
     name = "" if options.provider is None else find_provider(options.provider).name
     client = client_of(options)
-    entries = [entry for entry in vault_status(client)["entries"] if entry["name"] in PROVIDERS]
+    listed = vault_status(client)["entries"]
+    entries = [entry for entry in listed if entry["name"] in PROVIDERS]
     stored = [entry["name"] for entry in entries]
     if options.token is not None and not name:
         if len(stored) != 1:
@@ -48,6 +52,10 @@ def run(options: argparse.Namespace) -> int:
         vault = open_vault(options, client)
         with showing_waits():
             results = [_rotate(vault, name, options.token)] if name else [_catch_up(vault, entry) for entry in due]
+    for entry in () if name else listed:
+        due_ms = entry["rotate_at_ms"]
+        if (remote := remote_of(entry["name"])) and due_ms is not None and due_ms <= time.time() * 1000:
+            results.append({"provider": entry["name"], "outcome": "failed", "notices": [str(_manual_remote(remote))]})
     if options.json:
         document: Rotations = {"rotations": results}
         output.result(document)
@@ -56,6 +64,14 @@ def run(options: argparse.Namespace) -> int:
     for result in () if options.json else results:
         _show(result, output.sentence)
     return int(any(result["outcome"] == "failed" for result in results))
+
+
+def _manual_remote(remote: str) -> RefusedError:
+    from daemon.providers.rotation import MANUAL
+    from scheduler.providers.remote_entries import rotation_advice
+
+    what, why = f"cannot rotate the credential of remote {remote}", "only you can create a storage key"
+    return RefusedError(what, why=why, hint=rotation_advice(remote), code=MANUAL)
 
 
 def rotate_due(vault: Vault, client: Client) -> None:

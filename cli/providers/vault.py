@@ -33,7 +33,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         ("disallow", "stop a node from using a credential while the vault is locked", disallow),
     ):
         keeper = verb(place, word, summary, run, f"freecloud vault {word} render --on laptop")
-        about(keeper, "entry", "vault entry", help="name of the provider")
+        about(keeper, "entry", "vault entry", help="name of the provider, or remote-NAME for a storage remote")
         about(keeper, "--on", "node", metavar="NODE", help="name or id of the node (default: this node)")
     summary = f"change the passphrase, to one from a prompt or {NEW_PASSPHRASE}"
     verb(place, "passphrase", summary, change_passphrase, "freecloud vault passphrase")
@@ -128,6 +128,7 @@ def allow(options: argparse.Namespace) -> int:
 
 def disallow(options: argparse.Namespace) -> int:
     from cli.providers.vault_prompt import open_vault
+    from scheduler.providers.remote_entries import remote_of
 
     client = client_of(options)
     entry, node_id, node = _entry_and_node(options, client)
@@ -136,7 +137,8 @@ def disallow(options: argparse.Namespace) -> int:
         raise MissingError(f"{node} is not a keeper of {name}", hint="see `freecloud vault list`")
     open_vault(options, client).disallow(name, node_id)
     text = f"{node} is not a keeper of {name} any more, but may have a copy of the current token"
-    return _done(options, client, f"{text}; replace that with `freecloud vault rotate {name}`")
+    command = f"storage remote rotate {remote_of(name)}" if remote_of(name) else f"vault rotate {name}"
+    return _done(options, client, f"{text}; replace that with `freecloud {command}`")
 
 
 def change_passphrase(options: argparse.Namespace) -> int:
@@ -155,6 +157,7 @@ def change_passphrase(options: argparse.Namespace) -> int:
 
 def reset(options: argparse.Namespace) -> int:
     from daemon.providers.vault import no_vault, vault_status
+    from scheduler.providers.remote_entries import remote_of
 
     client = client_of(options)
     status = vault_status(client)
@@ -166,6 +169,8 @@ def reset(options: argparse.Namespace) -> int:
         if not prompts.can_ask():
             raise UsageError("resetting the vault needs confirmation", why=f"it {loss}", hint="add --yes")
         output.note(f"This {loss}, on all nodes. Hosted nodes and published sites keep running.")
+        if any(remote_of(entry["name"]) for entry in status["entries"]):
+            output.note("Storage remotes stop until you run `freecloud storage remote rotate`.")
         if not prompts.confirm("Delete the vault?", default=False):
             raise UsageError("cancelled", why="the vault was not deleted")
     client.delete(PATH, version=status["version"])
@@ -179,11 +184,18 @@ def reset(options: argparse.Namespace) -> int:
 def _entry_and_node(options: argparse.Namespace, client: Client) -> tuple[VaultEntry, str, str]:
     """Check the arguments before asking for the passphrase. Return the entry, and the node's id and name."""
     from daemon.providers.vault import find_node, no_entry, vault_status
-    from scheduler.providers.catalog import find_provider
+    from scheduler.providers.catalog import PROVIDERS, find_provider
+    from scheduler.providers.remote_entries import entry_of, remote_of
 
     if options.on == "":
         raise UsageError("--on is empty", hint="give a node's name, or omit the flag for this node")
-    name, status = find_provider(options.entry).name, vault_status(client)
+    status, name = vault_status(client), options.entry
+    stored = [entry["name"] for entry in status["entries"]]
+    if name not in PROVIDERS and entry_of(name) in stored:
+        name = entry_of(name)
+    name = name if remote_of(name) else find_provider(name).name
+    if remote_of(name) and name not in stored:
+        raise MissingError(f"the vault has no entry {name[:48]!r}", hint="see `freecloud vault list`")
     entry = next((entry for entry in status["entries"] if entry["name"] == name), None)
     if entry is None:
         raise no_entry(name)

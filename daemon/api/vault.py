@@ -143,12 +143,15 @@ def _status(call: Call) -> VaultStatus:
 
 
 def _entry(call: Call, entry: ledger_vault.VaultEntry) -> VaultEntry:
+    from scheduler.providers import remote_entries
     from scheduler.providers.catalog import PROVIDERS
     from scheduler.providers.rotation_policy import due_ms, is_automatic
 
     vault, provider = call.services.ledger.state.vault, PROVIDERS.get(entry.name)  # a newer node may know more of them
     early = vault.is_due_early(entry)
     due = due_ms(provider, entry.kind, entry.rotation, entry.issued_ms, is_exposed=early) if provider else None
+    if remote_entries.remote_of(entry.name):
+        due = remote_entries.due_ms(entry.rotation, entry.issued_ms, is_exposed=early)
     return {
         "name": entry.name,
         "revision": entry.revision,

@@ -7,6 +7,8 @@ Its argument is the descriptor of a pipe that closes when the daemon ends. Each 
     child    {"progress": TEXT}
              {"node": NAME, "trouble": TEXT}            for "watch"; the text is empty after a recovery
              {"result": {...}} | {"question": TEXT} | {"error": {"code", "kind", "what", "why", "hint"}}     last
+
+The job "remote" changes to binary frames after its first message; see `daemon.remotes.child`.
 """
 
 from __future__ import annotations
@@ -40,8 +42,13 @@ def progress(text: str) -> None:
 
 def run(job: dict[str, Any]) -> dict[str, Any]:
     """Do a job, and return the last message."""
-    if job["job"] == "watch":
+    if job["job"] in ("watch", "remote"):
         sys.modules.update(dict.fromkeys(UNUSED))  # type: ignore[arg-type]
+    if job["job"] == "remote":
+        from daemon.remotes.child import serve
+
+        serve(job, send, _unexpected)
+        return {"result": {}}
     from daemon.client import Client
     from daemon.providers.vault import open_as_keeper, open_with_key
     from scheduler.providers.api import on_wait

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.ledger_vault import VaultEntry
 from daemon.api.clock import wall_ms
+from scheduler.providers import remote_entries
 from scheduler.providers import rotation_policy as policy
 from scheduler.providers.catalog import PROVIDERS
 
@@ -15,9 +16,11 @@ DAY_MS = 24 * 3600 * 1000
 
 def due_ms(state: LedgerState, entry: VaultEntry) -> int | None:
     """Return the time from which an entry is due for rotation, or None if it never is."""
+    is_exposed = state.vault.is_due_early(entry)
+    if remote_entries.remote_of(entry.name):
+        return remote_entries.due_ms(entry.rotation, entry.issued_ms, is_exposed=is_exposed)
     if entry.name not in PROVIDERS:
         return None
-    is_exposed = state.vault.is_due_early(entry)
     return policy.due_ms(PROVIDERS[entry.name], entry.kind, entry.rotation, entry.issued_ms, is_exposed=is_exposed)
 
 
@@ -31,7 +34,10 @@ def rotation_warnings(state: LedgerState, now_ms: int | None = None) -> Iterator
 
 
 def _cause(state: LedgerState, entry: VaultEntry, now_ms: int) -> str:
-    what = f"the {PROVIDERS[entry.name].title} {'login' if entry.kind == 'oauth' else 'token'}"
+    if remote := remote_entries.remote_of(entry.name):
+        what = f"the credential of remote {remote}"
+    else:
+        what = f"the {PROVIDERS[entry.name].title} {'login' if entry.kind == 'oauth' else 'token'}"
     if state.vault.is_due_early(entry):
         return f"a former keeper could read {what}"
     if entry.rotation in policy.UNFINISHED:
@@ -40,6 +46,8 @@ def _cause(state: LedgerState, entry: VaultEntry, now_ms: int) -> str:
 
 
 def _advice(state: LedgerState, entry: VaultEntry) -> str:
+    if remote := remote_entries.remote_of(entry.name):
+        return remote_entries.rotation_advice(remote)
     provider = PROVIDERS[entry.name]
     if not policy.is_automatic(provider, entry.kind, entry.rotation):
         return policy.manual_advice(provider, entry.kind)

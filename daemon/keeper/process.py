@@ -40,11 +40,15 @@ class Child:
     def __init__(self, process: trio.Process) -> None:
         assert process.stdio is not None
         self._process = process
-        self._pipes = process.stdio
+        self.pipes = process.stdio
 
     async def send(self, message: Message) -> None:
         with suppress(trio.BrokenResourceError):  # `follow` reports that the child has ended
-            await self._pipes.send_all(json.dumps(message).encode() + b"\n")
+            await self.pipes.send_all(json.dumps(message).encode() + b"\n")
+
+    async def wait_ready(self) -> None:
+        """Wait until a child that then takes binary requests on `pipes` is ready. Raises as `follow`."""
+        await self.follow(lambda message: None)
 
     async def follow(self, on_message: Callable[[Message], None]) -> Message:
         """Pass on the child's messages until it sends its result or a question, and return that message.
@@ -53,11 +57,11 @@ class Child:
             FreecloudError: The child's error, or "keeper.crashed" if it ended without a last message.
         """
         rest = b""
-        while len(rest) <= LINE_BYTES_MAX and (received := await self._pipes.receive_some()):
+        while len(rest) <= LINE_BYTES_MAX and (received := await self.pipes.receive_some()):
             *lines, rest = (rest + received).split(b"\n")
             for line in lines:
                 message = _parsed(line)
-                if "result" in message or "question" in message:
+                if message.keys() & {"result", "question", "ready"}:
                     return message
                 on_message(message)
             await trio.sleep(READ_PAUSE_S)

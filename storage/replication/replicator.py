@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import chain
 from math import inf
 from typing import TypeVar
@@ -49,6 +50,7 @@ from storage.replication.chunk_calls import (
 )
 from storage.replication.hedged_fetch import first_given
 from storage.replication.latency import Pace
+from storage.replication.outside import Outside, nodes_then_outside
 from storage.replication.placement import JOIN_POLL_S, JOIN_S, Places
 from storage.replication.read_order import read_order
 from storage.replication.rendezvous import ranked
@@ -67,6 +69,9 @@ QUICK_S = 0.025
 
 LATE_BYTES_MAX = 16 * 1024 * 1024
 """Of chunks that are safe and whose last copy is still on its way. One slow node must not fill this one's memory."""
+
+RESTORING_MAX = 8
+"""Chunks from a remote that are being stored on the nodes in the background. A reader waits for any further one."""
 
 DISK_THREADS = 12
 """Each waits for the disk nearly all of the time, and all that wait at once are served by one sync of the journal."""
@@ -120,6 +125,9 @@ class Copies:
         self._nursery: trio.Nursery | None = None
         self.late_bytes = 0
         """Of chunks that are safe, and whose last copy is on its way."""
+        self.outside: Outside | None = None
+        """Reads from the mesh's remotes, if it has any."""
+        self._restoring = 0
         self._disk = Threads(DISK_THREADS)
         self._writer = ChunkWriter(store)
         self._last_copies = LastCopies(store, self._on_disk)
@@ -345,7 +353,8 @@ class Copies:
     async def fetch(self, name: bytes, *, deadline: float) -> bytes:
         """The sealed bytes of this name, from here or from the first who gives them whole.
 
-        In that case this node keeps them, too, if it is one of those who are to.
+        In that case this node keeps them, too, if it is one of those who are to. Remotes are asked last, and a chunk
+        that comes from one is stored on its nodes again.
 
         Raises:
             UnavailableError: Nobody did in time.
@@ -354,6 +363,25 @@ class Copies:
             return await self._get(name)
         except FreecloudError:
             pass  # whatever is wrong here, others have it
+        if self.outside is None:
+            found, is_from_outside = await self._from_nodes(name, deadline), False
+        else:
+            from_nodes = partial(self._from_nodes, name, deadline)
+            found, is_from_outside = await nodes_then_outside(from_nodes, self.outside, name, deadline)
+        if found is None:
+            why, hint = "no reachable node has a copy", "see `freecloud storage check`"
+            raise UnavailableError("cannot read a chunk of this file", why=why, hint=hint)
+        if self._nursery is None:
+            return found
+        if is_from_outside and self._restoring >= RESTORING_MAX:
+            await self._restore(name, found, min(deadline, trio.current_time() + KEEP_S))
+        elif is_from_outside:
+            self._nursery.start_soon(self._restore, name, found, trio.current_time() + SLOW_KEEP_S)
+        elif self._me in self._places().seats(name) and self.late_bytes < LATE_BYTES_MAX:
+            self._nursery.start_soon(self._mend, name, found)
+        return found
+
+    async def _from_nodes(self, name: bytes, deadline: float) -> bytes | None:
         found = await self._ask_all(name, deadline)
         if found is None:
             # It may have moved to nodes that this one has not heard of.
@@ -362,12 +390,15 @@ class Copies:
                 await self._refresh(deadline)
             if self._places().version != version:
                 found = await self._ask_all(name, deadline)
-        if found is None:
-            why, hint = "no reachable node has a copy", "see `freecloud storage check`"
-            raise UnavailableError("cannot read a chunk of this file", why=why, hint=hint)
-        if self._nursery is not None and self._me in self._places().seats(name) and self.late_bytes < LATE_BYTES_MAX:
-            self._nursery.start_soon(self._mend, name, found)
         return found
+
+    async def _restore(self, name: bytes, sealed: bytes, deadline: float) -> None:
+        self._restoring += 1
+        try:
+            with suppress(FreecloudError):  # the remote still has it, and a check tries again
+                await self.keep(name, sealed, deadline=deadline)
+        finally:
+            self._restoring -= 1
 
     async def _ask_all(self, name: bytes, deadline: float) -> bytes | None:
         """Ask the trusted nodes in `read_order`, and then the untrusted ones."""

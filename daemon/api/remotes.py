@@ -1,0 +1,55 @@
+"""The API routes for remotes. The code behind them is imported at the first request.
+
+No route takes a credential: the client tests it, and stores it in the vault before it adds the remote.
+"""
+
+from __future__ import annotations
+
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation, schema
+from daemon.documents.remotes import RemoteRemoved, Remotes, RemoteSettings
+
+ADD = schema(
+    ("name", "kind", "settings", "cap_bytes"),
+    name="string",
+    kind="string",
+    settings="object",
+    cap_bytes="integer",
+    dry_run="boolean",
+)
+CAP = schema(("cap_bytes",), cap_bytes="integer")
+REMOVE = schema(keep_credential="boolean")
+
+
+async def list_remotes(call: Call) -> Remotes:
+    if not call.services.remotes.is_used():
+        return {"remotes": []}
+    return {"remotes": await call.services.remotes.manager().describe()}
+
+
+async def add_remote(call: Call) -> RemoteSettings:
+    from daemon.remotes import management
+
+    return await management.add_remote(call.services, await json_of(call, ADD))
+
+
+async def set_cap(call: Call) -> RemoteSettings:
+    from daemon.remotes import management
+
+    return await management.set_cap(call.services, call.path("name"), (await json_of(call, CAP))["cap_bytes"])
+
+
+async def remove_remote(call: Call) -> RemoteRemoved:
+    from daemon.remotes import management
+
+    return await management.remove_remote(call.services, call.path("name"), call.is_set("keep_credential"))
+
+
+PATH = "/v1/remotes"
+
+OPERATIONS = (
+    Operation("GET", PATH, "read", "List remotes", list_remotes, Remotes),
+    Operation("POST", PATH, "admin", "Add a remote", add_remote, RemoteSettings, ADD, adds=True),
+    Operation("PUT", PATH + "/{name}/cap", "admin", "Change a remote's size cap", set_cap, RemoteSettings, CAP),
+    Operation("DELETE", PATH + "/{name}", "admin", "Remove a remote", remove_remote, RemoteRemoved, query=REMOVE),
+)

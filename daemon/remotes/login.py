@@ -1,0 +1,68 @@
+"""A remote's vault entry, and the use of it. Commands and the keeper's child process share this module.
+
+The entry holds the remote's address together with the credential, and the vault's owner signs it. A node or an API
+token that changes the list of remotes therefore cannot send the credential to another server.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from dataclasses import asdict, field
+
+from mesh.dataclass import dataclass
+from mesh.errors import DamagedError
+from scheduler.providers.credential import Credential
+from storage.backends.base import Backend, BackendError, open_backend
+from storage.backends.settings import check_credential
+from storage.maintenance.remote_inventory import CHUNKS_MAX
+
+_CHUNK_KEY = re.compile(r"[0-9a-f]{64}")
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteLogin:
+    kind: str
+    settings: dict[str, str]
+    prefix: str
+    credential: dict[str, str] = field(repr=False)
+
+    def encode(self) -> str:
+        return json.dumps(asdict(self), sort_keys=True)
+
+    def is_for(self, kind: str, settings: dict[str, str], prefix: str) -> bool:
+        return (self.kind, self.settings, self.prefix) == (kind, settings, prefix)
+
+    def open(self) -> Backend:
+        return open_backend(self.kind, self.settings, self.credential)
+
+    def key_of(self, name: bytes) -> str:
+        return f"{self.prefix}chunks/{name.hex()}"
+
+    def chunks(self, backend: Backend) -> Iterator[tuple[bytes, int]]:
+        """List the names and sizes of this mesh's chunks. Any other key is ignored, and so is never deleted."""
+        folder = f"{self.prefix}chunks/"
+        for count, entry in enumerate(backend.list(folder)):
+            if count >= 2 * CHUNKS_MAX:
+                raise too_many_objects()
+            if entry.key.startswith(folder) and _CHUNK_KEY.fullmatch(entry.key, len(folder)):
+                yield bytes.fromhex(entry.key[len(folder) :]), entry.size
+
+
+def too_many_objects() -> BackendError:
+    return BackendError("cannot list the remote", why=f"it lists more than {CHUNKS_MAX} objects")
+
+
+def new_login(kind: str, settings: dict[str, str], prefix: str, credential: dict[str, str]) -> RemoteLogin:
+    """Check the form of a credential that the user gave. Raise UsageError if it is invalid."""
+    return RemoteLogin(kind, settings, prefix, check_credential(kind, credential))
+
+
+def login_in(credential: Credential) -> RemoteLogin:
+    try:
+        found = json.loads(credential.token)
+        return RemoteLogin(found["kind"], dict(found["settings"]), found["prefix"], dict(found["credential"]))
+    except (ValueError, LookupError, TypeError):
+        what, why = f"cannot read vault entry {credential.provider}", "it holds no credential of a remote"
+        raise DamagedError(what, why=why, code="vault.damaged") from None

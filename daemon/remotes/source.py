@@ -1,0 +1,74 @@
+"""The mesh's files, as the keeper of a remote reads them."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from math import inf
+
+import trio
+
+from daemon.services import Services
+from mesh.errors import FreecloudError
+from storage.index.index_entries import WITHIN, StoredObject
+from storage.index.index_rules import PART
+from storage.objects.bloom import NeededNames, pages_of
+from storage.replication.capacity import MIB
+from storage.replication.replicator import Copies
+from storage.replication.throttle import Throttle
+
+BARRIER_S = 10.0
+FETCH_S = 30.0
+CATCH_UP_EVERY_S = 60.0
+"""A node that does not vote in an idle index group learns of a change only when it asks."""
+
+NAMES_PER_TURN = 512
+
+
+class MeshSource:
+    """A `storage.maintenance.remote_copies.Source`."""
+
+    def __init__(self, services: Services, copies: Copies) -> None:
+        self._services = services
+        self._copies = copies
+        self._throttle = Throttle(services.config.limits.files_repair_mib_per_second * MIB)
+        self._catch_up_at = -inf
+
+    def is_current(self) -> bool:
+        return self._services.ledger.leader is not None
+
+    async def version(self) -> object:
+        groups, state = self._services.groups, self._services.ledger.state
+        if trio.current_time() >= self._catch_up_at:
+            self._catch_up_at = trio.current_time() + CATCH_UP_EVERY_S
+            me = self._services.identity.node_id
+            if any(me not in each.group.configuration.all_voters() for each in groups.hosted.values()):
+                with suppress(FreecloudError):  # no leader: this is tried again in a minute
+                    await self._services.files.indexes.refresh_all()
+        return state.stored_parts[PART].applied, {slot: group.part.applied for slot, group in groups.hosted.items()}
+
+    async def names(self) -> AsyncIterator[bytes | None]:
+        files, count = self._services.files, 0
+        if files.indexes.unavailable():
+            yield None
+        for opened in files.indexes.each():
+            async for page in pages_of(opened):
+                for bucket, version in page:
+                    if not isinstance(version.past, StoredObject) or version.past.content.depth == WITHIN:
+                        continue
+                    try:
+                        async for name in files.chunks_of(bucket, version.past.content):
+                            yield name
+                            if not (count := count + 1) % NAMES_PER_TURN:
+                                await trio.lowlevel.checkpoint()
+                    except FreecloudError:
+                        yield None
+
+    async def needed(self) -> NeededNames:
+        await self._services.ledger.read_barrier(deadline=trio.current_time() + BARRIER_S)
+        return await self._services.files.needed_chunks()
+
+    async def fetch(self, name: bytes) -> bytes:
+        sealed = await self._copies.fetch(name, deadline=trio.current_time() + FETCH_S)
+        await self._throttle.pay(len(sealed))
+        return sealed

@@ -1,0 +1,28 @@
+"""The vault entries of storage remotes: their names, and when their credentials are due for replacement."""
+
+from __future__ import annotations
+
+from scheduler.providers.credential import ROTATE_AFTER_MS
+from scheduler.providers.rotation_policy import OFF
+
+PREFIX = "remote-"
+
+
+def entry_of(remote: str) -> str:
+    return PREFIX + remote
+
+
+def remote_of(entry: str) -> str:
+    """Return the remote that a vault entry belongs to, or "" for a provider's login."""
+    return entry.removeprefix(PREFIX) if entry.startswith(PREFIX) else ""
+
+
+def due_ms(rotation: str, issued_ms: int, *, is_exposed: bool) -> int | None:
+    """Return the time from which the user is asked for a new credential, or None for never."""
+    if is_exposed:
+        return 0
+    return None if rotation == OFF else issued_ms + ROTATE_AFTER_MS
+
+
+def rotation_advice(remote: str) -> str:
+    return f"create a new key at the provider and run `freecloud storage remote rotate {remote}`"

@@ -93,7 +93,8 @@ def _guarded(arguments: list[str]) -> int:
 
 def _explained(error: FreecloudError) -> FreecloudError:
     """Name the cause if the node is too old to have the routes that a command needs."""
-    if error.stable_code == "not-found" and re.search(r" at /v1/(vault\b|telemetry\b|nodes/[^/]+/wake$)", error.what):
+    new_routes = r" at /v1/((vault|telemetry|remotes)\b|nodes/[^/]+/wake$)"
+    if error.stable_code == "not-found" and re.search(new_routes, error.what):
         hint = "upgrade freecloud on that node and restart its daemon"
         return UpgradeNeeded("the node's version does not have this command", hint=hint)
     return error

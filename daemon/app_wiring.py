@@ -33,6 +33,7 @@ from daemon.keeper.service import Keeper
 from daemon.mesh_side import MeshSide
 from daemon.metrics.collector import Collector
 from daemon.metrics.recorder import Recorder
+from daemon.remotes.service import RemoteService
 from daemon.s3.service import S3Service, with_buckets
 from daemon.secrets.unlocked import UnlockedKey
 from daemon.services import Services
@@ -169,6 +170,7 @@ class Serving:
         await nursery.start(self._api.services.keeper.run, self._api.services)
         await nursery.start(self._api.services.exports.run, self._api.services)
         await nursery.start(self._api.services.cdn.run, self._api.services)
+        await nursery.start(self._api.services.remotes.run, self._api.services)
         nursery.start_soon(follow_destinations, self._api)
         listeners = self._mesh.listeners
         await nursery.start(self.api_tls.run)
@@ -402,6 +404,7 @@ class Serving:
                 jobs=self._jobs,
                 metrics=self._metrics,
                 alerts=AlertService(),
+                remotes=RemoteService(mesh.server, self._filing.copies),
                 exports=Exports(mesh.server),
                 cdn=Cdn(mesh.server),
                 events=mesh.events,

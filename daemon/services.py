@@ -22,6 +22,7 @@ from daemon.domains.service import Domains
 from daemon.export.service import Exports
 from daemon.keeper.service import Keeper
 from daemon.metrics.recorder import Recorder
+from daemon.remotes.service import RemoteService
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.unlocked import UnlockedKey
 from daemon.shards.service import Shards
@@ -102,6 +103,7 @@ class Services:
     sponsoring: Sponsoring
     sleep: SleepService
     guest_copies: GuestCopies
+    remotes: RemoteService
     jobs: Jobs
     metrics: Recorder
     alerts: AlertService

@@ -96,10 +96,10 @@ class Filing:
         self._places = Places(None, ())
         self._redundancy = Redundancy(me, ledger, peers, is_here=self._is_here)
         self.chunks = Shelf(home.chunks)
-        self._copies = self._make_copies(peers, server)
+        self.copies = self._make_copies(peers, server)
         keys = SealedBucketKeys(ledger, secrets)
         uploads = Uploads(peers, server, members=self._trusted, boottime=boottime, is_first_start=is_first_start)
-        self._objects = Objects(self._copies)
+        self._objects = Objects(self.copies)
         indexes = Indexes(ledger, groups, self._redundancy)
         self.files = Files(ledger, indexes, keys, self._objects, uploads, boottime=boottime)
         clock = VotersClock(me, ledger, peers, wall_ms)
@@ -112,7 +112,7 @@ class Filing:
         self._moves = self._make_moves(throttle, pulse, jobs)
         self.debts = Debts(peers, server, self.upkeep, self._moves)
         self._offering = Offering(me, ledger, self.chunks, free_bytes=self._room_bytes, wait=pulse.reader())
-        self._scrub = Scrub(self.chunks, self._copies, jobs, note)
+        self._scrub = Scrub(self.chunks, self.copies, jobs, note)
         self._checks = PartChecks(me, ledger, peers, server, diverged=self._part_diverged, groups=groups)
         self._compaction = Compaction(self.chunks, jobs)
         self.reclaim = Reclaim(self.chunks, self.files, self.upkeep, self._compaction, self._room_bytes)
@@ -137,7 +137,7 @@ class Filing:
 
         return Census(
             self.files,
-            self._copies,
+            self.copies,
             peers,
             places=self.places,
             members=lambda: starts(trusted=True),
@@ -151,7 +151,7 @@ class Filing:
         return Upkeep(
             self._me,
             self.chunks,
-            self._copies,
+            self.copies,
             self.files,
             uploads,
             self._ledger,
@@ -167,7 +167,7 @@ class Filing:
         return Moves(
             self._me,
             self.chunks,
-            self._copies,
+            self.copies,
             self._ledger,
             is_here=self._is_here,
             wait=pulse.reader(),
@@ -196,7 +196,7 @@ class Filing:
         """Hold and bring, until cancelled."""
         try:
             async with trio.open_nursery() as nursery:
-                await nursery.start(self._copies.run)
+                await nursery.start(self.copies.run)
                 nursery.start_soon(self._objects.run)
                 nursery.start_soon(self.upkeep.run)
                 nursery.start_soon(self.guest_copies.run)

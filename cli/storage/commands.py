@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import about, client_of, duration_ms, verb, verbose, verbs
-from cli.storage import buckets, cdn, keys, public
+from cli.storage import buckets, cdn, keys, public, remotes
 from cli.storage.paths import BUCKET, listed, path_of, size, tell
 from daemon.client import Client, segment
 from mesh.errors import MissingError, UsageError
@@ -78,6 +78,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     keys.configure(place)
     public.configure(place)
     cdn.configure(place)
+    remotes.configure(place)
     verb(place, "buckets", "list buckets", list_buckets, "freecloud storage buckets")
     verbose(verb(place, "status", "show replication status", show_status, "freecloud storage status"))
     parser = verb(place, "check", "check all copies and list lost objects", check, "freecloud storage check")

@@ -225,7 +225,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(hosted_warnings(state, services.ledger.quorum().voters))
     found.extend(sleep_warnings(state, services.sleep))
     found.extend(services.keeper.warnings(services))
-    found.extend([*services.exports.warnings(), *services.cdn.warnings()])
+    found.extend([*services.exports.warnings(), *services.cdn.warnings(), *services.remotes.warnings()])
     for app in apps:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
     if trouble := services.database.statistics().trouble:

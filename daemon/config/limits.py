@@ -53,6 +53,8 @@ class NodeLimits:
             same on every node.
         files_repair_mib_per_second: Of copies that this node sends to nodes that lack them, or takes over.
         untrusted_audit_interval_s: How often an untrusted node has to prove that it still stores its chunks.
+        remote_sweep_after_s: A chunk is deleted from a remote once no object has needed it for this long. It applies
+            on the remote's keeper.
         rebalance_after_s: When a node has been up for so long, replicas move to it if that spreads their app better;
             0 turns these moves off. The same on every node.
         sleep_idle_s: A hosted node that sleeps goes to sleep after so long without work. The same on every node.
@@ -138,6 +140,7 @@ class NodeLimits:
     files_repair_after_s: int = 600
     files_repair_mib_per_second: int = 64
     untrusted_audit_interval_s: int = 600
+    remote_sweep_after_s: int = 3600
     rebalance_after_s: int = 300
     sleep_idle_s: int = 300
     sleep_wake_s: int = 180

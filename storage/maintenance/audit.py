@@ -70,6 +70,8 @@ class Count:
     named: list[Owner] = field(default_factory=list)  # the first of these
     unlisted: int = 0  # other objects, whose list of chunks could not be read this time
     rescued: int = 0  # chunks that only a guest had
+    restored: int = 0  # chunks that only a remote had
+    silent_remotes: set[str] = field(default_factory=set)
     last_lost: Owner | None = None
 
     def lose(self, owner: Owner) -> None:
@@ -168,8 +170,10 @@ class Census:
             await self._count(count, waiting, counted)
         if count.rescued:
             self._note("files.rescued", f"{count.rescued} chunks were restored from untrusted nodes")
-            if count.unlisted:  # their lists may be among them
-                return await self.take(counted, readers)
+        if count.restored:
+            self._note("files.rescued", f"{count.restored} chunks were restored from remotes")
+        if (count.rescued or count.restored) and count.unlisted:  # their lists may be among them
+            return await self.take(counted, readers)
         if count.short or count.lost:
             self._spared.clear()
         if count.lost > self.lost:
@@ -214,13 +218,14 @@ class Census:
         others: set[NodeId],
         answering: set[NodeId],
         guests: Sequence[NodeId] = (),
+        sealed: bytes | None = None,
     ) -> bool:
         """Whether enough of those others have this chunk, by now; who is given it is added to `having`."""
         wanted = max(1, min(ENOUGH, len(others))) - len(having & others)
         if wanted <= 0:
             return True
         deadline, lacking = trio.current_time() + GIVE_S, (others & answering) - having
-        sealed = await first_given(self._peers, name, sorted(having), guests, deadline=deadline)
+        sealed = sealed or await first_given(self._peers, name, sorted(having), guests, deadline=deadline)
         for node_id in dict.fromkeys([*self._places().order(name), *sorted(lacking)]):
             if sealed is not None and wanted and node_id in lacking:
                 with suppress(FreecloudError):  # the next one; what nobody takes is counted
@@ -266,6 +271,7 @@ class Census:
         for guest in sorted(count.guests):
             if names := [name for name, having in held.items() if not having]:
                 await self._rescue(guest, names, held, count)
+        await self._restore(held, count)
         for owner, name in waiting:
             count.chunks += name is not None
             if name is None:
@@ -339,3 +345,19 @@ class Census:
             if trio.current_time() >= deadline:
                 return
         count.guests.add(guest)
+
+    async def _restore(self, held: Mapping[bytes, set[NodeId]], count: Count) -> None:
+        """Give trusted nodes the chunks that no node has and a remote does."""
+        if (outside := self._copies.outside) is None:
+            return
+        names = iter([name for name, having in held.items() if not having])
+
+        async def restore() -> None:
+            for name in names:
+                if sealed := await outside(name, trio.current_time() + GIVE_S, count.silent_remotes):
+                    await self._spread(name, held[name], set(count.answering), count.answering, sealed=sealed)
+                    count.restored += bool(held[name])
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(READ_AT_ONCE):
+                nursery.start_soon(restore)

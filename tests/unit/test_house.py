@@ -101,6 +101,8 @@ MACHINES = (
     "query/pgwire/scram.py",
     "query/pgwire/statements.py",
     "storage/chunks/chunks.py",
+    "storage/maintenance/remote_inventory.py",
+    "storage/maintenance/remote_plan.py",
     "mesh/link/frame_rate.py",
     "mesh/link/framing.py",
     "mesh/link/keepalive.py",

@@ -34,11 +34,15 @@ class S3Port:
                 refresh_keys=keys.catch_up,
                 now_s=time.time,
                 deadline=partial(change_deadline, services),
-                check_room=partial(check_room, services),
+                check_room=self._check_room,
                 report=services.refusals.add_error,
                 public=services.cdn.directory(),
             )
         )
+
+    async def _check_room(self, size_bytes: int) -> None:
+        self._services.headroom.check_addition()
+        await check_room(self._services, size_bytes)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":

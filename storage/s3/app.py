@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from urllib.parse import unquote_to_bytes
 
-from mesh.errors import FreecloudError
+from mesh.errors import FreecloudError, MissingError, UnavailableError
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import BROKEN_OFF, HttpRefused, PeerGone
 from storage.s3 import buckets, copy, cors, listing, multipart, objects, public
 from storage.s3.context import S3Context
 from storage.s3.errors import S3Error, access_denied, not_implemented, s3_error
 from storage.s3.operation import Operation, S3Request, Target
-from storage.s3.request import RequestHead
+from storage.s3.request import AccessKey, RequestHead
 from storage.s3.responses import ErrorResponse, Response, expected_error
 from storage.s3.signature import Authenticated, authenticate
 from storage.s3.unsupported import refuse_unsupported_headers, subresource_of
@@ -72,6 +73,7 @@ class S3App:
                 raise access_denied("the request is not signed")
             return await public.answer(self._context, published, head)
         head, key = signed.head, signed.key
+        self._refuse_bucket_in_host(head, key)
         if head.bucket and not key.covers(head.bucket):
             raise access_denied("the access key is not valid for this bucket")
         operation = _operation_of(head)
@@ -79,7 +81,18 @@ class S3App:
         if operation.writes and key.read_only:
             raise access_denied("the access key is read-only")
         refuse_unsupported_headers(head.headers)
+        if operation.adds:
+            await self._context.check_room(0)
         return await operation.handler(S3Request(self._context, signed, _raw_body(receive)))
+
+    def _refuse_bucket_in_host(self, head: RequestHead, key: AccessKey) -> None:
+        """Refuse the virtual-hosted style, the default of many SDKs: its object key would be taken for a bucket."""
+        label, _, domain = head.headers.get("host", "").partition(".")
+        if domain.partition(":")[0] == "localhost" and key.covers(label):
+            with suppress(MissingError, UnavailableError):
+                self._context.files.bucket(label)
+                message = "The bucket must be in the path, not in the host name. Turn on path-style addressing."
+                raise S3Error(400, "InvalidRequest", message)
 
     async def _authenticate(self, head: RequestHead) -> Authenticated | None:
         context = self._context

@@ -23,6 +23,6 @@ class S3Context:
     refresh_keys: Callable[[], Awaitable[object]]  # awaited before an unknown key is refused; must limit its own rate
     now_s: Callable[[], float]  # Unix time
     deadline: Callable[[], float]  # in trio time, for a change that starts now
-    check_room: Callable[[int], Awaitable[None]]  # raises ExhaustedError if the nodes cannot hold so many more bytes
+    check_room: Callable[[int], Awaitable[None]]  # raises if this disk is full, or the nodes lack so many more bytes
     report: Callable[[FreecloudError], None]  # counts a failure of the file store; its text may hold object keys
     public: PublicBuckets | None = None  # None: every request must be signed

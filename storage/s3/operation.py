@@ -90,6 +90,11 @@ class Operation:
     copies: bool = False  # selected by the header x-amz-copy-source
 
     @cached_property
+    def adds(self) -> bool:
+        """Whether it stores something, and so is refused while the node's disk is full. Deleting stays possible."""
+        return self.writes and self.method != "DELETE" and self.subresource not in ("delete", "versioning")
+
+    @cached_property
     def name(self) -> str:
         """The operation's name in S3, such as PutObject for the handler `put_object`."""
         return self.handler.__name__.title().replace("_", "")

@@ -77,6 +77,8 @@ class Server:
         self.versions = Versions(self.files)
         self.keys = {KEY.access_key_id: KEY}
         self.keys_elsewhere: dict[str, AccessKey] = {}
+        self.room_bytes = ROOM_BYTES
+        self.host = "localhost"
         self.reported: list[FreecloudError] = []
         self.app = S3App(
             S3Context(
@@ -95,7 +97,7 @@ class Server:
         self.keys.update(self.keys_elsewhere)
 
     async def _check_room(self, size_bytes: int) -> None:
-        if size_bytes > ROOM_BYTES:
+        if size_bytes >= self.room_bytes:
             raise ExhaustedError("not enough space", code="limit.room")
 
     @asynccontextmanager
@@ -104,10 +106,10 @@ class Server:
     ) -> AsyncIterator[Wire]:
         """Send the signed head of a request."""
         headers = {name.replace("_", "-"): value for name, value in fields.items()}
-        signed = Signer(key, "UNSIGNED-PAYLOAD").headers(method, f"http://localhost{target}", headers)
+        signed = Signer(key, "UNSIGNED-PAYLOAD").headers(method, f"http://{self.host}{target}", headers)
         lines = "".join(f"{name}: {value}\r\n" for name, value in signed.items())
         async with wire_to(asgi_handler(self.app), HttpLimits(body_bytes_max=1 << 50)) as wire:
-            head = f"{method} {target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {size}\r\n{lines}"
+            head = f"{method} {target} HTTP/1.1\r\nHost: {self.host}\r\nContent-Length: {size}\r\n{lines}"
             await wire.send(head.encode() + b"Connection: close\r\n\r\n")
             yield wire
 

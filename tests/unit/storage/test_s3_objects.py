@@ -132,6 +132,23 @@ async def test_a_large_upload_is_refused_before_its_body(tmp_path: Path) -> None
             assert (await answer_on(wire)).error == error
 
 
+async def test_a_full_node_refuses_additions_but_still_reads_and_deletes(tmp_path: Path) -> None:
+    server = await with_one_object(tmp_path)
+    server.room_bytes = 0
+    for method, target in (("PUT", "/photos/b"), ("PUT", "/another"), ("POST", "/photos/b?uploads")):
+        assert (await server.ask(method, target)).error == (507, "InsufficientStorage")
+    assert [(await server.ask(method, "/photos/a")).status for method in ("GET", "DELETE")] == [200, 204]
+
+
+async def test_a_bucket_in_the_host_name_is_refused_with_advice(tmp_path: Path) -> None:
+    server = await with_one_object(tmp_path)
+    server.host = "photos.localhost:6790"
+    refused = await server.ask("PUT", "/photos/b", b"1")
+    assert (refused.status, b"path-style" in refused.body, server.stored()) == (400, True, ["a"])
+    server.host = "proxy.localhost:6790"
+    assert (await server.ask("GET", "/photos/a")).status == 200
+
+
 async def test_a_key_that_is_revoked_during_an_upload_stores_nothing(tmp_path: Path) -> None:
     server = await with_one_object(tmp_path)
     async with server.begin("PUT", "/photos/b", len(LARGE), Expect="100-continue") as wire:

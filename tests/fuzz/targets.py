@@ -62,6 +62,7 @@ from tests.fuzz import (
     provider_logins,
     remote_backends,
     s3_requests,
+    s3_xml,
     shard_parameters,
     traces,
     vault,
@@ -661,5 +662,6 @@ TARGETS = (
         0.2,
         swollen_bytes=16 * 1024,
     ),
+    Target("s3-xml", s3_xml.parse, s3_xml.EXAMPLES, s3_xml.WORDS, {"storage/s3/xml_text.py": "timestamp"}, 0.2),
     Target("answers", wire.answers, wire.ANSWERS, wire.WORDS, {"query/pgwire/client_protocol.py": ""}),
 )

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from urllib.parse import urlsplit
 
 import trio
 
@@ -39,7 +40,9 @@ class Directory:
         self._services = services
         self._ledger, self._files = services.ledger, services.files
         self._secrets = SealedSecrets(services.ledger, services.keys)
-        self._names = {"localhost", *(split_name(name)[0] for name in services.config.api.names)}
+        api = services.config.api
+        self._names = {"localhost", *(split_name(name)[0] for name in api.names)}
+        self._names.add(urlsplit(api.s3_url).hostname or "localhost")
         self._seen: tuple[LedgerState | None, int] = (None, 0)
         self._lacks_key = False
         self._records: dict[str, tuple[SecretRecord, Settings]] = {}  # by bucket id
@@ -187,7 +190,7 @@ class Directory:
                 raise MissingError("this node cannot decrypt the settings of buckets yet", hint="try again")
             if (new := change(old)) == old:
                 return new
-            _check_level(self._ledger.state)
+            check_level(self._ledger.state)
             record = self._ledger.state.secrets.get(name := PREFIX + old.bucket_id)
             entry = PutSecret(self._secrets.seal(name, encode(new)), record.mark if record else NO_SECRET)
             try:
@@ -202,7 +205,7 @@ class Directory:
         raise ConflictError(f"cannot change the settings of bucket {bucket}", why="other clients keep changing them")
 
 
-def _check_level(state: LedgerState) -> None:
+def check_level(state: LedgerState) -> None:
     if state.mesh is not None and state.mesh.feature_level >= PUBLIC_LEVEL:
         return
     members = state.active_members().values()

@@ -101,7 +101,8 @@ def _website_warnings(services: Services, settings: Settings, urls: list[str]) -
     found = []
     with suppress(MissingError, UnavailableError):  # only a hint is lost
         if services.files.known(services.files.bucket(settings.bucket), INDEX_PAGE) is None:
-            found.append(f"the bucket has no {INDEX_PAGE} at its top, so the website has no start page")
+            upload = f"freecloud storage sync DIR --bucket {settings.bucket} --prefix /"
+            found.append(f"the bucket has no {INDEX_PAGE} at its top; upload a site with `{upload}`")
     address, certificate = services.addresses["s3"], services.api_tls.certificate
     if is_loopback(address):
         return found

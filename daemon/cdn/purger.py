@@ -44,7 +44,7 @@ def changed_keys(change: entries.Change) -> Iterable[str]:
     if isinstance(change, entries.Expire):
         return {key for key, _ in change.versions}
     if isinstance(change, entries.ChangeUpload):
-        entry = UPLOADS.decode(change.entry)
+        entry: object = UPLOADS.decode(change.entry)
         return (entry.key,) if isinstance(entry, CompleteUpload) else ()
     return (change.key,) if isinstance(change, CHANGES_OF_ONE_KEY) else ()
 

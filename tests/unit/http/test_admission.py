@@ -55,10 +55,13 @@ class Door:
 
 @asynccontextmanager
 async def door_of(
-    limits: HttpLimits, tls: ssl.SSLContext | None = None, is_tight: Callable[[], bool] | None = None
+    limits: HttpLimits,
+    tls: ssl.SSLContext | None = None,
+    is_tight: Callable[[], bool] | None = None,
+    is_exempt: Callable[[str], bool] | None = None,
 ) -> AsyncIterator[Door]:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    server = HttpServer(answer, limits, tls=tls, is_tight=is_tight)
+    server = HttpServer(answer, limits, tls=tls, is_tight=is_tight, is_exempt=is_exempt)
     with ExitStack() as sockets, trio.fail_after(20):
         async with trio.open_nursery() as nursery:
             await nursery.start(server.run, listeners)
@@ -159,6 +162,16 @@ async def test_an_address_has_its_share_and_gets_back_what_it_closes() -> None:
             await trio.testing.wait_all_tasks_blocked()
         for source in ("127.1.1.1", "127.1.2.1", "127.0.0.1", "127.0.0.1"):
             assert (await heard(await door.enter(GET, source))).endswith(b"hello")
+
+
+async def test_an_exempt_address_has_no_limit_of_its_own_and_is_never_slowed() -> None:
+    async with door_of(HttpLimits(connections_an_address_max=1), is_exempt="127.1.1.1".__eq__) as door:
+        for _ in range(3):
+            assert (await heard(await door.enter(GET, "127.1.1.1"))).endswith(b"hello")
+            assert b" 400 " in await heard(await door.enter(b"not a request\r\n\r\n", "127.1.1.1"))
+        assert door.server.statistics().slowed == 0
+        await door.enter(b"", "127.1.2.1")
+        assert await heard(await door.enter(GET, "127.1.2.1")) == b""
 
 
 @pytest.mark.autojump

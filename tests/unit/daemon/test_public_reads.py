@@ -1,0 +1,212 @@
+"""Anonymous reads under virtual time: how often they ask the leader, and which responses a CDN may store."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from consensus.ledger.records import SecretRecord
+from daemon.cdn import directory
+from daemon.cdn.freshness import CACHEABLE_S, PURGE_DELAY_S, Freshness
+from daemon.cdn.settings import CdnSettings, Settings, encode
+from mesh.errors import NoQuorumError, UpgradeNeeded
+from mesh.http.asgi import asgi_handler
+from storage.s3.app import S3App
+from storage.s3.cors import RULES_MAX
+from storage.s3.cors_rules import CorsRule, cors_headers
+from tests.unit.http.served import wire_to
+from tests.unit.storage.s3_server import Answer, Server, answer_on, s3_server
+
+CACHED = "public, max-age=0, s-maxage=3600"
+CDN = CdnSettings(("https://www.example.org", "https://shared.example.org/photos"), ("203.0.113.0/24",))
+RULE = "<CORSRule><AllowedOrigin>{}</AllowedOrigin><AllowedMethod>{}</AllowedMethod>{}</CORSRule>"
+
+
+class Leader:
+    """A double for the read barrier."""
+
+    def __init__(self) -> None:
+        self.asked = 0
+        self.answer_s = 0.01
+        self.has_quorum = True
+
+    async def refresh(self) -> float:
+        self.asked += 1
+        await trio.sleep(self.answer_s)
+        if not self.has_quorum:
+            raise NoQuorumError("no leader")
+        return 0.0
+
+
+class Node:
+    """The S3 application and the directory, over a cluster state whose secrets are not encrypted."""
+
+    def __init__(self, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.server, self.leader = server, Leader()
+        self.state = SimpleNamespace(news=0, secrets={})
+        secrets = SimpleNamespace(plain=lambda name: self.state.secrets[name].ciphertext)
+        monkeypatch.setattr(directory, "SealedSecrets", lambda *_: secrets)
+        monkeypatch.setattr(server.files.indexes, "refresh_ledger", self.leader.refresh)
+        monkeypatch.setattr(server.files, "refresh", lambda *_, **__: _current())
+        api = SimpleNamespace(names=("cloud.example.com:8443", "photos.example.net", "example.net"), s3_url="")
+        services: Any = SimpleNamespace(
+            ledger=SimpleNamespace(state=self.state), files=server.files, keys=None, config=SimpleNamespace(api=api)
+        )
+        self.directory = directory.Directory(services)
+        server.app = S3App(replace(server.app._context, public=self.directory))
+
+    def store(self, settings: Settings) -> None:
+        for prefix in ("public:", "bucket:"):
+            name = prefix + settings.bucket_id
+            self.state.secrets[name] = SecretRecord(name, 1, encode(settings), 0)
+        self.state.news += 1
+
+    async def get(self, path: str) -> Answer:
+        async with wire_to(asgi_handler(self.server.app)) as wire:
+            await wire.send(f"GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
+            return await answer_on(wire, "GET")
+
+
+async def _current() -> float:
+    return 0.0
+
+
+async def website(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
+    server = await s3_server(tmp_path)
+    assert (await server.ask("PUT", "/photos/a", b"1" * 20_000)).status == 200
+    node = Node(server, monkeypatch)
+    node.store(Settings("photos", server.files.bucket("photos").bucket_id, is_public=True, is_website=True, cdn=CDN))
+    return node
+
+
+@pytest.mark.autojump
+async def test_a_crowd_of_readers_asks_the_leader_once_a_second() -> None:
+    leader = Leader()
+    freshness = Freshness(leader.refresh)
+
+    async def read() -> None:
+        await freshness.confirm()
+        assert freshness.is_cacheable
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(1000):
+            nursery.start_soon(read)
+            await trio.sleep(0.005)
+    assert leader.asked == 5
+    assert CACHEABLE_S < PURGE_DELAY_S
+
+
+@pytest.mark.autojump
+async def test_without_a_quorum_only_one_reader_waits() -> None:
+    leader = Leader()
+    leader.answer_s, leader.has_quorum = 8, False
+    freshness = Freshness(leader.refresh)
+    await freshness.confirm()
+    await trio.sleep(1)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(freshness.confirm)
+        await trio.sleep(1)
+        with trio.fail_after(0.1):
+            await freshness.confirm()
+    assert (leader.asked, freshness.is_cacheable) == (2, False)
+
+
+@pytest.mark.autojump
+async def test_a_copy_that_may_be_old_is_served_but_not_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = await website(tmp_path, monkeypatch)
+    for answer_s, has_quorum, expected in (
+        (0, True, CACHED),
+        (0, False, "no-store"),
+        (2, True, "no-store"),
+        (0, True, CACHED),
+    ):
+        node.leader.answer_s, node.leader.has_quorum = answer_s, has_quorum
+        await trio.sleep(PURGE_DELAY_S)
+        read = await node.get("/photos/a")
+        assert (read.status, read.headers["cache-control"]) == (200, expected)
+
+
+@pytest.mark.autojump
+async def test_a_slow_read_is_not_cached_if_the_object_changed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = await website(tmp_path, monkeypatch)
+    node.server.copies.fetch_s = 2 * PURGE_DELAY_S
+
+    async def overwrite() -> None:
+        await trio.sleep(0.5)
+        assert (await node.server.ask("PUT", "/photos/a", b"2" * 20_000)).status == 200
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(overwrite)
+        old = await node.get("/photos/a")
+    new = await node.get("/photos/a")
+    assert (old.body[:1], old.headers["cache-control"]) == (b"1", "no-store")
+    assert (new.body[:1], new.headers["cache-control"]) == (b"2", CACHED)
+
+
+@pytest.mark.autojump
+async def test_hosts_and_addresses_follow_the_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = await website(tmp_path, monkeypatch)
+    for host in ("photos.localhost:6790", "PHOTOS.cloud.example.com.", "www.example.org", "www.example.org:443"):
+        assert node.directory.bucket_at(host) == "photos", host
+    others = ("", "[::1]:6790", "other.localhost", "photos.example.org", "www.example.org:6790", "shared.example.org")
+    for host in (*others, "photos.example.net"):  # the last is a name of the node itself
+        assert node.directory.bucket_at(host) == "", host
+    assert node.directory.is_exempt("::ffff:203.0.113.9")
+    assert not node.directory.is_exempt("203.0.114.9")
+    node.store(replace(node.directory.settings("photos"), is_website=False, cdn=None))
+    assert not node.directory.bucket_at("photos.localhost")
+    assert not node.directory.is_exempt("203.0.113.9")
+
+
+def test_settings_are_refused_until_all_nodes_are_upgraded() -> None:
+    members = {1: SimpleNamespace(name="old-node", trusted=True, feature_level=18)}
+    state: Any = SimpleNamespace(mesh=SimpleNamespace(feature_level=18), active_members=lambda: members)
+    with pytest.raises(UpgradeNeeded, match="old-node"):
+        directory.check_level(state)
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize(
+    ("rules", "code"),
+    [
+        ("", "MalformedXML"),
+        (RULE.format("*", "GET", "") * (RULES_MAX + 1), "MalformedXML"),
+        (RULE.format("*", "GET", "<Unknown/>"), "MalformedXML"),
+        (RULE.format("*", "GET", "<MaxAgeSeconds>-1</MaxAgeSeconds>"), "MalformedXML"),
+        (RULE.format("*", "PATCH", ""), "InvalidRequest"),
+        (RULE.format("https://*.*.test", "GET", ""), "InvalidRequest"),
+        (RULE.format("https://a.test/", "GET", ""), "InvalidRequest"),
+        (RULE.format("a" * 20_000, "GET", ""), "InvalidRequest"),
+        (RULE.format("*", "GET", "<ExposeHeader>a&#10;b: c</ExposeHeader>"), "InvalidRequest"),
+        (" " * 70_000, "MaxMessageLengthExceeded"),
+    ],
+    ids=lambda text: text[-40:],
+)
+async def test_bad_cors_rules_are_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rules: str, code: str
+) -> None:
+    node = await website(tmp_path, monkeypatch)
+    body = f"<CORSConfiguration>{rules}</CORSConfiguration>".encode()
+    assert (await node.server.ask("PUT", "/photos?cors", body)).error == (400, code)
+
+
+def test_the_first_matching_cors_rule_decides() -> None:
+    rules = (CorsRule(("https://*.a.test",), ("PUT",), ("x-amz-*",), max_age_s=0), CorsRule(("*",), ("GET",)))
+    assert cors_headers(rules, "https://b.a.test", "PUT", ["x-amz-date"]) == {
+        "access-control-allow-origin": "https://b.a.test",
+        "access-control-allow-credentials": "true",
+        "access-control-allow-methods": "PUT",
+        "access-control-allow-headers": "x-amz-date",
+        "access-control-max-age": "0",
+    }
+    assert cors_headers(rules, "null", "GET") == {
+        "access-control-allow-origin": "*",
+        "access-control-allow-methods": "GET",
+    }
+    assert not cors_headers(rules, "https://b.a.test", "PUT", ["content-type"])
+    assert not cors_headers(rules, "https://b.a.test.example", "PUT")

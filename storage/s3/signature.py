@@ -127,9 +127,11 @@ def _v4_header(head: RequestHead, find_key: FindKey, now_s: float) -> Authentica
     claim = _claim(
         "AuthorizationHeaderMalformed", parts["Credential"], timestamp, parts["SignedHeaders"], parts["Signature"]
     )
-    payload_hash = head.headers.get("x-amz-content-sha256")
+    has_body = head.headers.get("content-length", "0") != "0" or "transfer-encoding" in head.headers
+    payload_hash = head.headers.get("x-amz-content-sha256", None if has_body else _EMPTY_SHA256)  # curl 7 omits it
     if payload_hash is None:
-        raise S3Error(400, "InvalidRequest", "The request needs an x-amz-content-sha256 header.")
+        message = f"A request with a body needs the header x-amz-content-sha256: its SHA-256, or {UNSIGNED_PAYLOAD}."
+        raise S3Error(400, "InvalidRequest", message)
     if abs(now_s - claim.signed_at_s) > CLOCK_SKEW_S:
         message = f"The request's time differs from the node's by more than {CLOCK_SKEW_S // 60} minutes."
         details = {"RequestTime": timestamp, "ServerTime": _iso(now_s)}
@@ -145,8 +147,8 @@ def _v4_query(head: RequestHead, find_key: FindKey, now_s: float) -> Authenticat
     algorithm, credential, timestamp, expires, signed_headers, signature = (head.query[n] for n in _V4_PARAMETERS)
     if algorithm != ALGORITHM:
         raise S3Error(400, malformed, f"X-Amz-Algorithm must be {ALGORITHM}.")
-    if not _SECONDS.fullmatch(expires) or not 0 <= int(expires) <= EXPIRES_MAX_S:
-        raise S3Error(400, malformed, f"X-Amz-Expires must be from 0 to {EXPIRES_MAX_S} seconds (7 days).")
+    if not _SECONDS.fullmatch(expires) or int(expires) > EXPIRES_MAX_S:
+        raise S3Error(400, malformed, f"X-Amz-Expires must be a number of seconds, at most {EXPIRES_MAX_S} (7 days).")
     claim = _claim(malformed, credential, timestamp, signed_headers, signature)
     if claim.signed_at_s - now_s > CLOCK_SKEW_S:
         raise S3Error(403, "AccessDenied", "Request is not valid yet.", {"ServerTime": _iso(now_s)})

@@ -109,9 +109,9 @@ def test_a_wrong_signature(port: Port) -> None:
 def test_an_expired_or_altered_link(port: Port, version: str) -> None:
     client = s3_client(port.node, port.key, signature_version=version)
     place = {"Bucket": "mine", "Key": "object"}
-    expired, valid = (client.generate_presigned_url("put_object", place, seconds) for seconds in (0, 3600))
+    expired, valid = (client.generate_presigned_url("put_object", place, seconds) for seconds in (-60, 3600))
     assert send("PUT", expired, {}, b"new") == (403, "AccessDenied")
-    assert send("GET", client.generate_presigned_url("get_object", place, 0), {}) == (403, "AccessDenied")
+    assert send("GET", client.generate_presigned_url("get_object", place, -60), {}) == (403, "AccessDenied")
     assert send("PUT", valid.replace("Expires=", "Expires=1"), {}, b"new") == (403, "SignatureDoesNotMatch")
     assert send("PUT", valid.replace("/object", "/object2"), {}, b"new") == (403, "SignatureDoesNotMatch")
     port.assert_holds(OLD)

@@ -9,7 +9,10 @@ from urllib.parse import quote
 
 import botocore.session
 import pytest
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
 from botocore.config import Config
+from botocore.credentials import Credentials
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -73,6 +76,14 @@ def test_header_values_are_normalized_as_the_client_does(headers: dict[str, str]
 def test_other_escapes_for_the_same_url_are_accepted() -> None:
     headers = signed(f"{ENDPOINT}/files/a%28b%29~?prefix=c%20d%2F")
     assert outcome(head_of("PUT", f"{ENDPOINT}/files/a(b)%7e?prefix=c+d/", headers)) == KEY.access_key_id
+
+
+def test_only_a_request_without_a_body_may_omit_the_payload_hash() -> None:
+    request = AWSRequest("PUT", URL)
+    SigV4Auth(Credentials(KEY.access_key_id, KEY.secret), "s3", "us-east-1").add_auth(request)
+    assert outcome(head_of("PUT", URL, dict(request.headers))) == KEY.access_key_id
+    for added in ({"content-length": "3"}, {"transfer-encoding": "chunked"}):
+        assert outcome(head_of("PUT", URL, dict(request.headers) | added)) == "InvalidRequest"
 
 
 def test_a_request_without_a_signature_is_anonymous() -> None:

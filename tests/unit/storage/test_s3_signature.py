@@ -79,11 +79,12 @@ def test_other_escapes_for_the_same_url_are_accepted() -> None:
 
 
 def test_only_a_request_without_a_body_may_omit_the_payload_hash() -> None:
-    request = AWSRequest("PUT", URL)
+    url = f"{ENDPOINT}/files/a"  # this signer, unlike that of S3, would escape a path twice
+    request = AWSRequest("PUT", url)
     SigV4Auth(Credentials(KEY.access_key_id, KEY.secret), "s3", "us-east-1").add_auth(request)
-    assert outcome(head_of("PUT", URL, dict(request.headers))) == KEY.access_key_id
+    assert outcome(head_of("PUT", url, dict(request.headers))) == KEY.access_key_id
     for added in ({"content-length": "3"}, {"transfer-encoding": "chunked"}):
-        assert outcome(head_of("PUT", URL, dict(request.headers) | added)) == "InvalidRequest"
+        assert outcome(head_of("PUT", url, dict(request.headers) | added)) == "InvalidRequest"
 
 
 def test_a_request_without_a_signature_is_anonymous() -> None:

@@ -32,6 +32,9 @@ _NUMBER = re.compile(r"[0-9]{1,9}")
 _RANGE = re.compile(r"bytes=([0-9]{1,18})-([0-9]{1,18})")
 _AFTER_EVERY_ID = "~"
 
+_COPYING = trio.CapacityLimiter(3)
+"""Clients copy ten parts at once, and each copy holds chunks for both reading and writing. The others get blanks."""
+
 
 def _name_of(request: S3Request) -> UploadName:
     return UploadName(request.bucket, request.key, request.query["uploadId"])
@@ -115,7 +118,8 @@ async def upload_part_copy(request: S3Request) -> Response:
     part = Upload("", size_bytes=end - first)
 
     async def work() -> Children:
-        etag, checksums = await source.stream(lambda pieces: _store_part(request, found, pieces, part), first, end)
+        async with _COPYING:
+            etag, checksums = await source.stream(lambda pieces: _store_part(request, found, pieces, part), first, end)
         now = timestamp(int(request.context.now_s() * 1000))
         return [("LastModified", now), ("ETag", etag), *elements_of(checksums)]
 

@@ -22,7 +22,7 @@ from daemon.api.clock import deadline_in, wall_ms
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, DamagedError, MissingError, UpgradeNeeded
+from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError, UnavailableError, UpgradeNeeded
 from scheduler.manifest.manifest import BUCKET_KEY, S3_LEVEL, bucket_secret
 from storage.s3.request import AccessKey
 
@@ -156,13 +156,17 @@ class KeyLookup:
         """Wait for a read barrier that began after this call. Concurrent requests share one.
 
         Raises:
-            NoQuorumError: The leader did not answer.
+            UnavailableError: The leader did not answer.
         """
         needed, deadline = self._begun + 1, deadline_in(CATCH_UP_S)
         async with self._asking:
             if self._confirmed < needed:
                 self._begun += 1
-                await self._ledger.read_barrier(deadline=deadline)
+                try:
+                    await self._ledger.read_barrier(deadline=deadline)
+                except FreecloudError as error:  # its text names the nodes, and the caller is not authenticated
+                    why = "this node does not know it and cannot reach the leader"
+                    raise UnavailableError("cannot check the access key", why=why) from error
                 self._confirmed = self._begun
 
 

@@ -70,7 +70,7 @@ def test_a_key_works_on_every_node_at_once_until_it_is_removed(mesh: Cluster) ->
     wait_until(
         "both refuse it", lambda: refusal(plain.get_object, Bucket="photos", Key="a.txt") == "InvalidAccessKeyId"
     )
-    assert first.status()["refused"]["token"] >= 1
+    wait_until("the refusal is counted", lambda: first.status()["refused"]["token"])
     for node in mesh.nodes:
         told = (node.home / "daemon.log").read_text() + node.run("secrets", "list", "--json").out
         assert key["secret_access_key"] not in told

@@ -65,6 +65,7 @@ from tests.fuzz import (
     s3_xml,
     shard_parameters,
     traces,
+    transfers,
     vault,
     visitors,
     web,
@@ -663,5 +664,14 @@ TARGETS = (
         swollen_bytes=16 * 1024,
     ),
     Target("s3-xml", s3_xml.parse, s3_xml.EXAMPLES, s3_xml.WORDS, {"storage/s3/xml_text.py": "timestamp"}, 0.2),
+    Target(
+        "transfers",
+        transfers.parse,
+        transfers.EXAMPLES,
+        transfers.WORDS,
+        {"cli/storage/attributes.py": "", "cli/storage/excludes.py": ""},
+        0.1,
+        swollen_bytes=1024,
+    ),
     Target("answers", wire.answers, wire.ANSWERS, wire.WORDS, {"query/pgwire/client_protocol.py": ""}),
 )

@@ -48,7 +48,8 @@ def upload(nodes: Sequence[Node], wait: Wait) -> int:
             copy.parent.mkdir(parents=True, exist_ok=True)
             copy.write_bytes(content)
         done = freecloud(nodes[0].home, "storage", "upload", str(Path(folder, FOLDER)), timeout_s=COMMAND_S)
-    output.note(f"uploaded {len(done.splitlines())} files through {nodes[0].name}")
+    files = [key for key in done.splitlines() if not key.endswith("/")]
+    output.note(f"uploaded {len(files)} files through {nodes[0].name}")
 
     def settled() -> int:
         """A file is safe with two copies; the third one follows."""

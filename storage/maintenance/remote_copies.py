@@ -174,6 +174,7 @@ class RemoteCopies:
             async for name in self._source.names():
                 if name is None:
                     is_complete = False
+                    self._remember("some objects are not copied yet, because their chunks cannot be listed")
                 else:
                     self.plan.add_needed(name)
         except DiskError:

@@ -22,8 +22,8 @@ const otherLicenses: Plugin = {
   },
 };
 
-export default defineConfig({
-  plugins: [react(), tailwindcss(), otherLicenses],
+export default defineConfig(({ command }) => ({
+  plugins: [react({ jsxImportSource: command === "build" ? "@/lib" : "react" }), tailwindcss(), otherLicenses],
   resolve: { alias: { "@": fileURLToPath(new URL("src", import.meta.url)) } },
   build: {
     outDir: "../daemon/static",
@@ -41,4 +41,4 @@ export default defineConfig({
   // The page's Content-Security-Policy allows a worker only under this name.
   worker: { rolldownOptions: { output: { entryFileNames: "assets/vault-worker.js" } } },
   test: { environment: "happy-dom", restoreMocks: true, testTimeout: 60_000 },
-});
+}));

@@ -28,7 +28,7 @@ export function CreateBucketDialog({ existing, onClose }: { existing: Bucket[]; 
   return (
     <ActionDialog
       title="Create a bucket"
-      description="A bucket has its own encryption key. Its files are private unless you share a link."
+      description="A bucket has its own encryption key. Its files are private unless you share a link or make it public."
       command={command("storage", "mb", name || "NAME", ...(quota && isQuotaValid ? ["--quota", `${quota}Gi`] : []))}
       submitLabel="Create bucket"
       canSubmit={!nameError && isQuotaValid}

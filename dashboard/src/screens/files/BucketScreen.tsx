@@ -1,4 +1,4 @@
-import { Archive, FolderPlus, FolderUp, Upload } from "lucide-react";
+import { Archive, FolderPlus, FolderUp, Globe, Upload } from "lucide-react";
 import { type ChangeEvent, useRef, useState } from "react";
 import { Link } from "wouter";
 
@@ -17,6 +17,8 @@ import { DropOverlay } from "@/screens/files/DropOverlay";
 import { FolderCard } from "@/screens/files/FolderCard";
 import { NewFolderDialog } from "@/screens/files/ObjectDialogs";
 import { fromChooser, fromDrop, type PickedFile } from "@/screens/files/picked";
+import { PublicBadge, PublicCard, PublicDialog } from "@/screens/files/PublicAccess";
+import { usePublicBuckets } from "@/screens/files/publicBuckets";
 import { enqueue } from "@/screens/files/uploads";
 import { UploadsCard } from "@/screens/files/UploadsCard";
 import { useStoredChange } from "@/screens/files/useStoredChange";
@@ -37,6 +39,9 @@ export function BucketScreen({ bucket }: { bucket: string }) {
   useStoredChange(found.reload);
   const [error, setError] = useState<ApiError>();
   const [isNamingFolder, setNamingFolder] = useState(false);
+  const [isPublishing, setPublishing] = useState(false);
+  const published = usePublicBuckets();
+  const publicSettings = published.find(bucket);
   const fileChooser = useRef<HTMLInputElement>(null);
   const folderChooser = useRef<HTMLInputElement>(null);
   const facts = found.data?.buckets[0];
@@ -60,6 +65,9 @@ export function BucketScreen({ bucket }: { bucket: string }) {
   };
   const actions = (
     <>
+      <ActionButton scope="data" variant="outline" disabled={!published.data} onClick={() => setPublishing(true)}>
+        <Globe /> Public access
+      </ActionButton>
       <ActionButton scope="data" variant="outline" onClick={() => setNamingFolder(true)}>
         <FolderPlus /> New folder
       </ActionButton>
@@ -82,11 +90,17 @@ export function BucketScreen({ bucket }: { bucket: string }) {
     <Page
       title={bucket}
       parent={PARENT}
-      badge={facts?.versioning === "on" && <Badge>Versioned</Badge>}
+      badge={
+        <>
+          {facts?.versioning === "on" && <Badge>Versioned</Badge>}
+          <PublicBadge settings={publicSettings} />
+        </>
+      }
       description={facts ? describe(facts) : "Bucket"}
       actions={actions}
     >
-      <ProblemAlert error={error} />
+      <ProblemAlert error={error ?? published.error} />
+      {publicSettings && <PublicCard settings={publicSettings} />}
       <UploadsCard />
       {isAllowed ? (
         <FolderCard
@@ -106,14 +120,26 @@ export function BucketScreen({ bucket }: { bucket: string }) {
         blocked={blocked}
         onDrop={(transfer) => void add(fromDrop(transfer))}
       />
+      {isPublishing && (
+        <PublicDialog
+          bucket={bucket}
+          settings={publicSettings}
+          onChanged={published.reload}
+          onClose={() => setPublishing(false)}
+        />
+      )}
       {isNamingFolder && <NewFolderDialog bucket={bucket} folder={folder} onClose={() => setNamingFolder(false)} />}
     </Page>
   );
 }
 
-function describe({ objects, size_bytes, quota_bytes, old_versions }: Bucket): string {
+function describe(bucket: Bucket): string {
+  const { objects, size_bytes, quota_bytes, old_versions, incomplete_uploads: uploads } = bucket;
   const size = formatBytes(size_bytes) + (quota_bytes === null ? "" : ` of ${formatBytes(quota_bytes)}`);
-  return [plural(objects, "file"), old_versions > 0 && plural(old_versions, "old version"), size]
+  const incomplete =
+    uploads > 0 &&
+    `including ${formatBytes(bucket.incomplete_upload_bytes)} in ${plural(uploads, "incomplete upload")}`;
+  return [plural(objects, "file"), old_versions > 0 && plural(old_versions, "old version"), size, incomplete]
     .filter(Boolean)
     .join(" · ");
 }

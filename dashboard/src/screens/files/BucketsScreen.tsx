@@ -8,7 +8,7 @@ import type { Bucket, Buckets } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Page } from "@/components/Page";
-import { Empty, Loadable } from "@/components/states";
+import { Empty, Loadable, ProblemAlert } from "@/components/states";
 import { Time } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
 import { Badge } from "@/components/ui/badge";
@@ -19,6 +19,10 @@ import { formatBytes } from "@/lib/format";
 import { MissingScope } from "@/screens/credentials/MissingScope";
 import { CreateBucketDialog, RemoveBucketDialog } from "@/screens/files/BucketDialogs";
 import { folderRoute } from "@/screens/files/keys";
+import { KeysCard } from "@/screens/files/KeysCard";
+import { PublicBadge } from "@/screens/files/PublicAccess";
+import { usePublicBuckets } from "@/screens/files/publicBuckets";
+import { RemotesCard } from "@/screens/files/RemotesCard";
 import { ReplicationCard } from "@/screens/files/ReplicationCard";
 import { UploadsCard } from "@/screens/files/UploadsCard";
 import { useStoredChange } from "@/screens/files/useStoredChange";
@@ -52,6 +56,8 @@ export function BucketsScreen() {
         )}
       </Card>
       <ReplicationCard />
+      {isAllowed && <KeysCard onCreated={buckets.reload} />}
+      <RemotesCard />
       {isCreating && <CreateBucketDialog existing={buckets.data?.buckets ?? []} onClose={() => setCreating(false)} />}
       {removing && (
         <RemoveBucketDialog bucket={removing} onRemoved={buckets.reload} onClose={() => setRemoving(undefined)} />
@@ -61,12 +67,14 @@ export function BucketsScreen() {
 }
 
 function BucketList({ data, onRemove }: { data: Buckets; onRemove: (bucket: Bucket) => void }) {
+  const published = usePublicBuckets();
   const warning =
     data.unavailable_groups.length > 0
       ? "Some buckets may be missing, because this node has no copy of their index."
       : data.stale_groups.length > 0 && "This list may be out of date, because an index's leader did not respond.";
   return (
     <>
+      <ProblemAlert error={published.error} onRetry={published.reload} className="mx-4 mb-3" />
       {warning && (
         <Alert tone="warning" className="mx-4 mb-3">
           {warning}
@@ -92,7 +100,8 @@ function BucketList({ data, onRemove }: { data: Buckets; onRemove: (bucket: Buck
                   <Link href={folderRoute(bucket.name)} className="link mr-2 font-medium wrap-anywhere">
                     {bucket.name}
                   </Link>
-                  {bucket.versioning === "on" && <Badge>Versioned</Badge>}
+                  {bucket.versioning === "on" && <Badge>Versioned</Badge>}{" "}
+                  <PublicBadge settings={published.find(bucket.name)} />
                 </TableCell>
                 <TableCell className="text-right">{bucket.objects.toLocaleString("en-US")}</TableCell>
                 <TableCell className="text-right *:whitespace-nowrap">

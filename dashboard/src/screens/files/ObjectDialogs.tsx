@@ -41,7 +41,7 @@ export function DetailsDialog({ bucket, object, onClose }: DialogProps & { objec
           ["Size", size < 1024 ? formatBytes(size) : `${formatBytes(size)} (${plural(size, "byte")})`],
           ["Type", object.content_type],
           ["Modified", new Date(object.modified_at).toLocaleString()],
-          ["MD5", <span className="font-mono text-[13px]">{object.etag}</span>],
+          [object.etag.includes("-") ? "ETag" : "MD5", <span className="font-mono text-[13px]">{object.etag}</span>],
         ]}
       />
     </ActionDialog>

@@ -50,6 +50,14 @@ function Holders({ status }: { status: FilesStatus }) {
           </p>
         </Alert>
       ))}
+      {!!status.pending_bytes && (
+        <p className="px-4 pb-3 text-[13px] text-muted-foreground">
+          Removed files still take {formatBytes(status.pending_bytes)} on this node.{" "}
+          {status.is_short_of_space
+            ? "Its disk is short of space, so it frees that space soon."
+            : "It frees that space after a delay."}
+        </p>
+      )}
       {status.holders.length > 0 && (
         <Table label="Nodes that store files">
           <TableHeader>

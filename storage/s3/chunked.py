@@ -15,6 +15,9 @@ from storage.s3.signature import Seed, is_same_signature
 
 LINE_MAX_BYTES = 256
 TRAILER_LINES_MAX = 8
+SMALL_CHUNK_BYTES = 1024
+SMALL_CHUNKS_MAX = 1000
+"""Each chunk costs time and memory, however small. Amazon S3 allows only the last one to be under 8 KiB."""
 
 _SIZE_LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;chunk-signature=([0-9a-zA-Z]*))?\r")
 _TRAILER_SIGNATURE = "x-amz-trailer-signature"
@@ -34,6 +37,7 @@ class ChunkedDecoder:
         self._on_line: Callable[[bytes], None] = self._on_size
         self._line = b""
         self._left = 0  # bytes of the current chunk
+        self._small_chunks = 0
         self._sha256 = hashlib.sha256()
         self._previous = seed.signature if seed else ""
         self._claimed = ""
@@ -83,6 +87,10 @@ class ChunkedDecoder:
         if found is None:
             raise _malformed("a chunk does not begin with its size")
         self._left = int(found[1], 16)
+        self._small_chunks += 0 < self._left < SMALL_CHUNK_BYTES
+        if self._small_chunks > SMALL_CHUNKS_MAX:
+            message = f"At most {SMALL_CHUNKS_MAX} chunks of a body may be smaller than {SMALL_CHUNK_BYTES} bytes."
+            raise S3Error(400, "InvalidChunkSizeError", message)
         self._claimed = (found[2] or b"").decode()
         if self._left:
             self._on_line = self._on_chunk_end

@@ -14,7 +14,7 @@ from botocore.httpchecksum import AwsChunkedWrapper, Crc32Checksum
 from hypothesis import given
 from hypothesis import strategies as st
 
-from storage.s3.chunked import LINE_MAX_BYTES, ChunkedDecoder
+from storage.s3.chunked import LINE_MAX_BYTES, SMALL_CHUNKS_MAX, ChunkedDecoder
 from storage.s3.errors import S3Error
 from storage.s3.payload import THREAD_BYTES, Payload, PayloadVerifier, stored_encoding
 from storage.s3.request import AccessKey
@@ -158,6 +158,12 @@ def test_the_decoder_buffers_neither_a_huge_chunk_nor_endless_lines() -> None:
     for endless in (b"1" * (LINE_MAX_BYTES + 1), b"0\r\n" + b"\r\n" * 100):
         with pytest.raises(S3Error):
             ChunkedDecoder(None, None).feed(endless)
+
+
+def test_a_body_may_have_only_1000_tiny_chunks() -> None:
+    verifier, tiny = verifier_of({"x-amz-content-sha256": UNSIGNED_TRAILER}), b"1\r\na\r\n"
+    assert verifier.feed(tiny * SMALL_CHUNKS_MAX) == b"a" * SMALL_CHUNKS_MAX
+    assert refusal(verifier, tiny) == "InvalidChunkSizeError"
 
 
 def test_the_stream_gives_its_last_bytes_only_if_the_body_is_right() -> None:

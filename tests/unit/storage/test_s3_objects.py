@@ -160,6 +160,24 @@ async def test_a_key_that_is_revoked_during_an_upload_stores_nothing(tmp_path: P
     assert server.stored() == ["a"]
 
 
+@pytest.mark.parametrize("method", ["GET", "PUT"])
+async def test_a_key_that_is_revoked_stops_a_large_download_or_a_copy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, method: str
+) -> None:
+    server = await with_one_object(tmp_path)
+    await server.ask("PUT", "/photos/b", LARGE)
+    fetch = server.copies.fetch
+
+    async def revoke_and_fetch(name: bytes, *, deadline: float) -> bytes:
+        server.keys.clear()
+        return bytes(await fetch(name, deadline=deadline))
+
+    monkeypatch.setattr(server.copies, "fetch", revoke_and_fetch)
+    target = "/photos/b" if method == "GET" else "/photos/c"
+    assert (await server.ask(method, target, x_amz_copy_source="photos/b")).error == (403, "AccessDenied")
+    assert server.stored() == ["a", "b"]
+
+
 async def test_an_upload_that_breaks_off_stores_nothing(tmp_path: Path) -> None:
     server = await with_one_object(tmp_path)
     async with server.begin("PUT", "/photos/b", len(LARGE)) as wire:

@@ -12,7 +12,7 @@ from cli import output
 from cli.storage import partials
 from cli.storage.excludes import Excludes
 from cli.storage.summary import Summary
-from mesh.errors import FailedError
+from mesh.errors import UsageError
 
 _BROKEN_LINK = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
@@ -88,8 +88,8 @@ def skip(path: Path, reason: str, summary: Summary) -> None:
     summary.add("unsupported")
 
 
-def read_error(path: Path, error: OSError) -> FailedError:
-    return FailedError(f"cannot read {output.one_line(str(path))}", why=error.strerror or "")
+def read_error(path: Path, error: OSError) -> UsageError:
+    return UsageError(f"cannot read {output.one_line(str(path))}", why=error.strerror or "")
 
 
 def name_of(folder: Path) -> str:

@@ -346,7 +346,7 @@ def test_unreadable_entries_do_not_stop_an_upload(
     make("mine", {"a-closed/a": 0o644, "b-closed": 0o644, "c": 0o644})
     bucket.objects = dict.fromkeys(["mine/a-closed/a", "mine/b-closed", "mine/moved"], b"previous")
     refuse_reading(monkeypatch, "closed")
-    assert (main([*up, *["--delete"] * ("sync" in up)]), bucket.sent, len(bucket.objects)) == (1, ["mine/c"], 4)
+    assert (main([*up, *["--delete"] * ("sync" in up)]), bucket.sent, len(bucket.objects)) == (2, ["mine/c"], 4)
     assert capsys.readouterr().err.splitlines()[-3:] == [
         "freecloud: cannot read mine/a-closed: Permission denied",
         "freecloud: cannot read mine/b-closed: Permission denied",
@@ -362,7 +362,7 @@ def test_unreadable_entries_do_not_stop_a_sync_down_and_are_not_deleted(
     bucket.objects["mine/new"] = b"new"
     with monkeypatch.context() as patch:
         refuse_reading(patch, "closed")
-        assert main(["storage", "sync", "mine", "--down", "--delete"]) == 1
+        assert main(["storage", "sync", "mine", "--down", "--delete"]) == 2
     assert files("mine") == [name, "new"]
 
 

@@ -59,7 +59,7 @@ def test_a_folder_that_cannot_be_read_is_not_taken_for_an_empty_one(
     monkeypatch.setattr(os, "scandir", scandir)
     bucket.objects["mine/closed/a"] = b"kept"
     for words in (["upload"], ["sync", "--delete"]):
-        assert main(["storage", *words, str(tmp_path / "mine")]) == 1
+        assert main(["storage", *words, str(tmp_path / "mine")]) == 2
         assert "closed: Permission denied" in capsys.readouterr().err
     assert bucket.objects == {"mine/closed/a": b"kept"}
 

@@ -18,7 +18,7 @@ from cli.storage.local_tree import Tree, read_error
 from cli.storage.object_store import ObjectStore
 from cli.storage.summary import Outcome, Summary
 from cli.storage.transfers import check_apart
-from mesh.errors import FailedError
+from mesh.errors import FailedError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import Action
@@ -76,7 +76,7 @@ def plan_up(sync: Sync) -> list[Step]:
         stored = sync.objects.get(source.key)
         try:
             difference = file_uploads.compare(sync.store, source, stored)
-        except FailedError as error:
+        except UsageError as error:
             sync.summary.errors.append(error)
             continue
         if difference == "none":
@@ -139,7 +139,7 @@ def plan_down(sync: Sync) -> DownPlan:
                 sync.summary.add("unchanged")
         except OSError as error:
             sync.summary.errors.append(read_error(path, error))
-        except FailedError as error:
+        except (FailedError, UsageError) as error:
             sync.summary.errors.append(error)
     if sync.deletes:
         steps += _extra_files(sync, tree, extra)

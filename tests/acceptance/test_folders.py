@@ -85,7 +85,7 @@ def test_a_folder_comes_back_and_an_unreadable_one_stops_nothing(node: Daemon, t
     (mine / "read-only/file").chmod(0o644)
     (mine / "read-only/file").write_text("edited")
     (mine / "private").chmod(0)
-    errors = storage(node, "sync", mine, "--delete", status=1)
+    errors = storage(node, "sync", mine, "--delete", status=2)
     (mine / "private").chmod(0o700)
     assert errors.splitlines() == [
         f"freecloud: cannot read {mine}/private: Permission denied",

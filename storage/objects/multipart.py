@@ -167,7 +167,11 @@ class Multipart:
             UsageError: The list does not match the parts that were uploaded.
             ConflictError: A condition is not met. The upload stays as it is.
         """
-        _check_list(completion.parts)
+        try:
+            _check_list(completion.parts)
+        except UsageError:
+            await self.find(name)  # a missing upload is the more important error
+            raise
         etag = multipart_etag([etag for _, etag in completion.parts])
         tries = 0
         while True:

@@ -123,6 +123,7 @@ async def test_a_wrong_part_is_refused_and_not_stored(tmp_path: Path) -> None:
     assert texts(await server.ask("GET", target, key=reader), "Part") == []
     assert (await server.ask("DELETE", target)).status == 204
     assert (await server.ask("DELETE", target)).error == (404, "NoSuchUpload")
+    assert (await server.ask("POST", target, listed((2, b"b"), (1, b"a")))).error == (404, "NoSuchUpload")
 
 
 @pytest.mark.parametrize(

@@ -76,7 +76,7 @@ def plan_up(sync: Sync) -> list[Step]:
         stored = sync.objects.get(source.key)
         try:
             difference = file_uploads.compare(sync.store, source, stored)
-        except UsageError as error:
+        except (FailedError, UsageError) as error:
             sync.summary.errors.append(error)
             continue
         if difference == "none":

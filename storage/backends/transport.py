@@ -32,6 +32,7 @@ from storage.backends.base import (
 from storage.backends.settings import is_private_host
 
 CONNECT_S = 15.0
+IDLE_S = 30.0
 IDLE_CONNECTIONS_MAX = 8
 RETRY_AFTER_MAX_S = 3600.0
 MESSAGE_CHARS_MAX = 200
@@ -225,6 +226,7 @@ class _Connection:
         self._client = httpx.Client(
             verify=_tls(),
             timeout=httpx.Timeout(timeout_s, connect=min(timeout_s, CONNECT_S)),
+            limits=httpx.Limits(keepalive_expiry=IDLE_S),
             trust_env=not is_private_host(urlsplit(base_url).hostname or ""),
             headers={"user-agent": "freecloud", "accept-encoding": "identity"},
         )

@@ -5,7 +5,6 @@ import shlex
 
 import httpx
 import pytest
-from botocore.exceptions import ClientError
 from playwright.sync_api import expect
 
 from tests.e2e.browser import check_screen, sign_in, visit
@@ -40,6 +39,8 @@ def test_a_key_is_created_shown_once_and_removed(page, mesh):
     key = {"access_key_id": variables["AWS_ACCESS_KEY_ID"], "secret_access_key": variables["AWS_SECRET_ACCESS_KEY"]}
     client = s3_client(mesh.nodes[0], key, endpoint=variables["AWS_ENDPOINT_URL"])
     client.put_object(Bucket="keyed-b", Key="a", Body=b"1")
+    link = client.generate_presigned_url("get_object", {"Bucket": "keyed-b", "Key": "a"})
+    assert _status(link) == 200
     row = page.get_by_role("row").filter(has_text=key["access_key_id"])
     expect(row).to_contain_text("<b>nightly</b>")
     expect(page.get_by_role("link", name="keyed-a")).to_be_visible()
@@ -49,8 +50,7 @@ def test_a_key_is_created_shown_once_and_removed(page, mesh):
     page.get_by_role("dialog").get_by_role("button", name="Remove key").click()
     expect(page.get_by_role("dialog")).to_have_count(0)
     expect(row).to_have_count(0)
-    with pytest.raises(ClientError, match="InvalidAccessKeyId"):
-        client.get_object(Bucket="keyed-b", Key="a")
+    wait_until("the key is refused", lambda: _status(link) == 403)
 
 
 def test_a_bucket_is_made_public_and_private_again(page, mesh):

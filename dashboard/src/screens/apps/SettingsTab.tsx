@@ -54,6 +54,7 @@ function Details({ app }: { app: App }) {
               </>,
             ],
             ["Database", !app.database ? "None" : app.database === app.name ? "Its own" : `That of ${app.database}`],
+            ["Bucket", app.bucket ?? "None"],
             ["Source stored on", app.holders.join(", ") || "No node that responds"],
           ]}
         />

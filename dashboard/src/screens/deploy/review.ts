@@ -108,6 +108,9 @@ function lossesOf(existing: App | undefined, draft: Draft): string[] {
   if (existing.database && isOff(manifest?.value("database") ?? "")) {
     losses.push(`${existing.name} uses the built-in SQL database now, and these settings turn it off`);
   }
+  if (existing.bucket && !manifest?.value("bucket")) {
+    losses.push(`${existing.name} has a key for the bucket ${existing.bucket} now, and these settings name no bucket`);
+  }
   return losses;
 }
 

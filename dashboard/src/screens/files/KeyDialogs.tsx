@@ -63,11 +63,17 @@ function NewKeyDialog({ created, onClose }: { created: NewS3Key; onClose: () => 
     AWS_DEFAULT_REGION: created.region,
   });
   return (
-    <Dialog title="Access key created" description="Most S3 clients read these variables." onClose={onClose}>
+    <Dialog title="Access key created" description={created.access_key_id} onClose={onClose}>
       <Alert tone="warning" title="Copy the secret now">
         It is shown only once.
       </Alert>
-      <CopyBox text={variables.map(([name, value]) => `export ${name}=${quote(value)}`).join("\n")} name="variables" />
+      <CopyBox text={created.secret_access_key} name="secret" />
+      <p className="text-muted-foreground">Most S3 clients read the key from these variables:</p>
+      <CopyBox
+        text={variables.map(([name, value]) => `export ${name}=${quote(value)}`).join("\n")}
+        name="variables"
+        className="break-all"
+      />
       {created.ca_bundle && (
         <p className="text-muted-foreground">
           <Sentence text="The endpoint's certificate is self-signed. Save the output of `freecloud storage keys certificate` in a file, and set `AWS_CA_BUNDLE` to its path." />

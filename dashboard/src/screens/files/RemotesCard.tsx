@@ -30,7 +30,9 @@ export function RemotesCard() {
       <CardHeader
         title="Remotes"
         description="Extra encrypted copies at S3, Supabase or Firebase. Without the mesh's index and keys, they are not a backup."
-      />
+      >
+        <Command text={command("storage", "remote", "list")} />
+      </CardHeader>
       <Loadable state={remotes} rows={1}>
         {(data) =>
           data.remotes.length === 0 ? (
@@ -39,16 +41,11 @@ export function RemotesCard() {
               <Command text={EXAMPLE} />
             </CardContent>
           ) : (
-            <>
-              <ul aria-label="Remotes">
-                {data.remotes.map((remote) => (
-                  <RemoteRow key={remote.name} remote={remote} />
-                ))}
-              </ul>
-              <CardContent>
-                <Command text={command("storage", "remote", "list")} />
-              </CardContent>
-            </>
+            <ul aria-label="Remotes">
+              {data.remotes.map((remote) => (
+                <RemoteRow key={remote.name} remote={remote} />
+              ))}
+            </ul>
           )
         }
       </Loadable>

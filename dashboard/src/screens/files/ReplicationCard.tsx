@@ -54,8 +54,8 @@ function Holders({ status }: { status: FilesStatus }) {
         <p className="px-4 pb-3 text-[13px] text-muted-foreground">
           Removed files still take {formatBytes(status.pending_bytes)} on this node.{" "}
           {status.is_short_of_space
-            ? "Its disk is short of space, so it frees that space soon."
-            : "It frees that space after a delay."}
+            ? "Its disk is short, so it frees that space once running uploads have ended and every node responds."
+            : "It frees that space within 2 hours."}
         </p>
       )}
       {status.holders.length > 0 && (

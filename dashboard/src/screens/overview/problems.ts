@@ -39,6 +39,9 @@ function describe(warning: string, nodes: Node[], apps: AppSummary[]): Problem {
     /`freecloud nodes why ([\w-]+)`/.exec(warning) ?? /^(\S+) (is draining|was stopped|failed a)/.exec(warning);
   const node = nodes.find((each) => each.name === subject?.[1]);
   if (node) return { text, isSevere: text === `${node.name} is down`, link: nodeLink(node.name) };
+  if (warning.startsWith("remote ")) {
+    return { text: warning, isSevere: false, link: { href: "/files", label: "View remotes" } };
+  }
   if (warning.startsWith("only two nodes: ")) {
     return { text: warning, isSevere: false, link: { href: "/nodes", label: "View nodes" } };
   }

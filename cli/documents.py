@@ -11,6 +11,7 @@ from typing import Any, Literal, TypedDict
 from daemon.documents import (
     alerts,
     apps,
+    cdn,
     credentials,
     database,
     db_instances,
@@ -206,6 +207,10 @@ PRINTED: dict[str, Any] = {
     "storage keys list": s3.S3Keys,
     "storage keys rm": s3.S3KeyRemoved,
     "storage keys certificate": s3.S3Endpoint,
+    "storage public": cdn.PublicBuckets,
+    "storage public BUCKET": cdn.PublicBucket,
+    "storage cdn": cdn.BucketCdn,
+    "storage purge": cdn.PurgeResult,
     "storage buckets": files.Buckets,
     "storage status": files.FilesStatus,
     "db query": database.QueryResult,

@@ -11,8 +11,8 @@ from typing import Any, Literal, NotRequired, Union, get_args, get_origin, get_t
 
 PLAIN: dict[Any, str] = {str: "string", int: "integer", float: "number", bool: "boolean", NoneType: "null"}
 
-CLASS = r"^class {name}\((\w+)\):\n((?:    .*\n|\n)*)"
-FIELD = re.compile(r"^    (\w+): .+?  # (.+)$", re.MULTILINE)
+CLASS = r"^class {name}\(([\w, ]+)\):\n((?:    .*\n|\n)*)"
+FIELD = re.compile(r"^    (\w+): .+?  # (.+(?:\n    # .+)*)$", re.MULTILINE)
 
 Schema = dict[str, Any]
 
@@ -79,5 +79,6 @@ def _words(kind: Any) -> dict[str, str]:
         return {}
     if written is None:
         return {}
-    base = getattr(module, written[1])
-    return (_words(base) if is_typeddict(base) else {}) | dict(FIELD.findall(written[2]))
+    bases = filter(is_typeddict, (getattr(module, name) for name in written[1].split(", ")))
+    inherited = {name: text for base in bases for name, text in _words(base).items()}
+    return inherited | {name: text.replace("\n    #", "") for name, text in FIELD.findall(written[2])}

@@ -16,6 +16,7 @@ from daemon.api.schemas import components
 from daemon.documents import (
     alerts,
     apps,
+    cdn,
     certificate,
     credentials,
     database,
@@ -32,10 +33,13 @@ from daemon.documents import (
     provider_tasks,
     providers,
     recovery,
+    remotes,
+    s3,
     shards,
     status,
     system,
     telemetry,
+    uploads,
     vault,
 )
 
@@ -55,6 +59,10 @@ SUBJECTS = (
     telemetry,
     alerts,
     files,
+    uploads,
+    s3,
+    cdn,
+    remotes,
     database,
     shards,
     db_instances,
@@ -66,7 +74,7 @@ SUBJECTS = (
     problem,
 )
 
-BASES = (metrics.Load,)
+BASES = (metrics.Load, remotes.RemoteProgress)
 """Classes that only hold fields for others to inherit."""
 
 HEADING = re.compile(r"^### (\w+)$")

@@ -81,6 +81,8 @@ def test_a_field_that_is_renamed_or_of_another_type_is_missed_and_a_new_one_is_n
 def test_every_field_of_every_answer_says_what_it_is() -> None:
     described = openapi(OPERATIONS, "1")["components"]["schemas"]
     assert described["App"]["properties"]["name"] == {"type": "string", "description": "App name, from its manifest"}
+    state = described["Remote"]["properties"]["state"]["description"]  # in a second base class, on two lines
+    assert "`failed`, `damaged`" in state and state.endswith("`keeper-down`")
     without = [
         f"{name}.{field}"
         for name, schema in described.items()

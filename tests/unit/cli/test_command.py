@@ -184,4 +184,4 @@ def test_what_every_command_prints_is_described() -> None:
     from cli.parsing import flags_of
 
     every = {" ".join(words) for words, parser in all_parsers() if "--json" in flags_of(parser)}
-    assert {command.partition(" --")[0].removesuffix(" SITE") for command in PRINTED} == every
+    assert {command.partition(" --")[0].removesuffix(" SITE").removesuffix(" BUCKET") for command in PRINTED} == every

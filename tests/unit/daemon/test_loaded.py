@@ -33,6 +33,13 @@ def test_a_node_with_an_app_has_loaded_what_it_needs_and_no_more() -> None:
     assert {name for name in of_sql if not name.startswith(("store", "channel"))} <= TO_KEEP_TABLES
 
 
+def test_a_fresh_node_has_not_loaded_s3_public_buckets_or_remotes() -> None:
+    optional = ("storage.s3.", "storage.backends", "storage.maintenance.remote", "storage.objects.multipart")
+    optional += ("daemon.s3.", "daemon.cdn.", "daemon.remotes.", "anycrc", "xml.", "pyexpat")
+    loaded = {name for name in loaded_by(AT_START) if name.startswith(optional)}
+    assert loaded <= {"daemon.s3.service", "daemon.cdn.service", "daemon.remotes.service"}
+
+
 def test_a_node_does_not_load_asyncio_and_can_still_import_it() -> None:
     assert "asyncio" not in loaded_by(AT_START)
     assert "asyncio.tasks" in loaded_by(f"{AT_START}, asyncio")

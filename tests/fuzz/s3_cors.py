@@ -14,6 +14,7 @@ DOCUMENTS = tuple(
     b"<CORSConfiguration>" + _RULE % each + b"</CORSConfiguration>"
     for each in ((b"*", b""), (b"https://*.a.test", _MORE), (b"https://b.a.test", _MORE))
 )
+NOT_PARSERS = "add_headers preflight _elements_of _settings_of get_bucket_cors put_bucket_cors delete_bucket_cors"
 WORDS = (b"*", b"/", b"&#10;", b"-", b"<ID/>", b"<a/>", b"<CORSRule/>", b"PUT", b"\xc3\xa9")
 
 

@@ -51,6 +51,7 @@ from storage.chunks.chunk_index import NewChunk
 from storage.chunks.packed_segments import PackedSegments
 from tests.fuzz import (
     archives,
+    cdn_settings,
     destination_input,
     destinations,
     discovery,
@@ -61,6 +62,7 @@ from tests.fuzz import (
     messages,
     provider_logins,
     remote_backends,
+    s3_cors,
     s3_requests,
     s3_xml,
     shard_parameters,
@@ -664,6 +666,23 @@ TARGETS = (
         swollen_bytes=16 * 1024,
     ),
     Target("s3-xml", s3_xml.parse, s3_xml.EXAMPLES, s3_xml.WORDS, {"storage/s3/xml_text.py": "timestamp"}, 0.2),
+    Target(
+        "s3-cors",
+        s3_cors.configuration,
+        s3_cors.DOCUMENTS,
+        s3_cors.WORDS,
+        {"storage/s3/cors.py": s3_cors.NOT_PARSERS},
+        0.1,
+    ),
+    Target(
+        "cdn-settings",
+        cdn_settings.parse,
+        cdn_settings.EXAMPLES,
+        cdn_settings.WORDS,
+        {"daemon/cdn/settings.py": "check_cache plain_host split_host"},
+        0.1,
+        swollen_bytes=16 * 1024,
+    ),
     Target(
         "transfers",
         transfers.parse,

@@ -111,7 +111,7 @@ def test_a_node_that_has_a_mesh_of_its_own_is_told_so_by_a_join_whether_it_runs_
     one_line(freecloud("join", "-", home=home, stdin=token), 4, "another mesh", f"delete {home}")
 
 
-@pytest.mark.parametrize("flag", ["--listen", "--http", "--ingress"])
+@pytest.mark.parametrize("flag", ["--listen", "--http", "--ingress", "--s3"])
 def test_a_port_that_was_named_and_is_taken_is_told_with_its_flag(flag: str, tmp_path: Path) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -312,6 +312,19 @@ def test_every_misspelt_flag_is_told_what_was_meant(capsys: pytest.CaptureFixtur
         (["db", "shards", "pin", "eu", "--on", ","], "unpin"),
         (["db", "shards", "forget"], "--lost"),
         (["db", "shards", "forget", "17"], "--yes"),
+        (["storage", "keys", "create", "--bucket", "photos", "--all-buckets"], "--all-buckets"),
+        (["storage", "keys", "ls"], "did you mean `freecloud storage keys list`"),
+        (["storage", "keys", "rm", " "], "freecloud storage keys list"),
+        (["storage", "uploads", "--abort", "1", "--abort-all"], "--abort"),
+        (["storage", "public", "--website"], "name of a bucket"),
+        (["storage", "public", "site", "--off", "--website"], "--off"),
+        (["storage", "public", "site", "--cache", "long"], "90s, 10m"),
+        (["storage", "cdn", "site", "--address", "127.0.0.2"], "--url"),
+        (["storage", "cdn", "site", "--url", "http://127.0.0.1:9", "--off"], "--off"),
+        (["storage", "remote", "add", "supabsae"], "did you mean `supabase`"),
+        (["storage", "remote", "rm", "far"], "did you mean `freecloud storage remote remove`"),
+        (["storage", "remote", "cap", "far", "lots"], "invalid size"),
+        (["storage", "remote", "remove", "far", "--delete-data", "--keep-data"], "--keep-data"),
         (["telemetry", "add"], "requires KIND —"),
         (["telemetry", "add", "influxdb"], "did you mean `influx`"),
         (["telemetry", "add", "otlp", "http://127.0.0.1:9"], "--url"),
@@ -389,6 +402,20 @@ def test_nothing_at_all_is_the_overview_and_exit_2() -> None:
         (["db", "shards", "pin", "nothing", "--on", "n1"], 3),
         (["db", "shards", "unpin", "\x1b[31m"], 3),
         (["db", "shards", "forget", "17", "--yes"], 3),
+        (["storage", "keys", "create", "--bucket", "My Photos"], 2),
+        (["storage", "keys", "create", "--name", "\x1b[31m"], 2),
+        (["storage", "keys", "rm", "nothing"], 3),
+        (["storage", "keys", "certificate"], 3),
+        (["storage", "uploads", "--bucket", "nothing"], 3),
+        (["storage", "public", "nothing"], 3),
+        (["storage", "public", "\x1b[31m", "--off"], 3),
+        (["storage", "cdn", "nothing"], 3),
+        (["storage", "cdn", "nothing", "--url", "127.0.0.1:9"], 2),
+        (["storage", "purge", "nothing"], 3),
+        (["storage", "remote", "add", "s3", "--endpoint", "http://127.0.0.1:9"], 2),
+        (["storage", "remote", "cap", "nothing", "1GB"], 3),
+        (["storage", "remote", "rotate", "nothing"], 3),
+        (["storage", "remote", "remove", "\x1b[31m"], 3),
         (["telemetry", "add", "slack"], 2),
         (["telemetry", "add", "otlp", "--url", "127.0.0.1:9"], 2),
         (["telemetry", "add", "influx", "--url", "http://127.0.0.1:9"], 2),

@@ -17,8 +17,7 @@ class RemoteKeeper(TypedDict):
 class RemoteProgress(TypedDict):
     """The active keeper's report. A count is null until a keeper has listed the remote."""
 
-    state: str  # `ok`, `starting`, `copying`, `full`, `paused`, `throttled`, `unreachable`, `refused`, `failed`,
-    # `damaged`, `no-credential`, `no-keeper` or `keeper-down`
+    state: str  # `ok`, `starting`, `copying`, or a problem, such as `full`, `paused`, `refused` or `keeper-down`
     warning: str | None  # The problem that `freecloud status` shows, if there is one
     used_bytes: int | None  # Size of the chunks at the remote
     chunks: int | None  # Chunks at the remote

@@ -66,4 +66,4 @@ def _state_of(name: str, copies: RemoteCopies) -> tuple[str, str | None]:
         return "damaged", f"remote {name} has lost or altered {plan.damaged} of its chunks; they are copied again"
     if not plan.is_scanned:
         return "starting", None
-    return "copying" if plan.waiting else "ok", None
+    return "copying" if plan.waiting or copies.is_behind() else "ok", None

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import suppress
-from math import inf
 
 import trio
 
@@ -19,9 +17,6 @@ from storage.replication.throttle import Throttle
 
 BARRIER_S = 10.0
 FETCH_S = 30.0
-CATCH_UP_EVERY_S = 60.0
-"""A node that does not vote in an idle index group learns of a change only when it asks."""
-
 NAMES_PER_TURN = 512
 
 
@@ -32,19 +27,12 @@ class MeshSource:
         self._services = services
         self._copies = copies
         self._throttle = Throttle(services.config.limits.files_repair_mib_per_second * MIB)
-        self._catch_up_at = -inf
 
     def is_current(self) -> bool:
         return self._services.ledger.leader is not None
 
-    async def version(self) -> object:
+    def version(self) -> object:
         groups, state = self._services.groups, self._services.ledger.state
-        if trio.current_time() >= self._catch_up_at:
-            self._catch_up_at = trio.current_time() + CATCH_UP_EVERY_S
-            me = self._services.identity.node_id
-            if any(me not in each.group.configuration.all_voters() for each in groups.hosted.values()):
-                with suppress(FreecloudError):  # no leader: this is tried again in a minute
-                    await self._services.files.indexes.refresh_all()
         return state.stored_parts[PART].applied, {slot: group.part.applied for slot, group in groups.hosted.items()}
 
     async def names(self) -> AsyncIterator[bytes | None]:

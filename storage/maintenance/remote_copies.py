@@ -41,12 +41,12 @@ class RemoteStore(Protocol):
 
 
 class Source(Protocol):
-    """The files of the mesh. Every async method may raise `FreecloudError`."""
+    """The files of the mesh. Reading them may raise `FreecloudError`."""
 
     def is_current(self) -> bool:
         """Return False while this node is cut off, because another keeper may be working."""
 
-    async def version(self) -> object:
+    def version(self) -> object:
         """Return a value that changes with the index."""
 
     def names(self) -> AsyncIterator[bytes | None]:
@@ -81,6 +81,11 @@ class RemoteCopies:
         """The latest failed request. The plan's backoffs tell whether the failure lasts."""
         self.last_error = ""
         self.last_error_at = 0.0
+        self._scanned: object = None  # the version of the index at the last complete scan
+
+    def is_behind(self) -> bool:
+        """Return whether the index may have chunks that `plan.waiting` does not count yet."""
+        return self._scanned != self._source.version()
 
     async def run(self) -> None:
         """Work as the active keeper, until cancelled."""
@@ -91,7 +96,7 @@ class RemoteCopies:
                 if not self._source.is_current():
                     await trio.sleep(POLL_S)
                     continue
-                if version != (version := await self._source.version()):
+                if version != (version := self._source.version()):
                     self.plan.index_changed()
                 await self._do(self.plan.next(trio.current_time()))
                 await trio.lowlevel.checkpoint()
@@ -168,7 +173,7 @@ class RemoteCopies:
             self._report_damage(f"{vanished} chunks have vanished from the remote")
 
     async def _scan(self) -> None:
-        began, is_complete = trio.current_time(), True
+        began, version, is_complete = trio.current_time(), self._source.version(), True
         self.plan.begin_scan()
         try:
             async for name in self._source.names():
@@ -183,6 +188,7 @@ class RemoteCopies:
             is_complete = False
             self._remember(f"cannot scan the file index: {error}")
         self.plan.end_scan(began, trio.current_time(), is_complete=is_complete)
+        self._scanned = version if is_complete else None
 
     async def _mark(self) -> None:
         began = trio.current_time()

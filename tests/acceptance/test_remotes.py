@@ -13,10 +13,12 @@ import pytest
 
 from daemon.config.home import Home
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
+from tests.e2e.dialog import dialog
 from tests.e2e.firebase import FirebaseDouble
 from tests.e2e.garage import garage, needs_garage
 from tests.e2e.s3_double import S3Double
-from tests.e2e.secret_search import files_in, found_in, memory_of
+from tests.e2e.secret_search import _memory_of_process, files_in, found_in
+from tests.e2e.storage_double import BUCKET
 from tests.e2e.supabase import SupabaseDouble
 
 PASSPHRASE = {"FREECLOUD_VAULT_PASSPHRASE": "correct horse battery"}
@@ -243,11 +245,12 @@ def test_the_vault_commands_handle_a_remote_and_no_node_sees_its_secret(mesh: Cl
         wait_for(first, state="ok", chunks=1)
         secrets = {"key": secret_of(service).encode()}
         assert first.pid is not None
-        assert not found_in(files_in(first.home), secrets) and not found_in(memory_of(first.pid), secrets)
+        assert not found_in(files_in(first.home), secrets)
+        assert not found_in(_memory_of_process(first.pid), secrets), "only its child process may have it"
         assert "(manual)" in run(first, "vault", "list").out
         assert "no credential is due" in run(first, "vault", "rotate").err
         assert run(first, "auth", "status", "--json").json == {"logins": []}
-        assert "remote" not in run(first, "providers", "list").out
+        assert "remote-far" not in str(first.client.get("/v1/providers"))
         for words in (["unlock"], ["lock"], ["allow", "far", "--on", "n2"], ["disallow", "remote-far", "--on", "n1"]):
             run(first, "vault", *words)
         assert "a former keeper could read the credential of remote far" in first.run("doctor").out
@@ -267,3 +270,25 @@ def test_the_vault_commands_handle_a_remote_and_no_node_sees_its_secret(mesh: Cl
         wait_for(second, state="no-credential")
         run(first, "storage", "remote", "rotate", "far", stdin="sb_secret_new")
         wait_for(second, state="ok", chunks=2)
+
+
+@pytest.mark.soak
+def test_a_terminal_asks_for_the_key_the_vault_and_whether_to_delete(mesh: Cluster) -> None:
+    (node,) = start(mesh, 1)
+    passphrase = PASSPHRASE["FREECLOUD_VAULT_PASSPHRASE"]
+    with S3Double() as service:
+        with dialog(node, "storage", "remote", "add", "s3", "--endpoint", service.url, "--bucket", BUCKET) as user:
+            user.answer("Access key id:", service.credential["access_key_id"])
+            user.answer("Paste the secret access key", secret_of(service))
+            user.answer("Create it now", "")
+            user.answer("New vault passphrase:", passphrase)
+            user.answer("Repeat it:", passphrase)
+            assert user.finish() == 0 and secret_of(service) not in user.shown, user.shown
+        upload(node, "a", MIB)
+        wait_for(node, state="ok", chunks=1)
+        assert "1.0 MiB of 954 MiB" in run(node, "storage", "remote", "list").out
+        with dialog(node, "storage", "remote", "remove", "s3") as user:
+            user.answer(r"Also delete 1 chunk \(1.0 MiB\) under freecloud/", "y")
+            user.answer("Vault passphrase:", passphrase)
+            assert user.finish() == 0, user.shown
+        assert service.objects == {}

@@ -63,7 +63,7 @@ class Mesh:
     def is_current(self) -> bool:
         return self.has_leader
 
-    async def version(self) -> object:
+    def version(self) -> object:
         return tuple(self.used)
 
     async def names(self) -> AsyncIterator[bytes | None]:
@@ -112,6 +112,9 @@ def test_an_idle_mesh_sends_five_requests_a_day() -> None:
         remote.requests.clear()
         await trio.sleep(3 * DAY)
         assert remote.requests == {"list": 3, "get": 3 * CHECKS}
+        assert not copies.is_behind()
+        mesh.used.pop()
+        assert copies.is_behind()
 
     play(script)
 

@@ -18,12 +18,16 @@ import pytest
 
 from cli.commands.pack import pack
 from cli.documents import PRINTED
-from daemon.providers.vault import open_with_key
+from daemon.providers.vault import Vault, open_with_key
+from daemon.remotes.login import new_login
 from scheduler.providers.credential import Credential
 from scheduler.providers.vault.encryption import create_header
+from tests.e2e import cloudflare
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.engine import Engine, engine_in
 from tests.e2e.receivers import WebhookDouble, webhook_double
+from tests.e2e.s3 import create_key, s3_client
+from tests.e2e.s3_double import S3Double
 from tests.e2e.signing_client import SigningClient
 from tests.providers.double import cloud
 from tests.providers.render import RenderDouble
@@ -78,6 +82,11 @@ COMMANDS = (
     "apps show SITE",
     "apps remove SITE --provider vercel",
     "auth logout --provider vercel",
+    "storage remote add s3 --endpoint {remote.url} --bucket copies --access-key-id TESTKEY",
+    "storage remote list",
+    "storage remote cap s3 2GB",
+    "storage remote rotate s3 --access-key-id TESTKEY",
+    "storage remote remove s3 --delete-data",
     "vault lock",
     "vault passphrase",
     "vault reset --yes",
@@ -109,6 +118,19 @@ COMMANDS = (
     "storage quota other 2Gi",
     "storage check",
     "storage rekey",
+    "storage keys create --bucket other --name laptop",
+    "storage keys list",
+    "storage keys certificate",
+    "storage keys rm laptop",
+    "storage uploads --bucket unfinished",
+    "storage uploads --bucket unfinished --abort-all",
+    "storage public BUCKET --website",
+    f"storage cdn other --url {CLOSED_URL} --cloudflare {cloudflare.ZONE} --cloudflare-api {{cdn.api}}",
+    "storage public",
+    "storage purge other",
+    "storage cdn other",
+    "storage public BUCKET --off",
+    "storage cdn other --off",
     "storage rb other",
     "db query VALUES(1)",
     "db url",
@@ -200,6 +222,18 @@ def hook() -> Iterator[WebhookDouble]:
         yield double
 
 
+@pytest.fixture
+def remote() -> Iterator[S3Double]:
+    with S3Double() as double:
+        yield double
+
+
+@pytest.fixture
+def cdn() -> Iterator[cloudflare.CloudflareDouble]:
+    with cloudflare.cloudflare() as double:
+        yield double
+
+
 def check_aliases(value: Any) -> None:
     """Check that each field with two names has the same value under both, at any depth."""
     if isinstance(value, dict):
@@ -218,6 +252,7 @@ class Asker:
         self._host, _, self._port = node.addresses["http"].rpartition(":")
         wanted = {"name": "test", "scopes": ["admin"], "life_ms": 3_600_000}
         self.token = node.client.post("/v1/tokens", wanted)["token"]
+        self.headers: dict[str, str] = {}
         self.paths: dict[str, Any] = {}
         document = self._send("GET", "/v1/openapi.json", None)[2][0]
         self.paths = document["paths"]
@@ -250,7 +285,7 @@ class Asker:
         content = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         connection = http.client.HTTPConnection(self._host, int(self._port), timeout=60)
         try:
-            connection.request(method, path, body=content, headers={"Authorization": f"Bearer {self.token}"})
+            connection.request(method, path, content, {"Authorization": f"Bearer {self.token}", **self.headers})
             response = connection.getresponse()
             media_type, content = (
                 response.headers.get_content_type(),
@@ -271,7 +306,12 @@ def _fits(path: str, template: str) -> bool:
 
 
 def test_every_answer_is_as_the_document_of_the_api_says(
-    mesh: Cluster, engine: Engine, hook: WebhookDouble, tmp_path: Path
+    mesh: Cluster,
+    engine: Engine,
+    hook: WebhookDouble,
+    remote: S3Double,
+    cdn: cloudflare.CloudflareDouble,
+    tmp_path: Path,
 ) -> None:
     first, second = mesh.nodes
     ask = Asker(first)
@@ -280,9 +320,11 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     _sign_in(ask, first)
     _apps(ask, first, tmp_path)
     _files(ask)
+    _s3(ask, first)
+    _public_bucket(ask, cdn)
     _services(ask)
     _sites(ask)
-    _vault(ask, first)
+    _vault(ask, first, remote)
     assert ask("POST", "/v1/db/query", {"sql": "SELECT 1"})["rows"] == [[1]]
     ask("GET", "/v1/db/url")
     _instances(ask, engine)
@@ -357,7 +399,7 @@ def _sites(ask: Asker) -> None:
     ask("DELETE", "/v1/sites/vercel/shop")
 
 
-def _vault(ask: Asker, node: Daemon) -> None:
+def _vault(ask: Asker, node: Daemon, remote: S3Double) -> None:
     header, key = create_header(PASSPHRASE)
     version, encoded_key = ask("GET", "/v1/vault")["version"], base64.b64encode(key).decode()
     ask("PUT", "/v1/vault", {"version": version, "header": base64.b64encode(header.encode()).decode()})
@@ -372,10 +414,23 @@ def _vault(ask: Asker, node: Daemon) -> None:
     wait_until("the task has ended", lambda: ask("GET", path)["state"] != "running")
     assert [(each["state"], each["problem"]) for each in ask("GET", "/v1/provider-tasks")["tasks"]] == [("done", None)]
     ask("DELETE", path)
+    _remotes(ask, open_with_key(client, key), remote)
     assert not ask("POST", "/v1/vault/lock")["unlocked"]
     (entry,) = ask("GET", "/v1/vault")["entries"]
     ask("DELETE", f"/v1/vault/entries/render?revision={entry['revision']}")
     assert not ask("DELETE", f"/v1/vault?version={ask('GET', '/v1/vault')['version']}")["exists"]
+
+
+def _remotes(ask: Asker, vault: Vault, remote: S3Double) -> None:
+    wanted = {"name": "far", "kind": "s3", "settings": remote.settings, "cap_bytes": 10**9}
+    planned = ask("POST", "/v1/remotes", wanted | {"dry_run": True})
+    login = new_login("s3", planned["settings"], planned["prefix"], remote.credential)
+    vault.write(Credential(planned["vault_entry"], login.encode(), time.time_ns() // 1_000_000), 0)
+    vault.allow(planned["vault_entry"], ask("GET", "/v1/status")["node"]["id"])
+    ask("POST", "/v1/remotes", wanted)
+    wait_until("the keeper has listed it", lambda: ask("GET", "/v1/remotes")["remotes"][0]["state"] == "ok")
+    assert ask("PUT", "/v1/remotes/far/cap", {"cap_bytes": 10**7})["cap_bytes"] == 10**7
+    ask("DELETE", "/v1/remotes/far")
 
 
 def _sign_in(ask: Asker, node: Daemon) -> None:
@@ -455,6 +510,10 @@ def _files(ask: Asker) -> None:
     ask("PUT", "/v1/buckets/photos")
     ask("PUT", "/v1/buckets/photos/one.json", b'{"taken": "at the sea"}')
     assert ask("GET", "/v1/buckets/photos/one.json") == {"taken": "at the sea"}
+    ask.headers = {"x-amz-meta-place": "sea"}
+    assert ask("PATCH", "/v1/buckets/photos/one.json")["metadata"] == {"place": "sea"}
+    ask.headers = {}
+    assert ask("GET", "/v1/buckets/photos?metadata=true")["objects"][0]["metadata"] == {"place": "sea"}
     url = ask("POST", "/v1/shares", {"bucket": "photos", "key": "one.json", "life_ms": 60_000})["url"]
     assert ask("GET", "/v1/" + url.partition("/v1/")[2]) == {"taken": "at the sea"}
     ask("PATCH", "/v1/buckets/photos", {"quota_bytes": 1_000, "versioning": "on", "expiry": [{"after_s": 60}]})
@@ -469,6 +528,28 @@ def _files(ask: Asker) -> None:
     for each in ask("GET", "/v1/versions/photos")["versions"]:
         ask("DELETE", f"/v1/buckets/photos/one.json?version={each['version']}")
     ask("DELETE", "/v1/buckets/photos")
+
+
+def _s3(ask: Asker, node: Daemon) -> None:
+    key = ask("POST", "/v1/s3/keys", {"name": "laptop", "buckets": ["videos"]})
+    assert ask("GET", "/v1/s3")["endpoint"] == key["endpoint"]
+    assert [each["name"] for each in ask("GET", "/v1/s3/keys")["keys"]] == ["laptop"]
+    s3_client(node, key).create_multipart_upload(Bucket="videos", Key="long.mp4")
+    (upload,) = ask("GET", "/v1/uploads/videos")["uploads"]
+    ask("DELETE", f"/v1/uploads/videos?key=long.mp4&id={upload['id']}")
+    ask("DELETE", f"/v1/s3/keys/{key['access_key_id']}")
+
+
+def _public_bucket(ask: Asker, cdn: cloudflare.CloudflareDouble) -> None:
+    ask("PUT", "/v1/buckets/site")
+    assert ask("PUT", "/v1/public/site", {"website": True, "cache_s": 60})["website_urls"]
+    zone = {"cloudflare_zone": cloudflare.ZONE, "cloudflare_token": cloudflare.TOKEN, "cloudflare_api": cdn.api}
+    ask("PUT", "/v1/cdn/site", {"urls": [CLOSED_URL], "addresses": ["127.0.0.2"], **zone})
+    assert ask("POST", "/v1/cdn/site/purge", {"keys": ["a.css"]})["error"] is None
+    assert ask("GET", "/v1/cdn/site")["counts"]
+    assert [each["cdn_urls"] for each in ask("GET", "/v1/public")["buckets"]] == [[CLOSED_URL]]
+    assert ask("DELETE", "/v1/cdn/site")["method"] == "none"
+    assert not ask("DELETE", "/v1/public/site")["public"]
 
 
 def _instances(ask: Asker, engine: Engine) -> None:
@@ -509,7 +590,12 @@ def _the_end(ask: Asker, second: Daemon) -> None:
 
 
 def test_every_command_prints_what_its_page_says(
-    mesh: Cluster, engine: Engine, hook: WebhookDouble, tmp_path: Path
+    mesh: Cluster,
+    engine: Engine,
+    hook: WebhookDouble,
+    remote: S3Double,
+    cdn: cloudflare.CloudflareDouble,
+    tmp_path: Path,
 ) -> None:
     first, _ = mesh.nodes
     (tmp_path / "src").mkdir()
@@ -520,13 +606,16 @@ def test_every_command_prints_what_its_page_says(
     migrations.mkdir()
     (migrations / "001_guests.sql").write_text("CREATE TABLE guests (id int PRIMARY KEY)")
     (migrations / "002_users.sql").write_text(SHARDED)
-    run, typed = set(), {"db attach": engine.url(), "telemetry add": hook.url}
+    s3_client(first, create_key(first, "unfinished")).create_multipart_upload(Bucket="unfinished", Key="long.mp4")
+    run, typed = set(), {"db attach": engine.url(), "telemetry add": hook.url, "storage cdn": cloudflare.TOKEN}
+    typed |= dict.fromkeys(("storage remote add", "storage remote rotate"), remote.credential["secret_access_key"])
+    paths = {"manifest": tmp_path / "app.yaml", "migrations": migrations, "backup": tmp_path / "all.sql"}
     for line in COMMANDS:
         name = max((each for each in PRINTED if set(each.split()) <= set(line.split())), key=len)
         run.add(name)
         words = [
-            word.format(manifest=tmp_path / "app.yaml", migrations=migrations, backup=tmp_path / "all.sql")
-            for word in line.replace("SITE", "shop").split()
+            word.format(**paths, remote=remote, cdn=cdn)
+            for word in line.replace("SITE", "shop").replace("BUCKET", "other").split()
         ]
         at = words.index("--") if "--" in words else len(words)
         done = first.run(*words[:at], "--json", *words[at:], stdin=typed.get(name, "SELECT 1"))

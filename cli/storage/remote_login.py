@@ -17,7 +17,7 @@ from cli.options import client_of, read_text, size_bytes, text_of
 from cli.providers import prompts
 from cli.providers.vault_prompt import open_vault
 from cli.storage.paths import size
-from cli.storage.remotes import NO_BACKUP, PATH, SECRET
+from cli.storage.remote_names import PATH, SECRET
 from daemon.client import Client
 from daemon.providers.vault import Vault, find_node, vault_status
 from daemon.remotes.login import RemoteLogin, login_in, new_login
@@ -29,6 +29,10 @@ from scheduler.providers.vault.layout import KEEPERS_MAX
 if TYPE_CHECKING:
     from daemon.documents.remotes import Remote, Remotes, RemoteSettings
 
+NO_BACKUP = (
+    "a remote is not a backup: its encrypted chunks are useless without the file index and the keys, "
+    "which stay on your trusted nodes"
+)
 SECRET_BYTES_MAX = 32 * 1024
 SECRET_NAMES = {"s3": "secret access key", "supabase": "secret key", "firebase": "service account key"}
 KEEPER_WAIT_S, POLL_S = 15.0, 0.2

@@ -16,7 +16,7 @@ from cli.providers import prompts
 from cli.providers.vault_prompt import open_vault
 from cli.storage.paths import size
 from cli.storage.remote_login import find_remote
-from cli.storage.remotes import PATH
+from cli.storage.remote_names import PATH
 from daemon.client import Client, segment
 from daemon.providers.vault import vault_status
 from daemon.remotes.login import RemoteLogin, login_in

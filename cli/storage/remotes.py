@@ -8,17 +8,12 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.options import about, client_of, size_bytes, verb, verbs
 from cli.storage.paths import size
+from cli.storage.remote_names import PATH, SECRET
 from daemon.client import segment
 
 if TYPE_CHECKING:
     from daemon.documents.remotes import Remote, Remotes, RemoteSettings
 
-PATH = "/v1/remotes"
-SECRET = "FREECLOUD_REMOTE_SECRET"
-NO_BACKUP = (
-    "a remote is not a backup: its encrypted chunks are useless without the file index and the keys, "
-    "which stay on your trusted nodes"
-)
 ADD_EXAMPLE = """\
 freecloud storage remote add s3 --endpoint https://s3.example.com --bucket copies --access-key-id ID --cap 10GB
   freecloud storage remote add supabase --project PROJECT --bucket copies

@@ -10,10 +10,12 @@ from typing import Any
 import pytest
 import trio
 
+from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import SecretRecord
 from daemon.cdn import directory
 from daemon.cdn.freshness import CACHEABLE_S, PURGE_DELAY_S, Freshness
 from daemon.cdn.settings import CdnSettings, Settings, encode
+from daemon.telemetry.changes import Pulse
 from mesh.errors import NoQuorumError, UpgradeNeeded
 from mesh.http.asgi import asgi_handler
 from storage.s3.app import S3App
@@ -57,7 +59,7 @@ class Node:
         services: Any = SimpleNamespace(
             ledger=SimpleNamespace(state=self.state), files=server.files, keys=None, config=SimpleNamespace(api=api)
         )
-        self.directory = directory.Directory(services)
+        self.services, self.directory = services, directory.Directory(services)
         server.app = S3App(replace(server.app._context, public=self.directory))
 
     def store(self, settings: Settings) -> None:
@@ -161,6 +163,25 @@ async def test_hosts_and_addresses_follow_the_settings(tmp_path: Path, monkeypat
     node.store(replace(node.directory.settings("photos"), is_website=False, cdn=None))
     assert not node.directory.bucket_at("photos.localhost")
     assert not node.directory.is_exempt("203.0.113.9")
+
+
+@pytest.mark.autojump
+async def test_the_leader_deletes_the_settings_of_a_removed_bucket(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = await website(tmp_path, monkeypatch)
+    kept = set(node.state.secrets)
+    node.store(Settings("removed", "id", is_public=True, is_website=True))
+    del node.state.secrets["bucket:id"]
+
+    async def propose(entry: RemoveSecret, *, deadline: float) -> None:
+        del node.state.secrets[entry.name]
+
+    node.services.pulse, node.services.ledger.is_leader, node.services.ledger.propose = Pulse(), True, propose
+    assert not node.directory.bucket_at("removed.localhost")
+    with trio.move_on_after(60):
+        await node.directory.run()
+    assert set(node.state.secrets) == kept
 
 
 def test_settings_are_refused_until_all_nodes_are_upgraded() -> None:

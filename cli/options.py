@@ -43,6 +43,16 @@ class _Formatter(argparse.HelpFormatter):
     def _fill_text(self, text: str, width: int, indent: str) -> str:
         return text if "\n" in text else super()._fill_text(text, width, indent)
 
+    def format_help(self) -> str:
+        """Wrap the usage with a small indent if argparse, which aligns it after the command, made it too wide."""
+        usage, gap, rest = super().format_help().partition("\n\n")
+        if gap and max(map(len, usage.splitlines())) > self._width + 2:
+            import textwrap
+
+            words = " ".join(usage.split())
+            usage = textwrap.fill(words, self._width, subsequent_indent=" " * 7, break_on_hyphens=False)
+        return usage + gap + rest
+
 
 def verbs(parser: argparse.ArgumentParser, example: str) -> Any:
     """The place for a command's verbs: `nodes list`, `apps scale`."""

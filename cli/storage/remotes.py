@@ -14,10 +14,14 @@ from daemon.client import segment
 if TYPE_CHECKING:
     from daemon.documents.remotes import Remote, Remotes, RemoteSettings
 
-ADD_EXAMPLE = """\
-freecloud storage remote add s3 --endpoint https://s3.example.com --bucket copies --access-key-id ID --cap 10GB
-  freecloud storage remote add supabase --project PROJECT --bucket copies
-  freecloud storage remote add firebase --project PROJECT --service-account key.json --cap 5GB"""
+ADD_EXAMPLE = r"""freecloud storage remote add s3 --bucket copies
+  freecloud storage remote add s3 --bucket copies \
+    --endpoint https://s3.example.com \
+    --access-key-id ID --cap 10GB
+  freecloud storage remote add supabase \
+    --project PROJECT --bucket copies
+  freecloud storage remote add firebase \
+    --project PROJECT --service-account key.json"""
 
 
 def configure(place: Any) -> None:

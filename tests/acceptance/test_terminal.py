@@ -17,9 +17,12 @@ import pytest
 
 from cli.layout import width
 from cli.main import COMMANDS, all_parsers
+from tests.e2e import cloudflare
 from tests.e2e.cluster import Daemon, cluster, freecloud, wait_until
 from tests.e2e.engine import engine_in
 from tests.e2e.receivers import webhook_double
+from tests.e2e.s3 import create_key, s3_client
+from tests.e2e.s3_double import S3Double
 from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
 from tests.e2e.terminal import in_terminal
@@ -55,6 +58,12 @@ SHOWING = (
     ["apps", "show", "shop"],
     ["db", "shards"],
     ["db", "instances"],
+    ["storage", "buckets"],
+    ["storage", "uploads", "--bucket", "holiday-photos"],
+    ["storage", "keys", "list"],
+    ["storage", "public"],
+    ["storage", "cdn", "holiday-photos"],
+    ["storage", "remote", "list"],
     ["telemetry", "list"],
     ["alerts"],
     ["doctor"],
@@ -91,6 +100,7 @@ def node() -> Iterator[Daemon]:
         ):
             done = first.run(*words, stdin=typed)
             assert done.status == 0, done.err
+        use_s3(first, stack)
         third.destroy()
         wait_until("it is noticed", lambda: "down" in first.run("nodes", "show", "n3").out)
         wait_until("all is well", lambda: first.client.get("/v1/apps/whereami")["healthy"] == 3)
@@ -98,6 +108,26 @@ def node() -> Iterator[Daemon]:
         wait_placed(first, made.nodes[:2])
         wait_until("an alert is sent", lambda: hook.alerts(status="firing", code="node-down"))
         yield first
+
+
+def use_s3(node: Daemon, stack: ExitStack) -> None:
+    """Add an access key, an incomplete upload, a website with a CDN, and a remote. Wait until none of them changes."""
+    remote, cdn, bucket = (
+        stack.enter_context(S3Double()),
+        stack.enter_context(cloudflare.cloudflare()),
+        "holiday-photos",
+    )
+    s3_client(node, create_key(node, bucket)).create_multipart_upload(Bucket=bucket, Key="2026/at-the-sea.mp4")
+    zone = f"--cloudflare {cloudflare.ZONE} --cloudflare-api {cdn.api}"
+    place = f"--endpoint {remote.url} --bucket copies --access-key-id TESTKEY"
+    for line, typed in (
+        (f"public {bucket} --website", ""),
+        (f"cdn {bucket} --url https://127.0.0.1:9/{bucket} {zone}", cloudflare.TOKEN),
+        (f"remote add s3 --name the-copies-across-the-sea {place}", remote.credential["secret_access_key"]),
+    ):
+        done = node.run("storage", *line.split(), stdin=typed)
+        assert done.status == 0, done.err
+    wait_until("the remote is idle", lambda: node.client.get("/v1/remotes")["remotes"][0]["state"] == "ok")
 
 
 @pytest.mark.parametrize("words", SHOWING, ids=" ".join)
@@ -123,6 +153,8 @@ def alerts_and_counters(node: Daemon) -> list[object]:
     return [
         node.client.get("/v1/alerts", all=1),
         node.client.get("/v1/telemetry"),
+        node.client.get("/v1/remotes"),
+        node.client.get("/v1/cdn/holiday-photos"),
         list(node.client.lines("GET", "/v1/events")),
     ]
 
@@ -142,7 +174,7 @@ def test_every_help_has_an_example_that_parses_and_fits_60_columns(words: tuple[
     example = next(line for at, line in enumerate(shown.lines) if at and shown.lines[at - 1] == "example:").strip()
     assert "freecloud" in example
     for part in example.split("|"):
-        typed = re.sub(r'^\w+ "\$\(|\)".*$|<.*$', "", part.strip()).split()
+        typed = re.sub(r'^\w+ "\$\(|\)".*$|[<>].*$', "", part.strip()).split()
         typed = typed[typed.index("freecloud") :]
         assert words[0] in typed or example.startswith("freecloud invite |"), example
         parser = max(
@@ -300,6 +332,11 @@ def test_completion_in_bash_offers_commands_verbs_flags_and_names(node: Daemon, 
         (("vault", "allow", "vercel", "--on", "n"), {"n1", "n2", "n3"}),
         (("db", "shards", "p"), {"pin"}),
         (("db", "shards", "forget", "--l"), {"--lost"}),
+        (("storage", "keys", "c"), {"create", "certificate"}),
+        (("storage", "keys", "rm", "F"), {key["access_key_id"] for key in node.client.get("/v1/s3/keys")["keys"]}),
+        (("storage", "public", "h"), {"holiday-photos"}),
+        (("storage", "remote", "add", "f"), {"firebase"}),
+        (("storage", "remote", "remove", "t"), {"the-copies-across-the-sea"}),
         (("telemetry", "add", "e"), {"elastic"}),
         (("telemetry", "rm", "t"), {"the-pager-of-whoever-is-on-call"}),
         (("secrets", "rm", "A"), {"A_RATHER_LONG_NAME_OF_A_SECRET"}),

@@ -4,6 +4,7 @@ begun for them runs on."""
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import socket
@@ -12,6 +13,7 @@ import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -22,12 +24,14 @@ from daemon.config.home import Home
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.leftovers import processes_of
 from tests.e2e.receivers import webhook_double
+from tests.e2e.s3 import create_key, s3_client
 from tests.providers.double import NO_PROVIDERS
 
 pytestmark = pytest.mark.soak
 
 MANIFEST = "name: listener\nsource: ./src\ncommand: python3 -m http.server $PORT\n"
 MARK = "begun-for-one-who-hung-up"
+CDN = {"urls": ["http://127.0.0.1:9/site"]}
 CLOSE_WAIT = "08"  # as /proc/net/tcp has it
 RESET = struct.pack("ii", 1, 0)
 """SO_LINGER of no time at all: closing is a reset, as when the caller's machine vanishes and comes back."""
@@ -64,6 +68,9 @@ def lasting(bundle: str) -> list[Call]:
         Call("POST", "/v1/db/query", '{"sql": "SELECT generate_series(1, 1000000000)"}', until='"rows"'),
         Call("POST", "/v1/telemetry/webhook/test"),
         Call("GET", "/v1/telemetry"),
+        Call("PUT", "/v1/cdn/site", json.dumps(CDN)),
+        Call("POST", "/v1/cdn/site/purge", "{}"),
+        Call("GET", "/v1/cdn/site"),
         Call("POST", "/v1/services/lock", until="true"),  # it is held only once the previous caller's was released
         Call("POST", "/v1/daemon/stop", '{"drain": true}', until="moving apps"),
     ]
@@ -71,7 +78,7 @@ def lasting(bundle: str) -> list[Call]:
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """A mesh of two with one app and one telemetry destination, and the hash of its source."""
+    """A mesh of two with an app, a telemetry destination and a bucket with a CDN, and the hash of the app's source."""
 
     nodes: list[Daemon]
     bundle: str
@@ -95,6 +102,8 @@ def served() -> Iterator[Served]:
                 source.seek(0)
                 bundle = made.nodes[0].client.send_file("POST", "/v1/bundles", source)["bundle"]
             made.nodes[0].client.post("/v1/telemetry", {"kind": "webhook", "url": hook.url})
+            made.nodes[0].client.call("PUT", "/v1/buckets/site")
+            made.nodes[0].client.call("PUT", "/v1/cdn/site", body=CDN)
             yield Served(made.nodes, bundle)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
@@ -122,9 +131,9 @@ def hang_up(node: Daemon, token: str, call: Call, *, rudely: bool) -> None:
             answer += piece
 
 
-def half_closed(node: Daemon) -> int:
+def half_closed(node: Daemon, listener: str = "http") -> int:
     """Connections to the API whose caller is gone and which the daemon still holds."""
-    port = int(node.addresses["http"].rpartition(":")[2])
+    port = int(node.addresses[listener].rpartition(":")[2])
     rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
     return sum(row[1].endswith(f":{port:04X}") and row[3] == CLOSE_WAIT for row in rows)
 
@@ -149,3 +158,31 @@ def test_a_caller_that_hangs_up_leaves_no_traceback_and_nothing_running(served: 
     wait_until("nobody is served any more", lambda: not any(map(half_closed, served.nodes)))
     for node in served.nodes:
         assert "Traceback" not in Home(node.home).daemon_log.read_text()
+
+
+@pytest.mark.parametrize("rudely", [False, True], ids=["closes", "resets"])
+def test_an_s3_client_that_hangs_up_stores_nothing_and_leaves_no_traceback(served: Served, rudely: bool) -> None:
+    node, bucket = served.nodes[0], f"hung-up-{int(rudely)}"
+    client = s3_client(node, create_key(node, bucket), signature_version="s3v4")
+    client.put_object(Bucket=bucket, Key="large", Body=os.urandom(16 << 20))
+    upload = {"Bucket": bucket, "Key": "parts"}
+    upload["UploadId"] = client.create_multipart_upload(**upload)["UploadId"]
+    for method, operation, arguments, body in (
+        ("GET", "get_object", {"Bucket": bucket, "Key": "large"}, b""),
+        ("PUT", "put_object", {"Bucket": bucket, "Key": "small"}, b"the beginning"),
+        ("PUT", "put_object", {"Bucket": bucket, "Key": "cut"}, bytes(3 << 20)),
+        ("PUT", "upload_part", {**upload, "PartNumber": 1}, bytes(3 << 20)),
+        ("POST", "complete_multipart_upload", upload, b"<CompleteMultipartUpload>"),
+    ):
+        url = urlsplit(client.generate_presigned_url(operation, arguments, HttpMethod=method))
+        fields = f"Content-Length: {len(body) + 1000}\r\nExpect: 100-continue\r\n" if body else ""
+        with socket.create_connection((url.hostname, url.port), timeout=30) as caller:
+            if rudely:
+                caller.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
+            caller.sendall(f"{method} {url.path}?{url.query} HTTP/1.1\r\nHost: {url.netloc}\r\n{fields}\r\n".encode())
+            assert caller.recv(4096).startswith(b"HTTP/1.1 100" if body else b"HTTP/1.1 200"), operation
+            caller.sendall(body)
+    wait_until("the node has closed the connections", lambda: not half_closed(node, "s3"))
+    assert [each["Key"] for each in client.list_objects_v2(Bucket=bucket)["Contents"]] == ["large"]
+    assert not client.list_parts(**upload).get("Parts")
+    assert "Traceback" not in Home(node.home).daemon_log.read_text()

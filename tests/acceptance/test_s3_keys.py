@@ -19,7 +19,7 @@ from botocore.exceptions import ClientError
 
 from daemon.client import Client
 from daemon.config.home import Home
-from mesh.errors import RefusedError
+from mesh.errors import ExhaustedError, RefusedError
 from tests.acceptance.test_mixed_versions import older, upgrade
 from tests.e2e import namespaces
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
@@ -322,3 +322,17 @@ def test_keys_need_every_node_upgraded_and_survive_a_restart_and_a_node_removal(
         for node in (first, second):
             client = s3_client(node, key)
             wait_until("it reads", lambda client=client: refusal(client.get_object, Bucket="kept", Key="a") == "")
+
+
+@pytest.mark.soak
+def test_a_mesh_has_at_most_200_keys_of_users(tmp_path: Path) -> None:
+    with cluster(tmp_path / "mesh") as made:
+        node = made.add()
+        keys = [node.client.post("/v1/s3/keys", {})["access_key_id"] for _ in range(200)]
+        with pytest.raises(ExhaustedError, match="the mesh has 200 access keys") as refused:
+            node.client.post("/v1/s3/keys", {"buckets": ["another"]})
+        assert refused.value.stable_code == "limit.s3-keys"
+        assert [bucket["name"] for bucket in node.client.get("/v1/buckets")["buckets"]] == ["files"]
+        assert sorted(key["access_key_id"] for key in node.client.get("/v1/s3/keys")["keys"]) == sorted(keys)
+        succeeds(node.run("storage", "keys", "rm", keys[0]))
+        s3_client(node, create_key(node, "another")).head_bucket(Bucket="another")

@@ -28,6 +28,9 @@ LONGER_FILES: dict[str, str] = {
 
 MACHINES = (
     "gossip/*.py",
+    "daemon/cdn/purge_queue.py",
+    "storage/maintenance/remote_plan.py",
+    "storage/replication/read_order.py",
     "consensus/raft/*.py",
     "consensus/ledger/apply_*.py",
     "consensus/proposals/forwarding.py",

@@ -30,8 +30,5 @@ def test_every_test_that_proves_a_defence_exists() -> None:
     assert all(re.search(r"`[\w/]+\.py::test_\w+`", tests) for _, tests in ROWS)
 
 
-def test_every_attack_is_met_or_said_not_to_apply_yet() -> None:
-    later = re.search(r"^Not applicable, because the feature does not exist: (.+?)\.$", PAGE, re.MULTILINE | re.DOTALL)
-    assert later is not None
-    told = [int(number) for number, _ in ROWS] + [int(number) for number in re.findall(r"\d+", later[1])]
-    assert sorted(told) == list(ATTACKS)
+def test_every_attack_has_a_row() -> None:
+    assert sorted(int(number) for number, _ in ROWS) == list(ATTACKS)

@@ -10,7 +10,7 @@ import pytest
 from daemon.keeper.notices import DAY_MS, rotation_warnings
 from daemon.remotes import child, login, management
 from daemon.remotes.login import RemoteLogin
-from mesh.errors import FreecloudError, RefusedError, UpgradeNeeded
+from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UpgradeNeeded
 from scheduler.providers.credential import Credential
 from scheduler.providers.vault.encryption import Metadata, create_header, encrypt_entry
 from scheduler.providers.vault.keys import keeper_keys, owner_keys
@@ -62,3 +62,14 @@ def test_status_asks_for_a_new_key_after_30_days(rotation: str, days: int, count
     advice = "create a new key at the provider and run `freecloud storage remote rotate far`"
     expected = f"the credential of remote far is 31 days old; {advice}"
     assert list(rotation_warnings(state, days * DAY_MS)) == [expected] * count
+
+
+def test_the_number_of_remotes_is_bounded() -> None:
+    def remote(number: int) -> Any:
+        return SimpleNamespace(name=f"r{number}", settings=SETTINGS | {"bucket": f"b{number}"})
+
+    known: management.Records = {}
+    for number in range(8):
+        known = management._with(known, remote(number))
+    with pytest.raises(ExhaustedError, match="8 remotes"):
+        management._with(known, remote(8))

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import http.client
+import json
 import os
 import shutil
 import subprocess
 import tarfile
 import tempfile
+import zlib
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -42,6 +45,7 @@ from daemon.domains.certificates import Certificates
 from daemon.export import destinations
 from daemon.export.service import RECORD
 from daemon.providers.vault import open_as_keeper, open_with_passphrase
+from daemon.remotes.login import login_in
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.version import FEATURE_LEVEL
@@ -61,11 +65,13 @@ from storage.index.index_tables import open_index
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.engine import PASSWORD
 from tests.e2e.opened_home import OpenedHome
+from tests.e2e.s3 import s3_client
+from tests.e2e.s3_double import S3Double
 from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
 from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
-from tests.tools import homes
+from tests.tools import homes, s3_homes
 from tests.tools.homes import FILES, FILES_LEVEL, HOMES, VERSIONS_LEVEL, has_sql, level_of
 
 GUESTS = sorted(HOMES.glob("guest-*.tar.xz"))
@@ -75,6 +81,8 @@ REKEYS = sorted(HOMES.glob("rekey-*.tar.xz"))
 
 FIRST_FORMS = [HOMES / f"{name}.tar.xz" for name in ("buckets-3-82bb9f8c7a", "buckets-3-c7fd07cf83")]
 """The index within the ledger's snapshot, and in its first tables: see `storage.index.migrate_v1`."""
+
+REMOTE_ENTRY = f"remote-{s3_homes.REMOTE}"
 
 WITHIN_THE_LEDGER = ("level-2-f0b0c3c682", "buckets-3-82bb9f8c7a")
 
@@ -103,6 +111,10 @@ def has_telemetry(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= homes.TELEMETRY_LEVEL
 
 
+def has_s3(fixture: Path) -> bool:
+    return fixture.name.startswith("level-") and level_of(fixture) >= s3_homes.S3_LEVEL
+
+
 def has_dashboard(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= homes.DASHBOARD_LEVEL
 
@@ -118,7 +130,13 @@ def home(fixture: Path) -> Iterator[Home]:
 
 
 @pytest.fixture
-def node(home: Home) -> Iterator[Daemon]:
+def remote(fixture: Path) -> Iterator[S3Double | None]:
+    with s3_homes.remote_double() if has_s3(fixture) else nullcontext() as double:
+        yield double
+
+
+@pytest.fixture
+def node(home: Home, remote: S3Double | None) -> Iterator[Daemon]:
     """Today's, started on it."""
     homes.claim(home.root)
     node = Daemon("n1", home.root, environment=dict(NO_PROVIDERS))  # a keeper polls logs and rotates unasked
@@ -138,8 +156,9 @@ def check_files(node: Daemon, folder: Path) -> None:
         assert (folder / name).read_bytes() == content
 
 
-def check_provider_records(state: LedgerState, me: str) -> None:
-    assert {name: entry.keepers for name, entry in state.vault.entries.items()} == {"render": (me,), "vercel": ()}
+def check_provider_records(state: LedgerState, me: str, fixture: Path) -> None:
+    keepers = {"render": (me,), "vercel": ()} | ({REMOTE_ENTRY: (me,)} if has_s3(fixture) else {})
+    assert {name: entry.keepers for name, entry in state.vault.entries.items()} == keepers
     (service,) = state.services.records.values()
     assert (service.name, service.source.image, service.sleeps) == ("render", homes.IMAGE, True)
     assert state.hosted[service.node_id].service_id == service.service_id != ""
@@ -150,7 +169,7 @@ def check_provider_records(state: LedgerState, me: str) -> None:
 
 def check_providers(node: Daemon) -> None:
     vault = open_with_passphrase(node.client, homes.PASSPHRASE)
-    assert {name: vault.read(name).credential.token for name in vault.names()} == homes.TOKENS
+    assert {name: vault.read(name).credential.token for name in set(vault.names()) - {REMOTE_ENTRY}} == homes.TOKENS
     assert open_as_keeper(node.client, homes.key_seed()).read("render") == vault.read("render")
     (service,) = node.client.get("/v1/services")["services"]
     assert (service["name"], service["state"], service["source"]["image"]) == ("render", "connected", homes.IMAGE)
@@ -208,6 +227,60 @@ def check_telemetry(node: Daemon) -> None:
     assert [(each["before"], each["after"]) for each in reversed(changes)][:2] == [(1, 0), (0, 1)]
 
 
+def crc32(content: bytes) -> bytes:
+    return zlib.crc32(content).to_bytes(4)
+
+
+def md5(content: bytes) -> bytes:
+    return hashlib.md5(content, usedforsecurity=False).digest()
+
+
+def check_s3_objects(node: Daemon) -> None:
+    """Read the objects, their headers and their checksums with the stored access key."""
+    bucket, parts = s3_homes.BUCKET, s3_homes.PARTS
+    client = s3_client(node, json.loads(node.run("storage", "cat", s3_homes.KEY_OBJECT, "--bucket", bucket).out))
+    note, large = (client.get_object(Bucket=bucket, Key=key) for key in ("note.txt", "complete"))
+    for found, content in ((note, s3_homes.NOTE), (large, b"".join(parts))):
+        assert found["Body"].read() == content
+        assert {name: found[name] for name in s3_homes.NOTE_HEADERS} == s3_homes.NOTE_HEADERS
+    assert note["ChecksumSHA256"] == base64.b64encode(hashlib.sha256(s3_homes.NOTE).digest()).decode()
+    assert large["ETag"] == f'"{md5(b"".join(map(md5, parts))).hex()}-2"'
+    assert client.get_bucket_cors(Bucket=s3_homes.WEBSITE)["CORSRules"] == [s3_homes.CORS_RULE]
+    assert [each["Name"] for each in client.list_buckets()["Buckets"]] == [bucket, s3_homes.WEBSITE]
+
+
+def check_website(node: Daemon) -> None:
+    origin = "http://localhost:3000"
+    with closing(http.client.HTTPConnection(node.addresses["s3"], timeout=30)) as connection:
+        connection.request("GET", "/", headers={"Host": f"{s3_homes.WEBSITE}.localhost", "Origin": origin})
+        response = connection.getresponse()
+        assert (response.read(), response.headers["access-control-allow-origin"]) == (s3_homes.PAGE, origin)
+    assert [each["name"] for each in node.client.get("/v1/public")["buckets"]] == [s3_homes.WEBSITE]
+    cdn = node.client.get(f"/v1/cdn/{s3_homes.WEBSITE}")
+    assert (cdn["urls"], cdn["addresses"], cdn["cache_s"]) == ([s3_homes.CDN_URL], [s3_homes.CDN_NETWORK], 600)
+
+
+def check_app_with_bucket(node: Daemon) -> None:
+    """Check that the app starts with its stored key, and that this key opens its bucket."""
+    wait_until("the app with a bucket runs", lambda: node.get(s3_homes.APP)[0] == 200)
+    names = ("BUCKET_NAME", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+    bucket, key_id, secret = node.run("apps", "exec", s3_homes.APP, "--", "printenv", *names).out.split()
+    (listed,) = [key for key in node.client.get("/v1/s3/keys")["keys"] if key["app"] == s3_homes.APP]
+    assert (bucket, key_id) == (s3_homes.APP_BUCKET, listed["access_key_id"])
+    s3_client(node, {"access_key_id": key_id, "secret_access_key": secret}).head_bucket(Bucket=bucket)
+
+
+def check_remote(node: Daemon, double: S3Double) -> None:
+    """Check that the keeper uses the stored credential, and the object keys under which earlier copies would be."""
+    (remote,) = node.client.get("/v1/remotes")["remotes"]
+    assert (remote["name"], remote["endpoint"]) == (s3_homes.REMOTE, double.url)
+    assert remote["cap_bytes"] == s3_homes.REMOTE_CAP_BYTES
+    entry = open_with_passphrase(node.client, homes.PASSPHRASE).read(REMOTE_ENTRY)
+    assert login_in(entry.credential).credential == double.credential
+    folder = f"freecloud/{node.status()['mesh']['id']}/chunks/"
+    wait_until("a chunk is copied", lambda: any(key.startswith(folder) for key in list(double.objects)))
+
+
 def under_old_keys(node: Daemon) -> int:
     objects: int = node.client.get("/v1/files")["under_old_keys"]
     return objects
@@ -233,7 +306,7 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     state = LedgerState(parts=[index, tables])
     state.restore(snapshot[1])
     if has_providers(fixture):  # the snapshot alone has them
-        check_provider_records(state, me.node_id)
+        check_provider_records(state, me.node_id, fixture)
     if has_telemetry(fixture):
         check_autoscaling_and_alert_records(state)
     assert recovered.entries
@@ -244,7 +317,8 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     ledger: Any = SimpleNamespace(state=state)
     secrets = SealedSecrets(ledger, KeyHolder(me))
     assert {name: secrets.plain(name).decode() for name in homes.SECRETS} == homes.SECRETS
-    assert sorted(state.apps) == ["napper"] * has_telemetry(fixture) + ["site"] * has_site(fixture) + ["whereami"]
+    apps = [s3_homes.APP] * has_s3(fixture) + ["napper"] * has_telemetry(fixture) + ["site"] * has_site(fixture)
+    assert sorted(state.apps) == [*apps, "whereami"]
     if has_site(fixture):
         assert state.domains.records[homes.SITE_DOMAIN].app == "site"
         assert list(Certificates(ledger, secrets).issued()) == [homes.SITE_DOMAIN]
@@ -260,7 +334,7 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
         manifest = decode_manifest(state.releases["site", 1].manifest)
         assert (manifest.public, manifest.hosted) == (True, True)
     if has_providers(fixture):
-        check_provider_records(state, me.node_id)
+        check_provider_records(state, me.node_id, fixture)
     if has_shards(fixture):
         with tables.reading() as store:
             check_shard_records(store.connection, secrets)
@@ -286,6 +360,19 @@ def test_the_logs_and_files_of_groups_say_which_objects_there_are(home: Home, fi
     assert not list(home.parts.glob("*.damaged"))
 
 
+@pytest.mark.parametrize("fixture", list(filter(has_s3, FIXTURES)), ids=short)
+def test_an_incomplete_upload_is_in_the_index_with_its_part(home: Home, fixture: Path) -> None:
+    """No daemon is started, because it would abort an upload that is more than a week old."""
+    with closing(OpenedHome(home.root)) as opened:
+        ((upload, (part,)),) = opened.uploads(s3_homes.BUCKET)
+    start, content = upload.start, s3_homes.PARTS[0]
+    assert (start.key, start.content_type, start.checksum_algorithm.upper()) == ("incomplete", "text/plain", "CRC32")
+    assert ("x-amz-meta-bird", "heron") in start.fields
+    assert upload.size_bytes == part.stored.content.size_bytes == len(content)
+    assert (part.number, part.stored.etag) == (1, md5(content).hex())
+    assert base64.b64encode(crc32(content)).decode() in dict(part.stored.fields).values()
+
+
 @pytest.mark.parametrize("fixture", WITH_FILES, ids=short)
 def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: Home, fixture: Path) -> None:
     with closing(LmdbIndex(home.chunks / "index")) as index:
@@ -301,7 +388,9 @@ def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: H
 
 @pytest.mark.soak_except("^level-1-cffb", "^level-(1[2-9]|[2-9][0-9])-", "^rekey-")
 @pytest.mark.parametrize("fixture", FIXTURES, ids=short)
-def test_a_daemon_starts_on_it_and_has_everything(node: Daemon, home: Home, fixture: Path, tmp_path: Path) -> None:
+def test_a_daemon_starts_on_it_and_has_everything(
+    node: Daemon, home: Home, remote: S3Double | None, fixture: Path, tmp_path: Path
+) -> None:
     level = level_of(fixture)
     if level >= FILES_LEVEL:
         check_files(node, tmp_path)
@@ -330,6 +419,11 @@ def test_a_daemon_starts_on_it_and_has_everything(node: Daemon, home: Home, fixt
         check_shards(node)
     if has_telemetry(fixture):
         check_telemetry(node)
+    if remote is not None:
+        check_s3_objects(node)
+        check_website(node)
+        check_app_with_bucket(node)
+        check_remote(node, remote)
     assert not list(home.lost_and_found.iterdir())
 
 

@@ -29,6 +29,7 @@ from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import StoredObject
 from storage.index.index_rules import PART, part_of
 from storage.index.index_tables import IndexTables, open_index
+from storage.index.index_uploads import OpenUpload, Part
 from storage.objects.bucket_keys import BucketKey
 
 
@@ -90,6 +91,13 @@ class OpenedHome:
             stored = index.find(facts, key)
         assert stored is not None
         return stored
+
+    def uploads(self, bucket: str) -> list[tuple[OpenUpload, list[Part]]]:
+        """Return the bucket's incomplete multipart uploads, each with its first 100 parts."""
+        part, facts = self._bucket(bucket)
+        with part.reading() as index:
+            uploads = list(index.uploads.each(facts))
+            return [(each, index.uploads.parts(facts, each.upload_id, limit=100)) for each in uploads]
 
     def _bucket(self, name: str) -> tuple[SqlitePart[IndexTables], BucketFacts]:
         for part in self._indexes:

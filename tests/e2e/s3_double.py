@@ -25,8 +25,8 @@ _AUTHORIZATION = re.compile(
 class S3Double(StorageDouble):
     kind = "s3"
 
-    def __init__(self, host: str = "127.0.0.1") -> None:
-        super().__init__(host)
+    def __init__(self, host: str = "127.0.0.1", port: int = 0) -> None:
+        super().__init__(host, port)
         self.credential = {"access_key_id": "TESTKEY", "secret_access_key": "a/b+" + secrets.token_hex(16)}
         self.region = "us-east-1"
         self.clock_offset_s = 0

@@ -48,7 +48,7 @@ class StorageDouble:
     settings: dict[str, str]
     credential: dict[str, str]
 
-    def __init__(self, host: str = "127.0.0.1") -> None:
+    def __init__(self, host: str = "127.0.0.1", port: int = 0) -> None:
         self.objects: dict[str, bytes] = {}
         self.paused = False
         self.throttle_s: int | None = None
@@ -65,7 +65,7 @@ class StorageDouble:
         self.violations: list[str] = []
         self.connections: list[socket.socket] = []
         self._lock = threading.Lock()
-        self._server = ThreadingHTTPServer((host, 0), _handler(self))
+        self._server = ThreadingHTTPServer((host, port), _handler(self))
         self.url = f"http://{host}:{self._server.server_port}"
 
     def use_tls(self, context: ssl.SSLContext) -> None:

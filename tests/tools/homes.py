@@ -45,6 +45,7 @@ from tests.earlier import ROOT, unpack
 from tests.providers.double import cloud
 from tests.providers.render import RenderDouble
 from tests.providers.vercel import VercelDouble
+from tests.tools.s3_homes import S3_LEVEL, use_s3
 
 HOMES = ROOT / "tests" / "acceptance" / "homes"
 
@@ -244,6 +245,8 @@ def fill(node: Daemon, kind: str, level: int, folder: Path) -> None:
         use_telemetry(node, folder)
     if level >= PROVIDERS_LEVEL and kind == "level":
         use_providers(node, folder)
+    if level >= S3_LEVEL and kind == "level":
+        use_s3(node, folder)
     if level >= VERSIONS_LEVEL:
         upload("letter.txt", b"dear")
         do("storage", "versioning", "files", "on")

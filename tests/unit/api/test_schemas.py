@@ -32,6 +32,19 @@ class Cart(TypedDict):
     owner: NotRequired[str]
 
 
+class Named(TypedDict):
+    name: str  # Its name
+
+
+class Weighed(TypedDict):
+    load_kg: int  # Its load,
+    # without the driver
+
+
+class Wagon(Named, Weighed):
+    """It has two base classes."""
+
+
 CART: dict[str, Any] = {
     "name": "barrow",
     "load_kg": 2,
@@ -65,6 +78,11 @@ def test_any_other_value_is_told_by_its_place(changes: dict[str, Any], told: str
     assert told in "\n".join(check.misfits(CART | changes, {"$ref": "#/components/schemas/Cart"}))
 
 
+def test_descriptions_come_from_every_base_class_and_may_span_lines() -> None:
+    fields = components([Wagon])["Wagon"]["properties"]
+    assert [each["description"] for each in fields.values()] == ["Its name", "Its load, without the driver"]
+
+
 def test_every_document_on_the_page_is_answered_or_printed() -> None:
     told = {field.partition(".")[0] for field in promised(documents())}
     used = components([*(operation.answer for operation in OPERATIONS), *PRINTED.values(), Problem, BrokenOff])
@@ -81,8 +99,6 @@ def test_a_field_that_is_renamed_or_of_another_type_is_missed_and_a_new_one_is_n
 def test_every_field_of_every_answer_says_what_it_is() -> None:
     described = openapi(OPERATIONS, "1")["components"]["schemas"]
     assert described["App"]["properties"]["name"] == {"type": "string", "description": "App name, from its manifest"}
-    state = described["Remote"]["properties"]["state"]["description"]  # in a second base class, on two lines
-    assert "`failed`, `damaged`" in state and state.endswith("`keeper-down`")
     without = [
         f"{name}.{field}"
         for name, schema in described.items()

@@ -34,7 +34,9 @@ def program(without: str = "") -> str:
 
 def test_every_setting_stands_there_with_its_default() -> None:
     told = {(setting, default) for _, default, setting, *_ in ROWS if setting != "fixed"}
-    names = [name for name in LIMITS if not name.startswith(("files_", "untrusted_", "alert_", "rebalance_", "remote_"))]
+    names = [
+        name for name in LIMITS if not name.startswith(("files_", "untrusted_", "alert_", "rebalance_", "remote_"))
+    ]
     assert told == {(f"`{name}`", f"{getattr(NodeLimits(), name):,}") for name in names}
 
 

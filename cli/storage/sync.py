@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.options import client_of
 from cli.storage import file_uploads, local_tree, partials, paths
-from cli.storage.attributes import is_folder
+from cli.storage.attributes import Attributes, is_folder
 from cli.storage.excludes import Excludes
 from cli.storage.file_downloads import Downloads
 from cli.storage.object_store import ObjectStore
@@ -109,6 +109,7 @@ def _upload(sync: Sync, options: argparse.Namespace) -> list[Step]:
 def _download(sync: Sync, options: argparse.Namespace) -> list[Step]:
     plan = plan_down(sync)
     _refuse_state_directories(plan.steps)
+    _refuse_emptying(sync, plan.steps)
     if options.dry_run:
         return _show(sync, options, plan.steps)
     replaces = any(step.action == "replace" and not step.is_folder for step in plan.steps)
@@ -123,7 +124,7 @@ def _download(sync: Sync, options: argparse.Namespace) -> list[Step]:
 
     with downloads.folders_prepared(sync.summary):
         removals = [step for step in plan.steps if step.action == "remove"]
-        if options.delete:
+        if options.delete and not sync.summary.errors:
             _make_writable(plan, removals)
             removals = _clear_the_way(sync, options, plan, removals)
             downloads.prepare_folders()
@@ -191,6 +192,17 @@ def _refuse_state_directories(steps: list[Step]) -> None:
                 why="it is a node's state directory",
                 hint="nothing was changed; choose a folder that does not contain it",
             )
+
+
+def _refuse_emptying(sync: Sync, steps: list[Step]) -> None:
+    """Raise MissingError if files would be removed to match an upload without any, as of a disk that is not mounted."""
+    if any(step.action == "remove" and not step.is_folder for step in steps) and all(
+        is_folder(stored) and Attributes.of_object(stored) != Attributes() for stored in sync.objects.values()
+    ):
+        raise MissingError(
+            f"refusing to sync with --delete: {sync.prefix or '/'!r} in bucket {sync.store.bucket} has no files",
+            hint=f"see `freecloud storage ls --bucket {sync.store.bucket}`",
+        )
 
 
 def _make_writable(plan: DownPlan, removals: list[Step]) -> None:

@@ -366,6 +366,25 @@ def test_unreadable_entries_do_not_stop_a_sync_down_and_are_not_deleted(
     assert files("mine") == [name, "new"]
 
 
+def test_an_unreadable_folder_also_spares_the_files_that_are_in_the_way(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    make("mine", {"was-a-folder/a": 0o644, "was-a-folder/closed/b": 0o644})
+    bucket.objects["mine/was-a-folder"] = b"a file"
+    with monkeypatch.context() as patch:
+        refuse_reading(patch, "closed")
+        assert main(["storage", "sync", "mine", "--down", "--delete"]) != 0
+    assert files("mine/was-a-folder") == ["a", "closed/b"]
+
+
+def test_the_marker_of_an_empty_folder_does_not_let_delete_empty_a_full_one(bucket: Bucket) -> None:
+    Path("mine").mkdir()  # such as the mount point of a disk that is not mounted
+    assert main(["storage", "sync", "mine"]) == 0
+    assert main(["storage", "sync", "mine", "--down", "--delete"]) == 0
+    make("mine", {"a": 0o644})
+    assert (main(["storage", "sync", "mine", "--down", "--delete"]), files("mine")) == (3, ["a"])
+
+
 def test_the_summary_counts_everything_and_json_has_none(bucket: Bucket, capsys: Capture) -> None:
     make("mine", {"same": 0o644, "mode": 0o644, "gone": 0o644})
     assert main(["storage", "upload", "mine", "--json"]) == 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from urllib.parse import unquote_to_bytes
 
 from consensus.layout.table import COPIES
@@ -18,7 +19,7 @@ from daemon.documents.files import (
 from daemon.documents.files import StoredObject as ObjectDocument
 from daemon.services import Services
 from mesh.errors import ExhaustedError, UsageError
-from storage.index.index_entries import StoredObject
+from storage.index.index_entries import SetMetadata, StoredObject
 from storage.index.index_rules import S3_INDEX_LEVEL
 from storage.objects.conditions import (
     pinned,
@@ -108,7 +109,7 @@ async def put_object(call: Call) -> ObjectDocument:
 
 
 async def change_object(call: Call) -> ObjectDocument:
-    """Set the x-amz-meta-* headers of the request on an object, and keep everything else."""
+    """Set the x-amz-meta-* headers of the request on an object, and keep its version, its time and everything else."""
     (bucket, key), headers, files = place_of(call), call.headers, call.services.files
     changed = {name: value for name, value in headers.items() if name.startswith(USER_PREFIX)}
     if not changed or headers.get("content-length", "0") != "0" or "transfer-encoding" in headers:
@@ -118,14 +119,11 @@ async def change_object(call: Call) -> ObjectDocument:
     pinned(headers, old)
     fields = dict(old.fields) | changed
     metadata_in(fields)  # checks the total size
-    deadline = change_deadline(call.services)
-    stored, _ = await files.set_metadata(
-        bucket, old, old.content_type, tuple(sorted(fields.items())), deadline=deadline
-    )
-    told = with_metadata(stored)
-    if not told["modified_at"]:
-        told["modified_at"] = when(await call.services.leaders_clock.now_ms())
-    return told
+    files.check_level(S3_INDEX_LEVEL)
+    new = replace(old, fields=tuple(sorted(fields.items())))
+    change = SetMetadata(bucket, key, old.etag, old.content_type, new.fields, in_place=True)
+    await files.change(bucket, change, change_deadline(call.services))
+    return with_metadata(new)
 
 
 async def check_room(services: Services, announced_bytes: int) -> None:

@@ -198,13 +198,14 @@ class ResealVersion:
 @FILES.message("files.set-metadata")
 @dataclass(frozen=True, slots=True)
 class SetMetadata:
-    """Put an object again with the same bytes and other metadata. Refused as `precondition` if it has another ETag."""
+    """Give an object other metadata. Refused as `precondition` if it has another ETag."""
 
     bucket: str
     key: str
     etag: str
     content_type: str
     fields: Fields
+    in_place: bool  # the object keeps its version and its time; otherwise it is put again, as by a copy in S3
 
 
 @FILES.message("files.change-upload")

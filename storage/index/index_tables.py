@@ -263,7 +263,15 @@ class IndexTables(IndexReader):
             return unmet
         assert known is not None, "it has that ETag"
         stored = replace(known, content_type=change.content_type, fields=change.fields)
-        return self.add(bucket, known, replace(stored, modified_ms=time_in(bucket, context)), context)
+        if not change.in_place:
+            return self.add(bucket, known, replace(stored, modified_ms=time_in(bucket, context)), context)
+        if (grown := weight_of(stored) - weight_of(known)) > 0 and self.weight + grown > self._weight_max:
+            return too_many(self._weight_max)
+        newest = self._objects.newest(bucket, change.key)
+        assert newest is not None, "it is the object"
+        self._objects.rewrite(bucket, stored, newest[1])
+        self._buckets.count(bucket, known, stored, objects=0)
+        return done(stored.etag)
 
     def add(
         self,

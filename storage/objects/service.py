@@ -227,9 +227,9 @@ class Files:
     async def set_metadata(
         self, bucket_name: str, stored: StoredObject, content_type: str, fields: Fields, *, deadline: float
     ) -> Put:
-        """Give an object other metadata without moving its bytes. Raises ConflictError if it was replaced meanwhile."""
+        """Put an object again without moving its bytes. Raises ConflictError if it was replaced meanwhile."""
         self.check_level(S3_INDEX_LEVEL)
-        change = SetMetadata(bucket_name, stored.key, stored.etag, content_type, fields)
+        change = SetMetadata(bucket_name, stored.key, stored.etag, content_type, fields, in_place=False)
         done = await self.change(bucket_name, change, deadline)
         wanted = replace(stored, content_type=content_type, fields=fields, modified_ms=0)
         return self.as_indexed(self.bucket(bucket_name), wanted), self.version_id(bucket_name, done)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -395,3 +396,22 @@ async def test_user_metadata_is_not_stored_while_an_older_node_would_share_it(tm
         assert client.files.find("photos", "b").fields == ()
         assert b"metadata" not in (await client.ask("GET", "/v1/buckets/photos?metadata=true"))[2]
         assert b"feature.behind" in (await client.ask("PATCH", "/v1/buckets/photos/b", X_Amz_Meta_Mode="0"))[2]
+
+
+@pytest.mark.autojump
+async def test_a_change_of_metadata_adds_no_version_and_takes_no_quota(tmp_path: Path) -> None:
+    """A new version for each new modification time would make `--keep` delete the versions with other content."""
+    path = "/v1/buckets/photos/b"
+    async with api(tmp_path) as client:
+        client.mesh.feature_level = S3_INDEX_LEVEL
+        deadline = trio.current_time() + 10
+        await Versions(client.files).keep("photos", on=True, deadline=deadline)
+        for content in (b"first", b"second"):
+            await client.ask("PUT", path, content, X_Amz_Meta_Mtime="1")
+        before, stored = client.files.bucket("photos"), client.files.find("photos", "b")
+        await client.files.set_quota("photos", before.size_bytes, deadline=deadline)
+        await trio.sleep(5)
+        assert (await client.ask("PATCH", path, X_Amz_Meta_Mtime="1000"))[0] == 200
+        after = client.files.bucket("photos")
+        assert (after.old_versions, after.size_bytes, after.weight) == (1, before.size_bytes, before.weight + 3)
+        assert client.files.find("photos", "b") == replace(stored, fields=(("x-amz-meta-mtime", "1000"),))

@@ -273,9 +273,10 @@ def test_only_recent_completions_are_remembered(tmp_path: Path, monkeypatch: pyt
     assert [bool(index.tables.uploads.completed(index.bucket, "a", each)) for each in ids] == [False, True, True]
 
 
-def test_metadata_changes_only_on_the_expected_object(tmp_path: Path) -> None:
+@pytest.mark.parametrize("in_place", [False, True])
+def test_metadata_changes_only_on_the_expected_object(tmp_path: Path, in_place: bool) -> None:
     index = Index(tmp_path)
-    change = SetMetadata("photos", "a", "1", "image/png", (("x-amz-meta-a", "b"),))
+    change = SetMetadata("photos", "a", "1", "image/png", (("x-amz-meta-a", "b"),), in_place)
     assert code_of(index.run(change)) == "precondition"
     index.run(put("a", "1"))
     assert code_of(index.run(replace(change, etag="2"))) == "precondition"

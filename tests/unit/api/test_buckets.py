@@ -90,6 +90,7 @@ async def api(folder: Path) -> AsyncIterator[Client]:
         files=files,
         keys=keys,
         versions=Versions(files),
+        cdn=SimpleNamespace(access=lambda bucket_id: (False, False)),
         identity=SimpleNamespace(node_id="a"),
         chunks=SimpleNamespace(statistics=lambda: ChunkStatistics(1, 1 << 40, 0)),
         started_at=0.0,

@@ -1,0 +1,1 @@
+"""The extensions that CREATE EXTENSION accepts: their functions, operators, operator classes and types."""

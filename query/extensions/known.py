@@ -1,0 +1,50 @@
+"""The list of available extensions, with the versions that PostgreSQL 15 installs."""
+
+from __future__ import annotations
+
+from mesh.dataclass import dataclass
+from query.errors import SqlError
+
+ALWAYS = "plpgsql"
+"""The extension that every database has. It has no catalog record."""
+
+
+@dataclass(frozen=True, slots=True)
+class Known:
+    name: str
+    version: str
+    comment: str
+    trusted: bool = True  # the CREATE privilege on the database is enough to install it
+
+
+KNOWN = {
+    each.name: each
+    for each in (
+        Known("btree_gin", "1.3", "support for indexing common datatypes in GIN"),
+        Known("citext", "1.6", "data type for case-insensitive character strings"),
+        Known("pg_trgm", "1.6", "text similarity measurement and index searching based on trigrams"),
+        Known("pgcrypto", "1.3", "cryptographic functions"),
+        Known(ALWAYS, "1.0", "PL/pgSQL procedural language"),
+        Known("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
+    )
+}
+
+
+def require(name: str, version: str = "") -> Known:
+    """Return an available extension.
+
+    Raises:
+        SqlError: 0A000 for any other name, 22023 for any other version.
+    """
+    found = KNOWN.get(name)
+    if found is None:
+        raise SqlError(
+            "0A000",
+            f'extension "{name}" is not available',
+            detail=f"The available extensions are {', '.join(KNOWN)}.",
+            hint="To use other extensions, attach a PostgreSQL server with `freecloud db attach`.",
+        )
+    if version not in ("", found.version):
+        what = f'extension "{name}" has no installation script nor update path for version "{version}"'
+        raise SqlError("22023", what, hint=f"The available version is {found.version}.")
+    return found

@@ -9,11 +9,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from itertools import chain
+from typing import TypeVar
 
 from query.catalog.definitions import (
     Check,
     Database,
+    DisabledReferences,
+    EnumType,
+    Extension,
     ForeignKey,
+    Function,
     Index,
     Key,
     Object,
@@ -22,6 +27,7 @@ from query.catalog.definitions import (
     Schema,
     Sequence,
     Table,
+    Trigger,
     View,
 )
 
@@ -32,6 +38,26 @@ PG_TEMP = "pg_temp"
 
 Named = dict[str, int]
 """What has which name somewhere."""
+
+Member = EnumType | Function | Trigger | Extension
+"""The objects of a database that are neither schemas nor relations."""
+
+M = TypeVar("M", bound=Member)
+
+Heading = tuple[type, int, str]
+"""A kind of member, what contains it, and its name; "" stands for all names."""
+
+
+def _headings(found: Member) -> list[Heading]:
+    """List the headings under which a member is looked up."""
+    match found:
+        case Trigger():
+            return [(type(found), found.table, ""), (type(found), 0, "")]
+        case Extension():
+            return [(Extension, found.database, "")]
+        case EnumType():
+            return [(EnumType, found.schema, ""), (EnumType, found.schema, found.name), (EnumType, found.array, "[]")]
+    return [(Function, found.schema, ""), (Function, found.schema, found.name)]
 
 
 def constraints_of(table: Table) -> tuple[Key | ForeignKey | Check, ...]:
@@ -78,7 +104,18 @@ class Catalog:
         changes: How many times it was changed since, by the transaction that uses it: no two of them are equal.
     """
 
-    __slots__ = ("_indexes", "_parts", "_relations", "_roles", "_schemas", "changes", "databases", "objects", "version")
+    __slots__ = (
+        "_indexes",
+        "_members",
+        "_parts",
+        "_relations",
+        "_roles",
+        "_schemas",
+        "changes",
+        "databases",
+        "objects",
+        "version",
+    )
 
     def __init__(self, objects: Mapping[int, tuple[int, Object]], version: int, changes: int = 0) -> None:
         self.objects = objects
@@ -89,6 +126,7 @@ class Catalog:
         self._schemas: dict[int, Named] = {}  # by database
         self._relations: dict[int, Named] = {}  # by schema
         self._indexes: dict[int, tuple[int, ...]] = {}  # by table
+        self._members: dict[Heading, tuple[int, ...]] = {}
         self._parts: Parts | None = None
         for _, found in objects.values():
             self._note(found)
@@ -101,6 +139,9 @@ class Catalog:
                 self._roles[found.name] = found.oid
             case Schema():
                 self._schemas.setdefault(found.database, {})[found.name] = found.oid
+            case EnumType() | Function() | Trigger() | Extension():
+                for heading in _headings(found):
+                    self._members[heading] = (*self._members.get(heading, ()), found.oid)
             case _:
                 self._relations.setdefault(found.schema, {})[found.name] = found.oid
                 if isinstance(found, Index):
@@ -115,6 +156,9 @@ class Catalog:
                 del self._roles[found.name]
             case Schema():
                 del self._schemas[found.database][found.name]
+            case EnumType() | Function() | Trigger() | Extension():
+                for heading in _headings(found):
+                    self._members[heading] = tuple(oid for oid in self._members[heading] if oid != found.oid)
             case _:
                 del self._relations[found.schema][found.name]
                 if isinstance(found, Index):
@@ -127,7 +171,7 @@ class Catalog:
         made.databases, made._roles = dict(self.databases), dict(self._roles)
         made._schemas = {database: dict(names) for database, names in self._schemas.items()}
         made._relations = {schema: dict(names) for schema, names in self._relations.items()}
-        made._indexes = dict(self._indexes)
+        made._indexes, made._members = dict(self._indexes), dict(self._members)
         made._parts = None if self._parts is None else self._parts.copy()
         objects = made.objects = dict(self.objects)
         for oid in changed:  # names may change hands: all are let go first
@@ -169,12 +213,12 @@ class Catalog:
         assert isinstance(found, Table), f"there is no table {oid}"
         return found
 
-    def schema_of(self, relation: Relation) -> Schema:
-        found = self.find(relation.schema)
+    def schema_of(self, relation: Relation | Member) -> Schema:
+        found = self.find(self.table(relation.table).schema if isinstance(relation, Trigger) else relation.schema)
         assert isinstance(found, Schema), f"{relation.name} is in no schema"
         return found
 
-    def database_of(self, relation: Relation) -> int:
+    def database_of(self, relation: Relation | Member) -> int:
         return self.schema_of(relation).database
 
     def indexes(self, table: int) -> list[Index]:
@@ -237,6 +281,75 @@ class Catalog:
             if found is not None and (relation := self.relation(found.oid, name)) is not None:
                 return relation
         return None
+
+    # --- types, functions, triggers and extensions ------------------------------------------------------------
+
+    def _listed(self, kind: type[M], within: int, name: str = "") -> list[M]:
+        """Return the members under a heading, ordered by name and then by oid."""
+        oids = self._members.get((kind, within, name))
+        if not oids:
+            return []
+        found = (each for each in map(self.find, oids) if isinstance(each, kind))
+        return sorted(found, key=lambda each: (each.name, each.oid))
+
+    def enum(self, oid: int) -> EnumType | None:
+        """Find the enum that has this oid, or whose array type has it."""
+        found = self.find(oid)
+        return found if isinstance(found, EnumType) else next(iter(self._listed(EnumType, oid, "[]")), None)
+
+    def enums(self, schema: int) -> list[EnumType]:
+        return self._listed(EnumType, schema)
+
+    def enum_named(self, schema: int, name: str) -> EnumType | None:
+        return next(iter(self._listed(EnumType, schema, name)), None) if name else None
+
+    def search_enum(self, database: int, path: Iterable[str], name: str) -> EnumType | None:
+        """Find the first enum of this name in the schemas of a search path."""
+        schemas = filter(None, (self.schema(database, each) for each in path))
+        return next(filter(None, (self.enum_named(schema.oid, name) for schema in schemas)), None)
+
+    def function(self, oid: int) -> Function:
+        """Return a function that something in this catalog refers to."""
+        found = self.find(oid)
+        assert isinstance(found, Function), f"there is no function {oid}"
+        return found
+
+    def functions(self, schema: int, name: str = "") -> list[Function]:
+        """List the overloads of a name in a schema, or all functions of the schema."""
+        return self._listed(Function, schema, name)
+
+    def search_functions(self, database: int, path: Iterable[str], name: str) -> list[Function]:
+        """List the overloads of an unqualified name. An earlier schema hides the same signature in a later one.
+
+        As in PostgreSQL, `pg_temp` is never searched for functions.
+        """
+        found: dict[tuple[int, ...], Function] = {}
+        for schema in filter(None, (self.schema(database, each) for each in path if each != PG_TEMP)):
+            for function in self.functions(schema.oid, name):
+                found.setdefault(function.signature, function)
+        return list(found.values())
+
+    def triggers(self, table: int = 0) -> list[Trigger]:
+        """List a table's triggers in name order, disabled ones included; without a table, those of all databases."""
+        return self._listed(Trigger, table)
+
+    def disabled_references(self, table: int) -> DisabledReferences | None:
+        """Find the record that DISABLE TRIGGER ALL has left on a table."""
+        return next(iter(self._listed(DisabledReferences, table)), None)
+
+    def extensions(self, database: int) -> list[Extension]:
+        return self._listed(Extension, database)
+
+    def extension(self, database: int, name: str) -> Extension | None:
+        return next((each for each in self.extensions(database) if each.name == name), None)
+
+    def members(self, database: int) -> list[Member]:
+        """List all enums, functions, triggers and extensions of a database."""
+        found: list[Member] = [*self.extensions(database)]
+        for schema in self.schemas(database):
+            found += [*self.enums(schema.oid), *self.functions(schema.oid)]
+        triggers = (*self.triggers(), *self._listed(DisabledReferences, 0))
+        return found + [each for each in triggers if self.database_of(each) == database]
 
     # --- all of a kind ----------------------------------------------------------------------------------------
 

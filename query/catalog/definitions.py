@@ -286,6 +286,125 @@ class Sequence:
     comment: str = ""
 
 
-Object = Database | Role | Schema | Table | Index | View | Sequence
+@CATALOG.message("catalog.materialized-view")
+@dataclass(frozen=True, slots=True)
+class MaterializedView(Table):
+    """A table that only REFRESH writes. `query`, `needs` and `seen` mean the same as in a `View`."""
+
+    query: str = ""
+    needs: tuple[int, ...] = ()
+    seen: tuple[int, ...] = ()
+    is_populated: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class EnumLabel:
+    """One value of an enum. Its oid and sort order never change."""
+
+    oid: int
+    name: str
+    order: float  # `pg_enum.enumsortorder`
+
+
+@CATALOG.message("catalog.enum")
+@dataclass(frozen=True, slots=True)
+class EnumType:
+    oid: int
+    schema: int
+    name: str
+    owner: int
+    array: int  # the oid of its array type
+    labels: tuple[EnumLabel, ...]  # in sort order
+    grants: tuple[Grant, ...] = ()
+    comment: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class FunctionParameter:
+    name: str  # "": it has none
+    type: int
+    mode: str = "i"  # as in `pg_proc.proargmodes`: i IN, o OUT, b INOUT, v VARIADIC, t a column of RETURNS TABLE
+    default: str = ""  # an expression; "": none
+
+
+@CATALOG.message("catalog.function")
+@dataclass(frozen=True, slots=True)
+class Function:
+    """A function made by CREATE FUNCTION."""
+
+    oid: int
+    schema: int
+    name: str
+    owner: int
+    parameters: tuple[FunctionParameter, ...]
+    returns: int  # with one output parameter its type, with several `record`
+    language: str  # sql, plpgsql
+    body: str
+    returns_set: bool = False
+    volatility: str = "v"  # i immutable, s stable, v volatile
+    strict: bool = False
+    security_definer: bool = False
+    leakproof: bool = False
+    parallel: str = "u"  # s safe, r restricted, u unsafe
+    cost: float = 100.0
+    rows: float = 0.0
+    settings: tuple[tuple[str, str], ...] = ()  # its SET clauses
+    needs: tuple[int, ...] = ()  # the objects that its signature and defaults use
+    grants: tuple[Grant, ...] = ()
+    comment: str = ""
+
+    @property
+    def inputs(self) -> tuple[FunctionParameter, ...]:
+        return tuple(each for each in self.parameters if each.mode in "ibv")
+
+    @property
+    def outputs(self) -> tuple[FunctionParameter, ...]:
+        return tuple(each for each in self.parameters if each.mode in "obt")
+
+    @property
+    def signature(self) -> tuple[int, ...]:
+        """The input types, which tell overloads apart."""
+        return tuple(each.type for each in self.inputs)
+
+
+@CATALOG.message("catalog.trigger")
+@dataclass(frozen=True, slots=True)
+class Trigger:
+    """A row trigger. It belongs to the schema and the owner of its table."""
+
+    oid: int
+    table: int
+    name: str
+    function: int
+    timing: str  # before, after
+    events: tuple[str, ...]  # of insert, delete, update, in this order
+    columns: tuple[int, ...] = ()  # UPDATE OF, by number
+    when: str = ""  # a condition on `old` and `new`; "": none
+    arguments: tuple[str, ...] = ()
+    enabled: str = "O"  # as in `pg_trigger.tgenabled`: O origin, D disabled, R replica, A always
+    comment: str = ""
+
+
+@CATALOG.message("catalog.disabled-references")
+@dataclass(frozen=True, slots=True)
+class DisabledReferences(Trigger):
+    """Stands for a table's foreign key triggers while DISABLE TRIGGER ALL is in force. It has no name or function."""
+
+
+@CATALOG.message("catalog.extension")
+@dataclass(frozen=True, slots=True)
+class Extension:
+    """An installed extension. Its types and functions are built in; this record makes them visible in `schema`."""
+
+    oid: int
+    database: int
+    schema: int
+    name: str
+    owner: int
+    version: str
+    comment: str = ""
+
+
+Object = Database | Role | Schema | Table | Index | View | Sequence | EnumType | Function | Trigger | Extension
 Relation = Table | Index | View | Sequence
 """What has a name in a schema; no two have the same there."""

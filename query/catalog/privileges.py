@@ -13,15 +13,20 @@ from query.catalog.catalog import PG_TEMP, Catalog
 from query.catalog.definitions import (
     PUBLIC,
     Database,
+    DisabledReferences,
+    EnumType,
+    Function,
     Grant,
     Index,
     Instance,
+    MaterializedView,
     Object,
     Role,
     Schema,
     Sequence,
     ShardedTable,
     Table,
+    Trigger,
     View,
 )
 from query.errors import SqlError, unsupported
@@ -42,7 +47,7 @@ OF_COLUMNS = "rawx"
 _OF_COLUMNS_FROM = 0xF0000
 """Here begin letters that nobody writes. Programs that know no privileges of columns allow nothing by them."""
 
-Grantable = Database | Schema | Table | View | Sequence
+Grantable = Database | Schema | Table | View | Sequence | EnumType | Function
 
 PRIVILEGES = {
     "select": "r",
@@ -63,7 +68,10 @@ PRIVILEGES = {
 
 ALL: dict[type, str] = {
     Database: "CTc",
+    EnumType: "U",
+    Function: "X",
     Instance: "CTc",
+    MaterializedView: "arwdDxt",
     Schema: "UC",
     Sequence: "rwU",
     Table: "arwdDxt",
@@ -72,8 +80,21 @@ ALL: dict[type, str] = {
 }
 """What there is to be granted, by kind of object."""
 
-FOR_ALL: dict[type, str] = {Database: "Tc"}
+FOR_ALL: dict[type, str] = {Database: "Tc", EnumType: "U", Function: "X"}
 """What everybody may as long as nothing else was said to everybody."""
+
+KINDS: dict[type, str] = {
+    DisabledReferences: "trigger",
+    EnumType: "type",
+    Instance: "database",
+    MaterializedView: "materialized view",
+    ShardedTable: "table",
+}
+
+
+def kind_of(found: Object) -> str:
+    """Return the word that messages use for this kind of object."""
+    return KINDS.get(type(found)) or type(found).__name__.lower()
 
 
 def on_column(privilege: str, column: int) -> str:
@@ -146,7 +167,7 @@ def is_member(catalog: Catalog, role: Role, of: Role) -> bool:
 
 def owner_of(catalog: Catalog, found: Object) -> int:
     """The number of the role that owns it; an index belongs to who owns its table."""
-    if isinstance(found, Index):
+    if isinstance(found, Index | Trigger):
         return catalog.table(found.table).owner
     return found.oid if isinstance(found, Role) else found.owner
 
@@ -180,8 +201,7 @@ def require(catalog: Catalog, role: Role, found: Grantable, privilege: str) -> N
 
 
 def _denied(found: Grantable) -> SqlError:
-    kind = "table" if isinstance(found, Table) else type(found).__name__.lower()
-    return SqlError("42501", f"permission denied for {kind} {found.name}")
+    return SqlError("42501", f"permission denied for {kind_of(found)} {found.name}")
 
 
 def may_look_into(catalog: Catalog, role: Role, schema: Schema) -> bool:
@@ -203,7 +223,7 @@ def require_all(catalog: Catalog, role: Role, needs: Iterable[Need]) -> None:
             continue
         found = catalog.find(oid)
         who = catalog.find(owner) if owner else role
-        if not isinstance(found, Table | View | Sequence | Schema):
+        if not isinstance(found, Table | View | Sequence | Schema | Function):
             continue
         if not isinstance(who, Role):  # a temporary view keeps no other session from dropping its owner
             raise _denied(found)

@@ -7,45 +7,28 @@ from typing import TypeVar
 
 from query.backend import Notice
 from query.bind.coercions import located
-from query.catalog.catalog import PG_CATALOG, PG_TEMP, Catalog
+from query.catalog.catalog import PG_CATALOG, PG_TEMP, Catalog, Member
 from query.catalog.definitions import (
     Database,
     Index,
-    Instance,
     Key,
     Object,
     Relation,
     Role,
     Schema,
-    ShardedTable,
     Table,
     View,
 )
 from query.catalog.definitions import Sequence as SequenceOf
-from query.catalog.privileges import is_owner, may, may_look_into, refuse_predefined, require, usable_path
+from query.catalog.privileges import is_owner, kind_of, may, may_look_into, refuse_predefined, require, usable_path
 from query.defining.planned import Change, Context, Planned, Step
 from query.errors import SqlError, unsupported
 from query.parse.table_tree import RoleName
 from query.parse.written import qualified, quoted
 
-KINDS: dict[type, str] = {
-    Database: "database",
-    Index: "index",
-    Instance: "database",
-    Role: "role",
-    Schema: "schema",
-    SequenceOf: "sequence",
-    ShardedTable: "table",
-    Table: "table",
-    View: "view",
-}
+__all__ = ["Draft", "kind_of"]
 
-R = TypeVar("R", bound=Table | Index | View | SequenceOf)
-
-
-def kind_of(found: Object) -> str:
-    """What errors call it."""
-    return KINDS[type(found)]
+R = TypeVar("R", bound=Table | Index | View | SequenceOf | Member)
 
 
 class Draft:

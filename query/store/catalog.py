@@ -15,15 +15,21 @@ from consensus.fsm.sqlite_state import SqliteState
 from mesh.errors import ProtocolError
 from query.catalog.definitions import (
     CATALOG,
+    FIRST_OID,
     PUBLIC,
     Database,
+    EnumType,
+    Extension,
     ForeignKey,
+    Function,
     Grant,
     Index,
+    MaterializedView,
     Object,
     Role,
     Schema,
     Table,
+    Trigger,
     View,
 )
 from query.catalog.definitions import Sequence as SequenceOf
@@ -47,6 +53,9 @@ FIRST_OBJECTS = (OWNER, DATABASE, PG_CATALOG, PUBLIC_SCHEMA, MAINTENANCE, *MAINT
 
 FIRST_ENTRY = 1
 """That the first objects are said to be from: the ledger begins with the mesh itself, so no other can be."""
+
+DRAWN_OID_END = 2**31
+"""Oids from here on are computed or fixed, and name no object of the catalog."""
 
 KNOWN_MAX = 500
 """Definitions that are kept as read; an idle node has a thousand tables and little memory."""
@@ -172,16 +181,26 @@ class Catalog:
                 run("DELETE FROM needs WHERE oid = ?", (old.oid,))
                 if new is None:
                     run("DELETE FROM objects WHERE oid = ?", (old.oid,))
-        for change, (_, new) in zip(changes, changed, strict=True):
+        for _, new in changed:
             if new is not None:
                 self._take_names(new)
-                self._state.run_each("INSERT INTO needs VALUES (?, ?)", [(each, new.oid) for each in _needs_of(new)])
+        for change, (_, new) in zip(changes, changed, strict=True):
+            if new is not None:
+                needed = sorted({*_needs_of(new), *self._types_of(new)} - {new.oid})
+                self._state.run_each("INSERT INTO needs VALUES (?, ?)", [(each, new.oid) for each in needed])
                 run("INSERT OR REPLACE INTO objects VALUES (?, ?, ?)", (new.oid, index, change.definition))
         run("INSERT OR REPLACE INTO changed VALUES (0, ?)", (index,))
         self.forget()
         for old, new in changed:
             self._check_needs(old, new)
         return changed
+
+    def _types_of(self, made: Object) -> Iterator[int]:
+        """Yield the objects that define the column types of a relation."""
+        columns = made.columns if isinstance(made, Table | View) else ()
+        for type_ in sorted({each.type for each in columns if each.name and FIRST_OID <= each.type < DRAWN_OID_END}):
+            row = self._state.row("SELECT oid FROM names WHERE space = 'array types' AND name = ?", (str(type_),))
+            yield row[0] if row and isinstance(row[0], int) else type_
 
     def _as_it_was(self, change: ObjectChange) -> Object | None:
         found = self.find(change.oid)
@@ -225,6 +244,14 @@ def _names_of(made: Object) -> list[tuple[str, str]]:
             return [("roles", made.name)]
         case Schema():
             return [(f"schemas {made.database}", made.name)]
+        case EnumType():
+            return [(f"types {made.schema}", made.name), ("array types", str(made.array))]
+        case Function():
+            return [(f"functions {made.schema} {' '.join(map(str, made.signature))}", made.name)]
+        case Trigger():
+            return [(f"triggers {made.table}", made.name)]
+        case Extension():
+            return [(f"extensions {made.database}", made.name)]
         case Table():
             return [(f"relations {made.schema}", name) for name in (made.name, *(key.name for key in made.keys))]
         case _:
@@ -239,6 +266,14 @@ def _needs_of(made: Object) -> list[int]:
             needed = {made.owner}
         case Schema():
             needed = {made.owner, made.database}
+        case Trigger():
+            return [made.table, made.function] if made.function else [made.table]
+        case Extension():
+            return [made.owner, made.schema]
+        case EnumType():
+            needed = {made.owner, made.schema}
+        case MaterializedView() | Function():
+            needed = {made.owner, made.schema, *made.needs}
         case Table():
             needed = {made.owner, made.schema, *(foreign.target for foreign in made.foreign_keys)}
         case Index():
@@ -259,5 +294,11 @@ def _taken(new: Object, name: str) -> tuple[str, str]:
             return "42710", f'role "{name}" already exists'
         case Schema():
             return "42P06", f'schema "{name}" already exists'
+        case EnumType():
+            return "42710", f'type "{name}" already exists'
+        case Function():
+            return "42723", f'function "{name}" already exists with same argument types'
+        case Trigger() | Extension():
+            return "42710", f'{type(new).__name__.lower()} "{name}" already exists'
         case _:
             return "42P07", f'relation "{name}" already exists'

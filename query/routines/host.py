@@ -1,0 +1,97 @@
+"""The interface through which procedural code runs SQL in its caller's transaction.
+
+Code that uses a `Host` awaits nothing but the host's methods, and catches nothing but `SqlError`. A function that is
+called from a running query is driven without an event loop, and is abandoned with another exception if it has to wait.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Protocol
+
+from mesh.dataclass import dataclass
+from query.types import Value
+
+if TYPE_CHECKING:
+    from query.backend import Notice
+    from query.bind.context import Context
+    from query.catalog.catalog import Catalog
+    from query.catalog.definitions import Function
+    from query.context.settings import Settings
+    from query.prepared import ResultColumn, Row
+
+
+@dataclass(frozen=True, slots=True)
+class Datum:
+    """A value in stored form, with its type.
+
+    A row has the type RECORD. It is given either by `fields`, or packed in `value` (`query.values.record_form`).
+    """
+
+    type: int
+    value: Value
+    typmod: int = -1
+    fields: tuple[tuple[str, Datum], ...] | None = None
+
+
+class Variables(Protocol):
+    """The names that a statement may use as parameters."""
+
+    def find(self, parts: tuple[str, ...]) -> Datum | None:
+        """Return the current value of `x`, `label.x`, `record.field` or `("$1",)`; None if it is no variable."""
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The outcome of one statement."""
+
+    columns: tuple[ResultColumn, ...] | None  # None if it returns no rows
+    rows: Sequence[Row]
+    count: int  # rows returned or changed
+    tag: str  # such as "INSERT 0 1"
+
+
+class Host(Protocol):
+    """Executes statements for procedural code. Plans are cached by their text."""
+
+    @property
+    def catalog(self) -> Catalog:
+        """The catalog as the transaction sees it now."""
+
+    @property
+    def settings(self) -> Settings:
+        """The settings by which values are read and written as text."""
+
+    def context(self) -> Context:
+        """Return a new context for looking up types and relations along the search path."""
+
+    async def execute(self, text: str, variables: Variables | None = None, *, limit: int | None = None) -> Result:
+        """Execute one statement. `limit` stops a query after that many rows; a change always runs to its end."""
+
+    async def execute_script(self, text: str, variables: Variables | None = None) -> Result:
+        """Execute any number of statements, and return the result of the last."""
+
+    async def evaluate(self, expression: str, variables: Variables | None = None) -> Datum:
+        """Compute `SELECT expression`. No row gives NULL; several rows raise 21000, several columns 42601."""
+
+    async def convert(self, datum: Datum, type_: int, typmod: int = -1) -> Value:
+        """Convert a value as an assignment does: by an assignment cast if there is one, else through text."""
+
+    def subtransaction(self) -> AbstractContextManager[None]:
+        """Return a block whose changes, locks and settings are rolled back if it raises."""
+
+    def notice(self, notice: Notice) -> None:
+        """Send a notice to the client."""
+
+    async def check(self) -> None:
+        """Let other sessions run, and raise 57014 after a cancel or a timeout. Call it in every loop iteration."""
+
+    def statement(self) -> AbstractContextManager[None]:
+        """Return a block for which `statement_timeout` counts once, however many statements run in it."""
+
+    def calling(self, function: Function) -> AbstractContextManager[None]:
+        """Return the block in which a function's body runs.
+
+        It bounds recursion (54001), and applies SECURITY DEFINER, the SET clauses and the volatility.
+        """

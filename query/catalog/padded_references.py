@@ -1,0 +1,33 @@
+"""Foreign keys from text or varchar to char(n).
+
+A char(n) is stored without trailing spaces, and references compare stored values. PostgreSQL also lets a text with
+trailing spaces match such a key. That one case is refused by name, instead of being reported as a missing row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from query.catalog.definitions import Column, ForeignKey, Table
+from query.errors import SqlError
+from query.types import BPCHAR, Value
+
+
+def may_be_padded(table: Table, key: ForeignKey, target: Table) -> list[Column]:
+    """List the referencing columns that keep trailing spaces although their target ignores them."""
+    pairs = zip(key.columns, key.target_columns, strict=True)
+    own = (table.columns[mine - 1] for mine, theirs in pairs if target.columns[theirs - 1].type == BPCHAR)
+    return [column for column in own if column.type != BPCHAR]
+
+
+def padding_refusal(column: Column, key: ForeignKey) -> SqlError:
+    what = f'trailing spaces in column "{column.name}", which references a char(n) column, are not supported'
+    hint = "Remove the spaces with rtrim(), or give both columns the same type."
+    return SqlError("0A000", what, hint=hint, fields={"n": key.name})
+
+
+def refuse_padded(table: Table, key: ForeignKey, target: Table, values: Sequence[Value]) -> None:
+    """Raise 0A000 if trailing spaces may be the reason that these values match no row."""
+    for column in may_be_padded(table, key, target):
+        if str(values[key.columns.index(column.number)]).endswith(" "):
+            raise padding_refusal(column, key)

@@ -28,6 +28,7 @@ from query.catalog.definitions import (
     Sequence,
     Table,
     Trigger,
+    UnbuiltIndex,
     View,
 )
 
@@ -225,6 +226,10 @@ class Catalog:
         """What CREATE INDEX has made on a table; the indexes of keys are the keys."""
         found = (self.find(oid) for oid in self._indexes.get(table, ()))
         return [index for index in found if isinstance(index, Index)]
+
+    def btrees(self, table: int) -> list[Index]:
+        """List the indexes of a table that queries can use."""
+        return [index for index in self.indexes(table) if not isinstance(index, UnbuiltIndex)]
 
     def owner_of(self, part: int) -> Table | None:
         """The table that has this key, foreign key or check."""

@@ -242,6 +242,17 @@ class Index:
     comment: str = ""
 
 
+@CATALOG.message("catalog.unbuilt-index")
+@dataclass(frozen=True, slots=True)
+class UnbuiltIndex(Index):
+    """A GIN, GiST or BRIN index. It is never unique; no node builds it, and no query uses it."""
+
+    method: str = "gin"
+    classes: tuple[str, ...] = ()  # the operator class of each part
+    class_options: tuple[tuple[str, ...], ...] = ()  # the parameters of each class, as `name=value`
+    options: tuple[str, ...] = ()  # storage parameters, in the same form
+
+
 @dataclass(frozen=True, slots=True)
 class ViewColumn:
     name: str

@@ -27,6 +27,7 @@ from query.catalog.definitions import (
     ShardedTable,
     Table,
     Trigger,
+    UnbuiltIndex,
     View,
 )
 from query.errors import SqlError, unsupported
@@ -89,6 +90,7 @@ KINDS: dict[type, str] = {
     Instance: "database",
     MaterializedView: "materialized view",
     ShardedTable: "table",
+    UnbuiltIndex: "index",
 }
 
 

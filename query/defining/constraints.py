@@ -5,12 +5,13 @@ Source: PostgreSQL 15, `parse_utilcmd.c` (transformIndexConstraint), `tablecmds.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from query.bind.coercions import located
 from query.catalog.catalog import PG_TEMP
 from query.catalog.definitions import Check, Column, ForeignKey, Index, Key, ShardedTable, Table
+from query.catalog.padded_references import may_be_padded, padding_refusal
 from query.catalog.privileges import require
 from query.defining.columns import find_column, with_column
 from query.defining.draft import Draft
@@ -25,9 +26,9 @@ from query.parse.written import qualified, quoted
 from query.resolution.operators import find_operator
 from query.resolution.types import format_type
 from query.store.numerics import scale_of
-from query.types import BOOL, INT2, INT4, INT8, NUMERIC, TEXT, VARCHAR
+from query.types import BOOL, BPCHAR, INT2, INT4, INT8, NUMERIC, TEXT, VARCHAR
 
-STORED_ALIKE = (frozenset({INT2, INT4, INT8}), frozenset({TEXT, VARCHAR}))
+STORED_ALIKE = (frozenset({INT2, INT4, INT8}), frozenset({TEXT, VARCHAR, BPCHAR}))
 """Types whose equal values are stored in equal forms: a foreign key may go from one to another."""
 
 
@@ -58,6 +59,8 @@ def add_constraint(draft: Draft, table: Table, clause: ConstraintClause, *, has_
             if column.not_null and not before.not_null:
                 draft.steps.append(no_nulls(draft, changed, column))
         draft.steps += verify(draft, changed, made)
+    elif has_rows and isinstance(made, ForeignKey):
+        draft.steps += _unpadded(draft, changed, made)
     return changed
 
 
@@ -272,7 +275,8 @@ def verify(draft: Draft, table: Table, constraint: Constraint) -> list[Verify]:
         case Check():
             return [_obeys(draft, table, constraint)]
         case ForeignKey():
-            return [_has_targets(draft, table, draft.catalog.table(constraint.target), constraint)]
+            target = draft.catalog.table(constraint.target)
+            return [*_unpadded(draft, table, constraint), _has_targets(draft, table, target, constraint)]
         case Key():
             keys = [quoted(table.columns[number - 1].name) for number in constraint.columns]
             return [no_duplicates(draft, table, constraint.name, keys)]
@@ -299,12 +303,20 @@ def no_duplicates(draft: Draft, table: Table, name: str, keys: Sequence[str], wh
     return Verify(query_of(text), refusal, ", ".join(keys), "is duplicated.")
 
 
+def _unpadded(draft: Draft, table: Table, foreign: ForeignKey) -> Iterator[Verify]:
+    """Refuse rows whose text refers to a char(n) and ends in a space; see `refuse_padded`."""
+    for column in may_be_padded(table, foreign, draft.catalog.table(foreign.target)):
+        text = f"SELECT 1 FROM {table_text(draft, table)} WHERE {quoted(column.name)} LIKE '% ' LIMIT 1"
+        yield Verify(query_of(text), padding_refusal(column, foreign))
+
+
 def _has_targets(draft: Draft, table: Table, target: Table, foreign: ForeignKey) -> Verify:
     columns = [table.columns[number - 1] for number in foreign.columns]
     theirs = [target.columns[number - 1] for number in foreign.target_columns]
     own = [f"a.{quoted(column.name)}" for column in columns]
     known = (" OR " if foreign.match == "f" else " AND ").join(f"{column} IS NOT NULL" for column in own)
-    same = " AND ".join(f"b.{quoted(other.name)} = {column}" for other, column in zip(theirs, own, strict=True))
+    casts = ["::text" * (mine.type == BPCHAR != other.type) for mine, other in zip(columns, theirs, strict=True)]
+    same = " AND ".join(f"b.{quoted(b.name)} = {a}{cast}" for b, a, cast in zip(theirs, own, casts, strict=True))
     text = (
         f"SELECT {_as_texts(own)} FROM {table_text(draft, table)} a WHERE ({known}) "
         f"AND NOT EXISTS (SELECT 1 FROM {table_text(draft, target)} b WHERE {same}) LIMIT 1"

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from query.bind.coercions import located
-from query.catalog.definitions import Column, Index, IndexPart, ShardedTable, Table, View
+from query.catalog.definitions import Column, Index, IndexPart, ShardedTable, Table, UnbuiltIndex, View
 from query.defining.columns import find_column, with_column
 from query.defining.constraints import check_ordered, no_duplicates
 from query.defining.draft import Draft
@@ -16,6 +16,7 @@ from query.defining.expressions import bind, is_immutable, stored
 from query.defining.names import first_free, index_columns, is_relation, joined
 from query.defining.planned import Fill, Verify
 from query.defining.stored_expressions import bounded, stored_key, stored_where
+from query.defining.unbuilt_indexes import check_form, unbuilt, with_current_types
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.definition_tree import CreateIndex, IndexKey
@@ -25,6 +26,9 @@ from query.resolution.types import format_type
 from query.types import BOOL
 
 KEYS_MAX = 32
+
+AS_BTREE = ("btree", "hash")
+"""The access methods whose indexes are built."""
 
 
 def create_index(draft: Draft, statement: CreateIndex) -> str:
@@ -39,7 +43,10 @@ def create_index(draft: Draft, statement: CreateIndex) -> str:
     for name in statement.included:
         if find_column(table, name) is None:
             raise SqlError("42703", f'column "{name}" does not exist')
-    parts = bounded(tuple(_part(draft, table, key) for key in statement.keys))
+    is_built = statement.method in AS_BTREE
+    if not is_built:
+        check_form(statement)
+    parts = bounded(tuple(_part(draft, table, key, is_built=is_built) for key in statement.keys))
     where, stored = _where(draft, table, statement.where) if statement.where is not None else ("", "")
     if statement.unique and bool(where) != bool(stored):
         raise unsupported("this WHERE clause in a partial unique index", position=statement.at + 1)
@@ -52,7 +59,7 @@ def create_index(draft: Draft, statement: CreateIndex) -> str:
     if statement.unique:
         parts = _computed(draft, table, parts)
     index = Index(draft.context.new_number(), table.schema, name, table.oid, parts, statement.unique, where, stored)
-    draft.put(index)
+    draft.put(index if is_built else unbuilt(draft, table, index, statement))
     if index.unique:
         if isinstance(table, ShardedTable):  # only writers can check rows outside the buffer, so all must know of it
             draft.renew(table.oid)
@@ -118,6 +125,8 @@ def copy_index(draft: Draft, index: Index, source: Table, table: Table) -> Table
 
 def written_for(draft: Draft, table: Table, index: Index) -> Index:
     """What SQLite is told of an index goes by the numbers and the stored forms of its table's columns."""
+    if isinstance(index, UnbuiltIndex):
+        return with_current_types(draft, table, index)
     parts = tuple(
         part if part.column else replace(part, stored=_key(draft, table, parse_expression(part.expression)))
         for part in index.parts
@@ -134,11 +143,13 @@ def is_unique(draft: Draft, table: Table, index: Index) -> Verify:
     return no_duplicates(draft, table, index.name, keys, index.where)
 
 
-def _part(draft: Draft, table: Table, key: IndexKey) -> IndexPart:
+def _part(draft: Draft, table: Table, key: IndexKey, *, is_built: bool) -> IndexPart:
     expression = key.key.expression
     descending = key.key.descending
     nulls_first = descending if key.key.nulls_first is None else key.key.nulls_first
-    if key.operator_class and not key.operator_class[-1].endswith("_ops"):
+    if is_built and key.parameters:
+        raise SqlError("22023", f"operator class {key.operator_class[-1]} has no options")
+    if is_built and key.operator_class and not key.operator_class[-1].endswith("_ops"):
         what = f'operator class "{".".join(key.operator_class)}" does not exist for access method "btree"'
         raise SqlError("42704", what)
     if isinstance(expression, tree.Collate):
@@ -147,16 +158,19 @@ def _part(draft: Draft, table: Table, key: IndexKey) -> IndexPart:
         column = find_column(table, expression.parts[0])
         if column is None:
             raise SqlError("42703", f'column "{expression.parts[0]}" does not exist', position=expression.at + 1)
-        check_ordered(column.type)
+        if is_built:
+            check_ordered(column.type)
         return IndexPart(column.number, descending=descending, nulls_first=nulls_first)
-    for_sqlite = _key(draft, table, expression)
+    for_sqlite = _key(draft, table, expression, is_built=is_built)
     return IndexPart(0, stored(draft, expression, table), for_sqlite, descending, nulls_first)
 
 
-def _key(draft: Draft, table: Table, expression: tree.Expression) -> str:
+def _key(draft: Draft, table: Table, expression: tree.Expression, *, is_built: bool = True) -> str:
     found = bind(draft, expression, table, "index expressions")
     if not is_immutable(found):
         raise SqlError("42P17", "functions in index expression must be marked IMMUTABLE")
+    if not is_built:
+        return ""
     check_ordered(found.type)
     return stored_key(draft.catalog, table, found)
 

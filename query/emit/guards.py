@@ -112,7 +112,7 @@ def _filtered_first(source: BoundSource | None, terms: list[Bound], catalog: Cat
 
 def _goes_by_texts(scan: TableScan, catalog: Catalog) -> bool:
     """Whether it has an index that SQLite takes only for a condition that is written like the index's own."""
-    return any(index.where or not all(part.column for part in index.parts) for index in catalog.indexes(scan.table))
+    return any(index.where or not all(part.column for part in index.parts) for index in catalog.btrees(scan.table))
 
 
 def _as_inner(source: BoundSource, needed: set[int]) -> BoundSource:

@@ -55,7 +55,7 @@ def indexed_columns(catalog: Catalog, oid: int) -> set[int]:
     """Of a table, by their numbers; 0 is that of the row itself."""
     table = catalog.table(oid)
     keys = [*(key.columns for key in table.keys), *(key.columns for key in table.foreign_keys)]
-    indexes = ([part.column for part in index.parts] for index in catalog.indexes(oid))
+    indexes = ([part.column for part in index.parts] for index in catalog.btrees(oid))
     pruning = [table.shard_key] if isinstance(table, ShardedTable) else []  # it finds shards as an index finds rows
     return {0}.union(pruning, *keys, *indexes)
 

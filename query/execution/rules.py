@@ -20,6 +20,7 @@ import apsw
 from mesh.dataclass import dataclass
 from query.catalog.catalog import PG_TEMP, Catalog
 from query.catalog.definitions import Column, ForeignKey, Key, ShardedTable, Table
+from query.catalog.padded_references import refuse_padded
 from query.emit.changes import WrittenChange, WrittenConflict
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
@@ -409,6 +410,7 @@ def matching_on(connection: Connection, table: Table, numbers: Sequence[int], eq
 
 def not_present(table: Table, key: ForeignKey, target: Table, values: Row) -> SqlError:
     """A row refers to nothing by these values."""
+    refuse_padded(table, key, target, values)
     what = f'insert or update on table "{table.name}" violates foreign key constraint "{key.name}"'
     detail = f'Key {shown_key(named(table, key.columns), values)} is not present in table "{target.name}".'
     return SqlError("23503", what, detail=detail, fields={"n": key.name, "t": table.name})

@@ -36,7 +36,7 @@ NOT_HERE = """access method;aggregate;cast;collation;constraint trigger;conversi
 
 KINDS = sorted((tuple(kind.split()) for kind in NOT_HERE.split(";")), key=len, reverse=True)
 
-INDEX_METHODS = ("btree", "hash")
+INDEX_METHODS = ("btree", "hash", "gin", "gist", "brin")
 """An index is ordered here in any case, and finds what a hash index would."""
 
 
@@ -155,20 +155,19 @@ class Creating(Roles):
         self.expect("on")
         self.take("only")
         table = self.names()
-        if self.take("using"):
-            method = self.name()
-            if method not in INDEX_METHODS:
-                raise unsupported(f"the index access method {method}", position=at + 1)
+        method = self.name() if self.take("using") else "btree"
+        if method not in INDEX_METHODS:
+            raise unsupported(f"the index access method {method}", position=at + 1)
         keys = self.in_brackets(lambda: self.listed(self._index_key))
         included = self.column_names() if self.take("include") else ()
         if self.take("nulls", "not", "distinct"):
             raise unsupported("NULLS NOT DISTINCT", position=at + 1)
         self.take("nulls", "distinct")
-        self.storage_parameters()
+        options = self.parameter_list() if self.take("with") else ()
         if self.take("tablespace"):
             self.name()
         where = self.expression() if self.take("where") else None
-        return CreateIndex(name, table, keys, at, unique, where, if_not_exists, concurrently, included)
+        return CreateIndex(name, table, keys, at, unique, where, if_not_exists, concurrently, included, method, options)
 
     def _index_key(self) -> IndexKey:
         """A column, a call, or any expression in brackets; then the operators to order by, and the order."""
@@ -176,13 +175,12 @@ class Creating(Roles):
         operators: Names = ()
         if self.next.kind in (Kind.WORD, Kind.NAME) and self.next.text not in ("asc", "desc", "nulls"):
             operators = self.names()
-            if self.is_mark("("):
-                raise unsupported("an operator class with parameters", position=self.next.at + 1)
+        parameters = self.parameter_list() if operators and self.is_mark("(") else ()
         descending = self.one_of("asc", "desc") == "desc"
         nulls_first = None
         if self.take("nulls"):
             nulls_first = (self.one_of("first", "last") or self.refuse()) == "first"
-        return IndexKey(SortKey(key, descending, nulls_first), operators)
+        return IndexKey(SortKey(key, descending, nulls_first), operators, parameters)
 
     def _view(self, at: int, *, replace: bool, temporary: bool) -> CreateView:
         if self.is_word("recursive"):

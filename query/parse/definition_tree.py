@@ -43,6 +43,7 @@ class IndexKey:
 
     key: SortKey
     operator_class: Names = ()
+    parameters: tuple[tuple[str, str], ...] = ()  # of the operator class
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +57,8 @@ class CreateIndex:
     if_not_exists: bool = False
     concurrently: bool = False
     included: Names = ()
+    method: str = "btree"
+    parameters: tuple[tuple[str, str], ...] = ()  # of WITH (…)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from query.catalog.definitions import Column, Index, IndexPart, Table
+from query.catalog.definitions import Column, Index, IndexPart, Table, UnbuiltIndex
 from query.store.columns import compared, named, stored_type
 
 
@@ -55,7 +55,7 @@ def indexes_of(table: Table) -> dict[str, str]:
 def create_index(index: Index, table: Table) -> str:
     """The statement for one that CREATE INDEX has made; "": SQLite cannot have it, and statements do without."""
     parts = [_part(part, table) for part in index.parts]
-    if not all(parts) or (index.where and not index.stored_where):
+    if isinstance(index, UnbuiltIndex) or not all(parts) or (index.where and not index.stored_where):
         return ""
     unique = "UNIQUE " if index.unique else ""
     where = f" WHERE ({index.stored_where})" if index.stored_where else ""

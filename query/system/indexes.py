@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 
-from query.catalog.definitions import Check, ForeignKey, Index, Key, Table
+from query.catalog.definitions import Check, ForeignKey, Index, Key, Table, UnbuiltIndex
 from query.resolution.types import type_of
 from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.relations import BTREE
 from query.system.types import type_facts
+from query.system.unbuilt_indexes import classes_of
 from query.system.written import part_type
 from query.types import ANYARRAY, TEXT, VARCHAR
 from query.values.array_form import listed
@@ -75,6 +76,8 @@ def _of_index(seen: Seen, table: Table, index: Index) -> Record:
     found["indisunique"] = int(index.unique)
     found["indexprs"] = ", ".join(part.expression for part in index.parts if part.expression) or None
     found["indpred"] = index.where or None
+    if isinstance(index, UnbuiltIndex):
+        found["indclass"] = listed([each.oid for each in classes_of(index)], 0)
     return found
 
 

@@ -8,7 +8,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from query.catalog.catalog import PG_TEMP
-from query.catalog.definitions import FIRST_OID, Column, Index, Key, Relation, Sequence, ShardedTable, Table, View
+from query.catalog.definitions import (
+    FIRST_OID,
+    Column,
+    Index,
+    Key,
+    Relation,
+    Sequence,
+    ShardedTable,
+    Table,
+    UnbuiltIndex,
+    View,
+)
 from query.defining.names import index_columns
 from query.defining.shard_values import shard_options
 from query.resolution.system_rows import SystemRelation, system_relation_with, system_relations
@@ -19,6 +30,7 @@ from query.system.access_lists import access_list, access_list_of_column
 from query.system.library import Record, Seen, SystemTables
 from query.system.names import INFORMATION_SCHEMA_OID, PG_CATALOG_OID, ROW_TYPE
 from query.system.types import type_facts
+from query.system.unbuilt_indexes import class_columns
 from query.values.array_form import listed
 
 TABLES = SystemTables()
@@ -75,7 +87,7 @@ def _class(seen: Seen, relation: Relation) -> Record:
             found |= OF_INDEXES
             found |= {"relkind": "i", "relam": BTREE, "relfilenode": relation.oid, "relnatts": len(relation.parts)}
             found["relowner"] = seen.catalog.table(relation.table).owner
-            return found
+            return found | class_columns(relation) if isinstance(relation, UnbuiltIndex) else found
     found["relowner"] = relation.owner
     found["relacl"] = access_list(seen.catalog, relation)
     return found

@@ -18,7 +18,7 @@ from query.bind.result_names import name_of
 from query.bind.scope import Scope
 from query.bound.bound import Bound
 from query.catalog.catalog import PG_TEMP, constraints_of
-from query.catalog.definitions import Check, Column, ForeignKey, Index, IndexPart, Key, Table, View
+from query.catalog.definitions import Check, Column, ForeignKey, Index, IndexPart, Key, Table, UnbuiltIndex, View
 from query.defining.expressions import with_names
 from query.defining.queries import query_of, with_later_columns_aside
 from query.errors import SqlError
@@ -33,6 +33,7 @@ from query.spelling.queries import Speller
 from query.spelling.terms import in_lines, listed
 from query.system.library import Record, Seen
 from query.system.names import qualified, relation_name, shown_relation
+from query.system.unbuilt_indexes import class_clause, with_clause
 from query.types import BOOL, TEXT
 from query.values.array_form import unpack
 
@@ -106,19 +107,26 @@ def index(seen: Seen, number: int, *, is_pretty: bool = False) -> str | None:
         table = seen.catalog.table(found.table)
         parts = [_what_is_indexed(seen, found, part, is_pretty=is_pretty) + _order(part) for part in found.parts]
         where = found.where and f" WHERE {_of_index(seen, found, found.where, is_pretty=is_pretty)}"
-        return _create_index(seen, found.name, table, parts, unique=found.unique, is_pretty=is_pretty) + where
+        method = "btree"
+        if isinstance(found, UnbuiltIndex):
+            method, where = found.method, with_clause(found) + where
+            for place, part in enumerate(found.parts):
+                parts[place] += class_clause(seen, found, place, part_type(seen, table, part)[0])
+        return _create_index(seen, found.name, table, parts, method, unique=found.unique, is_pretty=is_pretty) + where
     if owner is not None:
         for key in owner.keys:
             if key.oid == number:
                 parts = [quoted(owner.columns[column - 1].name) for column in key.columns]
-                return _create_index(seen, key.name, owner, parts, unique=True, is_pretty=is_pretty)
+                return _create_index(seen, key.name, owner, parts, "btree", unique=True, is_pretty=is_pretty)
     return None
 
 
-def _create_index(seen: Seen, name: str, table: Table, parts: list[str], *, unique: bool, is_pretty: bool) -> str:
+def _create_index(
+    seen: Seen, name: str, table: Table, parts: list[str], method: str, *, unique: bool, is_pretty: bool
+) -> str:
     kind = "UNIQUE INDEX" if unique else "INDEX"
     on = shown_relation(seen, table.oid) if is_pretty else qualified(relation_name(seen, table.oid) or ())
-    return f"CREATE {kind} {quoted(name)} ON {on} USING btree ({', '.join(parts)})"
+    return f"CREATE {kind} {quoted(name)} ON {on} USING {method} ({', '.join(parts)})"
 
 
 def part_type(seen: Seen, table: Table, part: IndexPart) -> tuple[int, int]:

@@ -77,7 +77,7 @@ def wanted_indexes(catalog: Catalog, oid: int) -> tuple[tuple[int, ...], ...]:
     """Return the columns to index: those of keys and foreign keys, and the leading plain columns of indexes."""
     table = catalog.table(oid)
     found = [key.columns for key in table.keys] + [foreign.columns for foreign in table.foreign_keys]
-    found += (tuple(takewhile(bool, (part.column for part in index.parts))) for index in catalog.indexes(oid))
+    found += (tuple(takewhile(bool, (part.column for part in index.parts))) for index in catalog.btrees(oid))
     wanted = {columns[:INDEX_COLUMNS_MAX] for columns in found if columns}
     return tuple(sorted(one for one in wanted if not any(one == other[: len(one)] for other in wanted - {one})))
 

@@ -88,7 +88,7 @@ def fragment_of(query: BoundQuery, table: Table, catalog: Catalog) -> Fragment:
         Column(it.number, "", it.type, it.typmod, it.not_null, canonical=it.canonical) for it in table.columns
     )
     plain = Table(table.oid, table.schema, table.name, 0, columns, table.keys, table.foreign_keys)
-    return Fragment(query, [plain, *catalog.indexes(table.oid)])
+    return Fragment(query, [plain, *catalog.btrees(table.oid)])
 
 
 @lru_cache(32)

@@ -186,7 +186,7 @@ def _index_direction(order: tuple[Sorting, ...], oid: int, catalog: Catalog) -> 
     table = catalog.table(oid)
     keys = [*(key.columns for key in table.keys), *(key.columns for key in table.foreign_keys)]
     indexes = [[(column, False) for column in key] for key in keys]
-    indexes += [[(part.column, part.descending) for part in it.parts] for it in catalog.indexes(oid) if not it.where]
+    indexes += [[(part.column, part.descending) for part in it.parts] for it in catalog.btrees(oid) if not it.where]
     wanted = [
         (key.expression.column if isinstance(key.expression, ColumnOf) else None, key.descending) for key in order
     ]

@@ -85,7 +85,7 @@ class CommittedRows:
         table = self.table
         self.unique = [BY_ID, *(key.columns for key in table.keys)]
         self.indexes = [key.columns for key in table.foreign_keys]
-        for index in catalog.indexes(table.oid):
+        for index in catalog.btrees(table.oid):
             numbers = tuple(part.column or -1 for part in index.parts)  # -1: an expression, which nothing matches
             if not index.where:
                 (self.unique if index.unique else self.indexes).append(numbers)

@@ -17,6 +17,7 @@
 | time | INTEGER microseconds since midnight |
 | timetz | BLOB, big-endian: microseconds since midnight UTC + 2^62 (uint64), seconds west + 2^30 (uint32) |
 | interval | BLOB, big-endian: microseconds in all + 2^127 (uint128); months, days (int32), microseconds (int64) |
+| enums | BLOB: the key of the label (`query.values.enum_labels`) |
 | record | BLOB: msgpack of [[[name, type] of each field], [their values]] |
 | arrays, int2vector, oidvector | BLOB: msgpack of [[lower bound, length] of each dimension, [elements]] |
 
@@ -28,6 +29,8 @@ Source: `pg_type` of PostgreSQL 15; its binary formats where there is a choice (
 """
 
 from __future__ import annotations
+
+from typing import Any
 
 Value = int | float | str | bytes | None
 """A value in its stored form."""
@@ -80,7 +83,44 @@ REFERENCES = (REGPROC, 2202, 2203, 2204, REGCLASS, REGTYPE, 3734, 3769, 4089, 40
 """regproc, regprocedure, regoper, regoperator, regclass, regtype, regconfig, regdictionary, regnamespace, regrole and
 regcollation: numbers of objects that print as names."""
 
-ARRAY_OF = {
+ENUMS = 0x4000_0000
+"""An enum's oid is this plus an object number, so the oid alone tells how its values are stored and compared."""
+
+ENUM_ARRAYS = 0x6000_0000
+"""The same for the array type of an enum."""
+
+_ENUMS_MAX = ENUM_ARRAYS - ENUMS
+
+
+def is_enum(type_: int) -> bool:
+    return ENUMS <= type_ < ENUM_ARRAYS
+
+
+def enum_of(type_: int) -> int:
+    """Return the enum that a type is, or is an array of; 0 for all other types."""
+    return ENUMS + type_ % _ENUMS_MAX if ENUMS <= type_ < ENUM_ARRAYS + _ENUMS_MAX else 0
+
+
+class _Related(dict[int, int]):
+    """Maps types to their array types, or back. Enums are looked up like the others, but are not listed."""
+
+    def __init__(self, built_in: dict[int, int], first: int, related: int) -> None:
+        super().__init__(built_in)
+        self._enums, self._offset = range(first, first + _ENUMS_MAX), related - first
+
+    def __missing__(self, type_: int) -> int:
+        if type_ not in self._enums:
+            raise KeyError(type_)
+        return type_ + self._offset
+
+    def __contains__(self, type_: object) -> bool:
+        return dict.__contains__(self, type_) or (isinstance(type_, int) and type_ in self._enums)
+
+    def get(self, type_: int, default: Any = None, /) -> Any:
+        return self[type_] if type_ in self else default  # noqa: SIM401  # this is `get`
+
+
+_ARRAYS = {
     BOOL: 1000,
     BYTEA: 1001,
     CHAR: 1002,
@@ -113,9 +153,11 @@ ARRAY_OF = {
     RECORD: 2287,
     ACLITEM: 1034,
 }
+
+ARRAY_OF = _Related(_ARRAYS, ENUMS, ENUM_ARRAYS)
 """The type whose values are arrays of a type's; of any number of dimensions."""
 
-ELEMENT_OF = {array: element for element, array in ARRAY_OF.items()}
+ELEMENT_OF = _Related({array: element for element, array in _ARRAYS.items()}, ENUM_ARRAYS, ENUMS)
 
 NAMES_OBJECTS = frozenset((*REFERENCES, *(ARRAY_OF[type_] for type_ in REFERENCES if type_ in ARRAY_OF), RECORD))
 """The text of such a value may depend on the session that writes it: a record can have anything in it."""

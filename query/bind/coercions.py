@@ -30,6 +30,7 @@ from query.types import (
     TIMESTAMPTZ,
     TIMETZ,
     UNKNOWN,
+    enum_of,
 )
 from query.values.codecs import codec_of
 from query.values.date_words import speaks_of_now
@@ -116,6 +117,10 @@ class Coercions:
             return value
         if target == REGCLASS and self.context.settings.objects is None and not value.value.isdigit():
             return Constant(target, self.context.relation_number(value.value))
+        if enum_of(target):
+            from query.bind.enum_constants import read_constant
+
+            return Constant(target, read_constant(self.context, target, value.value))
         if type_of(target).kind == "p" and target != UNKNOWN:
             raise cast_refusal(UNKNOWN, target)
         if target in TIMES and speaks_of_now(value.value):

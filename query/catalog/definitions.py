@@ -310,11 +310,12 @@ class MaterializedView(Table):
 
 @dataclass(frozen=True, slots=True)
 class EnumLabel:
-    """One value of an enum. Its oid and sort order never change."""
+    """One value of an enum. Its oid and key never change."""
 
     oid: int
     name: str
     order: float  # `pg_enum.enumsortorder`
+    key: bytes = b""  # its stored form: see `query.values.enum_labels`
 
 
 @CATALOG.message("catalog.enum")

@@ -95,7 +95,7 @@ def cell_writer(column: ResultColumn, code: int, settings: Settings) -> CellWrit
         return str.encode  # type: ignore[return-value]  # the stored form is text
     if column.type in BINARY_INTEGERS:
         return BINARY_INTEGERS[column.type].pack if code else b"%d".__mod__
-    codec, typmod = codec_of(column.type), column.typmod
+    codec, typmod = codec_of(column.type, settings), column.typmod
     if code:
         return lambda value: codec.write_binary(value, typmod)
     return lambda value: codec.write_text(value, typmod, settings).encode()
@@ -105,7 +105,7 @@ def parameter_readers(parameter_types: Sequence[int], formats: Sequence[int], se
     """What turns each of a statement's parameters into its stored form."""
     codes = spread(formats, len(parameter_types))
     return [
-        partial(_read_binary, type_, number) if code else _text_reader(type_, settings)
+        partial(_read_binary, type_, number, settings) if code else _text_reader(type_, settings)
         for number, (type_, code) in enumerate(zip(parameter_types, codes, strict=True), 1)
     ]
 
@@ -124,7 +124,7 @@ def _text_reader(type_: int, settings: Settings) -> CellReader:
     return read_text
 
 
-def _read_binary(type_: int, number: int, raw: bytes) -> Value:
+def _read_binary(type_: int, number: int, settings: Settings, raw: bytes) -> Value:
     layout = BINARY_INTEGERS.get(type_)
     if layout is not None and len(raw) == layout.size:
         value: int = layout.unpack(raw)[0]
@@ -132,7 +132,7 @@ def _read_binary(type_: int, number: int, raw: bytes) -> Value:
     if layout is not None and len(raw) < layout.size:
         raise malformed("insufficient data left in message")
     try:
-        return codec_of(type_).read_binary(raw, -1)
+        return codec_of(type_, settings).read_binary(raw, -1)
     except (ValueError, IndexError):
         raise SqlError("22P03", f"incorrect binary data format in bind parameter {number}") from None
 

@@ -10,16 +10,19 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 from mesh.dataclass import dataclass
+from query.context.type_scope import SCOPE
 from query.errors import SqlError
 from query.resolution import modifiers
 from query.resolution.tables import table
-from query.types import BPCHAR, INTERVAL, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ
+from query.types import ARRAY_OF, BPCHAR, INTERVAL, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, enum_of
 
 SYSTEM_SCHEMA = "pg_catalog"
 
 ANY = 2276
 
 RECORD_ARRAY = 2287
+
+LAST_BUILT_IN = 9999
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +37,7 @@ class TypeInfo:
     preferred: bool  # of its category, where there is a choice
     element: int  # of an array; 0: it is none
     array: int  # of such values; 0: there is none
-    kind: str  # b base, p pseudo, r range, m multirange
+    kind: str  # b base, e enum, p pseudo, r range, m multirange
     subtype: int = 0  # of a range; a multirange's range
 
 
@@ -71,9 +74,17 @@ def type_of(oid: int) -> TypeInfo:
         SqlError: 42704, there is none.
     """
     found = all_types().by_oid.get(oid)
-    if found is None:
+    return found or _enum_type(oid)
+
+
+def _enum_type(oid: int) -> TypeInfo:
+    """Describe an enum or its array type. Its own name and schema are known to the catalog alone."""
+    enum = enum_of(oid)
+    if not enum:
         raise SqlError("42704", f"type with OID {oid} does not exist")
-    return found
+    if oid == enum:
+        return TypeInfo(oid, "anyenum", "", 4, "E", False, 0, ARRAY_OF[oid], "e")
+    return TypeInfo(oid, "_anyenum", "", -1, "A", False, enum, 0, "b")
 
 
 def array_of(element: int) -> int:
@@ -217,6 +228,8 @@ def format_type(oid: int, modifier: int | None = None) -> str:
     """
     if oid == 0:
         return "-"
+    if oid > LAST_BUILT_IN and (scope := SCOPE.get()) is not None and (own := scope.name_of(oid)) is not None:
+        return own
     type_ = all_types().by_oid.get(oid)
     if type_ is None:
         return "???"

@@ -29,7 +29,7 @@ def stored_type(column: Column) -> str:
         return "INTEGER"
     if column.type in _TEXTS or (column.type == types.NUMERIC and scale_of(column.typmod) is None):
         return "TEXT"
-    return "BLOB" if column.type in _BYTES else "ANY"
+    return "BLOB" if column.type in _BYTES or types.is_enum(column.type) else "ANY"
 
 
 def compared(column: Column, text: str) -> str:

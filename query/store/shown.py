@@ -14,6 +14,16 @@ from query.types import Value
 AS_THEY_ARE = frozenset((types.INT2, types.INT4, types.INT8, types.OID, types.TEXT, types.VARCHAR, types.NAME))
 
 
+ENUM_MARK = "\ufdd1"
+"""A Unicode noncharacter."""
+
+
+def marked(type_: int, stored: Value) -> str:
+    """Write an enum value, or an array of them, for the session to replace with its labels."""
+    assert isinstance(stored, bytes), "both are stored so"
+    return f"{ENUM_MARK}{type_}:{stored.hex()}{ENUM_MARK}"
+
+
 def key(names: Iterable[str], values: Iterable[str]) -> str:
     """`Key (a, b)=(1, 2)`."""
     return f"Key ({', '.join(names)})=({', '.join(values)})"
@@ -31,6 +41,8 @@ def value(column: Column | None, stored: Value) -> str:
         return "null"
     if column is None or column.type in AS_THEY_ARE:
         return str(stored)
+    if types.enum_of(column.type):
+        return marked(column.type, stored)
     if column.type == types.NUMERIC and isinstance(stored, int | str):
         scale = scale_of(column.typmod)
         return text_of(str(stored)) if scale is None else unscaled(stored, scale)

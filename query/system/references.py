@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from mesh.dataclass import dataclass
 from query import types
-from query.catalog.definitions import Role
+from query.catalog.definitions import EnumType, Role
 from query.context.settings import Moment
 from query.errors import SqlError
 from query.parse.dotted_names import parts_of
@@ -30,6 +30,7 @@ from query.values.array_form import unpack
 
 Write = Callable[[Seen, int], str]
 Find = Callable[[Seen, str], int | None]
+FindEnum = Callable[[int, bool], EnumType | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,10 +220,15 @@ class SessionObjects:
 
     Args:
         moment: Of the session; it gives None once that is gone. Plans outlive sessions, and have their settings.
+        enums: Finds the session's enum types.
     """
 
-    def __init__(self, moment: Callable[[], Callable[[], Moment] | None]) -> None:
+    def __init__(self, moment: Callable[[], Callable[[], Moment] | None], enums: FindEnum | None = None) -> None:
         self._moment = moment
+        self._enums = enums
+
+    def enum(self, type_: int, *, newest: bool = False) -> EnumType | None:
+        return None if self._enums is None else self._enums(type_, newest)
 
     def _seen(self) -> Seen:
         present = self._moment()

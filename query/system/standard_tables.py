@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from query import types
+from query.catalog.catalog import PG_CATALOG
 from query.catalog.definitions import Column, Role, Sequence, Table, View, ViewColumn
 from query.catalog.privileges import is_member
 from query.defining.expressions import columns_in
@@ -19,6 +20,7 @@ from query.parse.tree import Query
 from query.resolution.system_rows import SystemRelation, system_relations
 from query.resolution.system_tables import INFORMATION_SCHEMA
 from query.resolution.types import format_type, type_of
+from query.resolution.user_types import user_type_name
 from query.system import written
 from query.system.access_lists import holds
 from query.system.library import Record, Seen, SystemTables
@@ -152,11 +154,13 @@ def precision(type_: int, typmod: int) -> Record:
 def described_type(seen: Seen, type_: int, typmod: int) -> Record:
     """What is said of a column's type; that of arrays' elements stands in `element_types`."""
     found = type_of(type_)
+    schema, name = user_type_name(seen.catalog, seen.database.oid, type_) or (found.schema, found.name)
+    plain = format_type(type_) if schema == PG_CATALOG else "USER-DEFINED"
     return precision(type_, typmod) | {
-        "data_type": "ARRAY" if found.element and found.category == "A" else format_type(type_),
+        "data_type": "ARRAY" if found.element and found.category == "A" else plain,
         "udt_catalog": seen.database.name,
-        "udt_schema": found.schema,
-        "udt_name": found.name,
+        "udt_schema": schema,
+        "udt_name": name,
     }
 
 

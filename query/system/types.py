@@ -9,9 +9,11 @@ from collections.abc import Iterator
 from functools import lru_cache
 
 from query.catalog.definitions import Table, View
+from query.resolution.user_types import enum_in
+from query.system.enum_types import OF_ENUM_ARRAYS, OF_ENUMS, enums_of, type_rows
 from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.names import ROW_ARRAY, ROW_TYPE
-from query.types import Value
+from query.types import Value, enum_of, is_enum
 
 TABLES = SystemTables()
 
@@ -50,7 +52,7 @@ def _system_type(number: int) -> Record | None:
 @lru_cache(maxsize=100)
 def type_facts(number: int) -> tuple[Value, ...]:
     """What `pg_attribute` repeats of a column's type: typlen, typbyval, typalign, typstorage, typcollation."""
-    found = _system_type(number) or OF_ROWS
+    found = _system_type(number) or (OF_ENUMS if is_enum(number) else OF_ENUM_ARRAYS if enum_of(number) else OF_ROWS)
     names = ("typlen", "typbyval", "typalign", "typstorage", "typcollation")
     return tuple(found.get(name, 0) for name in names)
 
@@ -65,6 +67,8 @@ def _of_relation(relation: Table | View) -> Iterator[Record]:
 @TABLES.table("pg_type")
 def types(seen: Seen) -> Iterator[Record]:
     yield from system_records("pg_type")
+    for enum in enums_of(seen):
+        yield from type_rows(seen, enum)
     for relation in seen.catalog.everything(seen.database.oid):
         if isinstance(relation, Table | View):
             yield from _of_relation(relation)
@@ -72,6 +76,8 @@ def types(seen: Seen) -> Iterator[Record]:
 
 @TABLES.found_by("pg_type", "oid")
 def type_with(seen: Seen, number: int) -> Iterator[Record]:
+    if (enum := enum_in(seen.catalog, seen.database.oid, number)) is not None:
+        return (row for row in type_rows(seen, enum) if row["oid"] == number)
     if number < ROW_TYPE:
         known = _system_type(number)
         return iter(() if known is None else (known,))

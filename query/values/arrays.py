@@ -147,11 +147,11 @@ def too_many(count: int) -> NoReturn:
     raise SqlError("54000", f"number of array dimensions ({count}) exceeds the maximum allowed ({DIMENSIONS_MAX})")
 
 
-def _codec(element: int) -> Codec:
-    """That of the arrays of a type."""
+def array_codec(element: int, own: Codec | None = None) -> Codec:
+    """Make the codec of the arrays of a type; `own` takes the place of the type's usual codec."""
 
     def read_text(text: str, typmod: int, settings: Settings) -> bytes:
-        read = codec_of(element).read_text
+        read = (own or codec_of(element)).read_text
         if simple := _SIMPLE.fullmatch(text):  # as most are: it takes a fifth of the time
             items: Sequence[str | None] = [_plain(item) for item in simple[1].split(",")]
             dimensions: Dimensions = [(1, len(items))]
@@ -165,7 +165,7 @@ def _codec(element: int) -> Codec:
 
     def write_text(value: Value, typmod: int, settings: Settings) -> str:
         dimensions, elements = unpack(value)
-        write = codec_of(element).write_text
+        write = (own or codec_of(element)).write_text
         texts = ["NULL" if item is None else quoted(write(item, typmod, settings)) for item in elements]
         bounds = ""
         if any(lower != 1 for lower, _ in dimensions):
@@ -173,11 +173,11 @@ def _codec(element: int) -> Codec:
         return bounds + braced(texts, [length for _, length in dimensions])
 
     def read_binary(payload: bytes, typmod: int) -> bytes:
-        return _read_binary(payload, typmod, element)
+        return _read_binary(payload, typmod, element, own or codec_of(element))
 
     def write_binary(value: Value, typmod: int) -> bytes:
         dimensions, elements = unpack(value)
-        write = codec_of(element).write_binary
+        write = (own or codec_of(element)).write_binary
         parts = [_HEADER.pack(len(dimensions), int(None in elements), element)]
         parts += [_PAIR.pack(length, lower) for lower, length in dimensions]
         for item in elements:
@@ -221,7 +221,7 @@ _PAIR = Struct(">ii")
 _LENGTH = Struct(">i")
 
 
-def _read_binary(payload: bytes, typmod: int, element: int) -> bytes:
+def _read_binary(payload: bytes, typmod: int, element: int, codec: Codec) -> bytes:
     try:
         count, flags, type_ = _HEADER.unpack_from(payload)
         if not 0 <= count <= DIMENSIONS_MAX:
@@ -236,7 +236,7 @@ def _read_binary(payload: bytes, typmod: int, element: int) -> bytes:
             length, lower = _PAIR.unpack_from(payload, at)
             dimensions.append((lower, length))
             at += _PAIR.size
-        read = codec_of(element).read_binary
+        read = codec.read_binary
         elements: list[Value] = []
         for _ in range(checked_size([length for _, length in dimensions]) if dimensions else 0):
             (length,) = _LENGTH.unpack_from(payload, at)
@@ -250,4 +250,4 @@ def _read_binary(payload: bytes, typmod: int, element: int) -> bytes:
     return pack(dimensions, elements)
 
 
-CODECS = {array: _codec(element) for array, element in ELEMENT_OF.items()}
+CODECS = {array: array_codec(element) for array, element in ELEMENT_OF.items()}

@@ -10,7 +10,7 @@ from importlib import import_module
 
 from mesh.dataclass import dataclass
 from query import types
-from query.context.settings import Settings
+from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import unsupported
 from query.types import Value
 
@@ -80,10 +80,25 @@ FAMILIES: dict[str, tuple[int, ...]] = {
 _modules = {type_: module for module, members in FAMILIES.items() for type_ in members}
 
 
-def codec_of(type_: int) -> Codec:
-    """The codec of a type by its number; 0A000 for one that this database does not have."""
+_RECORDS = (types.RECORD, types.ARRAY_OF[types.RECORD])
+
+
+def codec_of(type_: int, session: Settings = DEFAULT_SETTINGS) -> Codec:
+    """The codec of a type by its number; 0A000 for one that this database does not have.
+
+    Args:
+        session: The binary format of an enum needs its catalog, also within an array or a record.
+    """
     module = _modules.get(type_)
     if module is None:
-        raise unsupported(f"type with OID {type_}")
+        if not types.enum_of(type_):
+            raise unsupported(f"type with OID {type_}")
+        from query.values.enums import enum_codec
+
+        return enum_codec(type_, session)
+    if session is not DEFAULT_SETTINGS and type_ in _RECORDS:
+        from query.values.records import record_codec
+
+        return record_codec(type_, session)
     codec: Codec = import_module(module).CODECS[type_]
     return codec

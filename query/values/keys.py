@@ -156,4 +156,6 @@ def _itself(value: Value) -> Value:
 
 def key_of(type_: int) -> Key:
     """The function that gives a type's keys."""
+    if types.is_enum(type_):
+        return bytes_key
     return array_key(ELEMENT_OF[type_]) if type_ in ELEMENT_OF else _KEYS.get(type_, whole_key)

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import partial
 from typing import NoReturn
 
 from query import types
-from query.context.settings import Settings
+from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError
 from query.types import Value
+from query.values.arrays import array_codec
 from query.values.codecs import Codec, codec_of
 from query.values.record_form import unpack
 
@@ -41,7 +43,7 @@ def write_text(value: Value, _typmod: int, settings: Settings) -> str:
     )
 
 
-def write_binary(value: Value, _typmod: int) -> bytes:
+def write_binary(value: Value, _typmod: int, session: Settings = DEFAULT_SETTINGS) -> bytes:
     fields, values = unpack(value)
     parts = [len(fields).to_bytes(4, "big")]
     for (_, type_), item in zip(fields, values, strict=True):
@@ -49,13 +51,19 @@ def write_binary(value: Value, _typmod: int) -> bytes:
         if item is None:
             parts.append(b"\xff\xff\xff\xff")
         else:
-            payload = codec_of(type_).write_binary(item, -1)
+            payload = codec_of(type_, session).write_binary(item, -1)
             parts += (len(payload).to_bytes(4, "big"), payload)
     return b"".join(parts)
 
 
 def _refuse(*_: object) -> NoReturn:
     raise SqlError("0A000", "input of anonymous composite types is not implemented")
+
+
+def record_codec(type_: int, session: Settings) -> Codec:
+    """Make the codec of records, or of arrays of them, whose fields may be of a session's enums."""
+    codec = Codec(_refuse, write_text, _refuse, partial(write_binary, session=session))
+    return codec if type_ == types.RECORD else array_codec(types.RECORD, codec)
 
 
 CODECS = {types.RECORD: Codec(_refuse, write_text, _refuse, write_binary)}

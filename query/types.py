@@ -53,6 +53,7 @@ XID = 28
 OIDVECTOR = 30
 JSON = 114
 ANYARRAY = 2277
+ANYENUM = 3500
 NODE_TREE = 194
 """Expressions of the catalog, `pg_node_tree`: their text."""
 FLOAT4 = 700

@@ -1,0 +1,30 @@
+"""Enum labels in the query of a view are kept by oid, so that the view goes on meaning the same after RENAME VALUE."""
+
+from __future__ import annotations
+
+from query.bound.bound import Bound, Constant
+from query.defining.draft import Draft
+from query.defining.expressions import binder
+from query.defining.moments import Moments
+from query.parse import tree
+from query.parse.rewriting import rewritten
+from query.types import enum_of
+
+
+class _Labels(Moments):
+    """Notes only the strings that are read as enums."""
+
+    def _read(self, value: Constant, target: int, typmod: int) -> Bound:
+        if enum_of(target):
+            return super()._read(value, target, typmod)
+        return super(Moments, self)._read(value, target, typmod)
+
+
+def with_label_oids(draft: Draft, query: tree.Query, *, lenient: bool) -> tree.Query:
+    """Replace the labels in a query that is known to be valid."""
+    if not any(draft.catalog.enums(schema.oid) for schema in draft.catalog.schemas(draft.context.database)):
+        return query
+    labels = _Labels(binder(draft).context)
+    labels.context.only_describes, labels.context.lenient = True, lenient
+    labels.query(query, None)
+    return rewritten(query, labels.fixed)

@@ -2,3 +2,7 @@
 
 Source: PostgreSQL 15, chapter 43.
 """
+
+from query.plpgsql.calls import TriggerCall, run_block, run_function, run_trigger, validate
+
+__all__ = ["TriggerCall", "run_block", "run_function", "run_trigger", "validate"]

@@ -8,12 +8,15 @@ from __future__ import annotations
 import re
 from functools import cache
 
-from query.errors import SqlError, Unsupported
+from query.errors import SqlError, SqlUnavailable, Unsupported
 
 OTHERS = "others"
 
 _NOT_AMONG_OTHERS = ("57014", "P0004")
 """query_canceled and assert_failure."""
+
+_OF_THE_ENGINE = ("40001", "40003", "57", "58", "08", "XX")
+"""Prefixes of the codes that restart or end a statement: conflicts, cancels, lost connections and internal errors."""
 
 _CONDITIONS = """
 03000:sql_statement_not_yet_complete 08000:connection_exception 08003:connection_does_not_exist 08006:connection_failure
@@ -93,6 +96,10 @@ XX002:index_corrupted
 """
 
 
+class RaisedError(SqlError):
+    """An error from a RAISE statement."""
+
+
 @cache
 def _by_name() -> dict[str, tuple[str, ...]]:
     found: dict[str, tuple[str, ...]] = {}
@@ -111,6 +118,13 @@ def sqlstates_of(name: str) -> tuple[str, ...]:
     if name not in _by_name():
         raise SqlError("42704", f'unrecognized exception condition "{name}"')
     return _by_name()[name]
+
+
+def is_catchable(error: SqlError) -> bool:
+    """Tell whether any handler may see an error. The session must see the others, to retry or end the statement."""
+    if isinstance(error, RaisedError):
+        return True
+    return not isinstance(error, SqlUnavailable) and not error.sqlstate.startswith(_OF_THE_ENGINE)
 
 
 def catches(condition: str, error: SqlError) -> bool:

@@ -152,7 +152,7 @@ class Parser(SimpleStatements):
         self.expect_mark("%")
         is_row = (self.one_of("type", "rowtype") or self.refuse()) == "rowtype"
         found = None if is_row else self.namespace.find(parts, at)
-        return tree.CopiedType(parts, is_row, tree.Target(found[0]) if found and not found[1] else None)
+        return tree.CopiedType(parts, is_row, found[0] if found and not found[1] else None)
 
     def _body(self) -> tree.Body:
         statements = []
@@ -205,7 +205,7 @@ class Parser(SimpleStatements):
                 self.expect("when")
                 condition = self.expression_until("then")
                 if subject is not None:
-                    condition = self.embedded(f"{condition.text})", condition.at, f"SELECT {CASE_SUBJECT} IN (")
+                    condition = self.embedded(f"{CASE_SUBJECT} IN ({condition.text})", condition.at, is_expression=True)
                 branches.append(self._branch(condition))
             otherwise = self._body() if self.take("else") else None
         self.expect("end", "case")
@@ -261,5 +261,5 @@ class Parser(SimpleStatements):
 
 def _is_scalar(type_: TypeName | tree.CopiedType) -> bool:
     if isinstance(type_, tree.CopiedType):
-        return not type_.is_row and (type_.source is None or type_.source.variable.is_scalar)
+        return not type_.is_row and (type_.source is None or type_.source.is_scalar)
     return type_.dimensions > 0 or (type_.name != ("record",) and type_named(type_.name[-1]) is not None)

@@ -9,7 +9,9 @@ from contextlib import contextmanager
 from itertools import islice
 
 from query.errors import SqlError, too_deep, unsupported
-from query.parse.statement import TOKENS_MAX, Statements, parse
+from query.parse import tree as sql
+from query.parse.rewriting import nodes
+from query.parse.statement import TOKENS_MAX, Statement, Statements, parse
 from query.parse.tokens import Kind, Token, each_token
 from query.plpgsql.tree import TRIGGER_VARIABLES, Header, Into, Namespace, Sql, Target, Variable
 
@@ -134,24 +136,28 @@ class BodyReader(Statements):
 
     def expression_until(self, *ends: str) -> Sql:
         first, last = self.skip_to(*ends)
-        return self.embedded(self.text[first.at : last.end], first.at, "SELECT ")
+        return self.embedded(self.text[first.at : last.end], first.at, is_expression=True)
 
     def query_until(self, *ends: str) -> Sql:
         first, last = self.skip_to(*ends, what="statement")
         return self.embedded(self.text[first.at : last.end], first.at)
 
-    def embedded(self, text: str, at: int, prefix: str = "") -> Sql:
-        """Parse SQL that begins at this offset of the body."""
+    def embedded(self, text: str, at: int, *, is_expression: bool = False) -> Sql:
+        """Check the syntax of SQL that begins at this offset of the body."""
+        prefix = "SELECT " if is_expression else ""
+        context = f'SQL {"expression" if is_expression else "statement"} "{text}"'
         try:
             statement = parse(prefix + text)
         except SqlError as error:
-            if error.sqlstate == "0A000":
-                return Sql(text, error.again(), self.namespace, at, prefix)
+            if error.sqlstate == "0A000":  # it is refused when it is reached, which may be never
+                return Sql(text, self.namespace, at, context)
             if error.position:
                 error.position = max(1, error.position + at - len(prefix))
             raise
-        assert statement is not None, "the text has a token"
-        return Sql(text, statement, self.namespace, at, prefix)
+        simple = _simple_expression(statement) if is_expression else None
+        if simple is None or not any(isinstance(each, sql.Name | sql.Parameter | sql.Call) for each in nodes(simple)):
+            return Sql(text, self.namespace, at, context)
+        return Sql(text, self.namespace, at, name=simple.parts if isinstance(simple, sql.Name) else ())
 
     def statement_with_into(self) -> tuple[Sql, Into | None]:
         """Read an SQL statement up to its semicolon, and take its INTO clause out."""
@@ -171,3 +177,13 @@ class BodyReader(Statements):
             last = self.advance()
         text = self.text[first.at : gap[0]] + " " * (gap[1] - gap[0]) + self.text[gap[1] : self.next.at]
         return self.embedded(text.rstrip(), first.at), into
+
+
+def _simple_expression(statement: Statement | None) -> sql.Expression | None:
+    """Return the only expression of a SELECT that has no other clause and no subquery."""
+    if not isinstance(statement, sql.Query) or not isinstance(statement.body, sql.Select):
+        return None
+    targets = statement.body.targets
+    if len(targets) != 1 or statement != sql.Query(sql.Select(targets), statement.at):
+        return None
+    return None if any(isinstance(each, sql.Query) for each in nodes(targets)) else targets[0].expression

@@ -5,8 +5,6 @@ from __future__ import annotations
 import dataclasses
 
 from mesh.dataclass import dataclass
-from query.errors import SqlError
-from query.parse.statement import Statement as SqlStatement
 from query.parse.tree import TypeName
 
 TRIGGER_VARIABLES = (
@@ -67,13 +65,13 @@ class Namespace:
 
 @dataclasses.dataclass(slots=True, eq=False)
 class Sql:
-    """An embedded statement. An expression is parsed as a SELECT."""
+    """An embedded statement or expression."""
 
     text: str
-    statement: SqlStatement | SqlError  # an unsupported statement fails only if it is reached
     names: Namespace
     at: int
-    prefix: str = ""  # parsed in front of `text`
+    context: str = ""  # the CONTEXT line of its errors; PostgreSQL has none for a simple expression
+    name: tuple[str, ...] = ()  # if the expression is only a name
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +103,7 @@ class CopiedType:
 
     parts: tuple[str, ...]
     is_row: bool
-    source: Target | None  # if the name is a variable's
+    source: Variable | None  # if the name is a variable's
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,8 @@ from query.catalog.privileges import Need, may_look_into, usable_path
 from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError, unsupported
 from query.parse.dotted_names import parts_of
+from query.parse.tree import TypeName
+from query.resolution.user_types import written_type
 from query.types import UNKNOWN
 
 T = TypeVar("T")
@@ -113,6 +115,15 @@ class Context:
         for number, type_ in enumerate(self.parameters, 1):
             if type_ in (UNKNOWN, 0):
                 raise SqlError("42P18", f"could not determine data type of parameter ${number}")
+
+    def user_type(self, name: TypeName) -> int | None:
+        """Return the oid of an enum or of an extension's type, or None if the name means neither."""
+        path = usable_path(self.catalog, self.role, self.database, self.search_path)
+        found = written_type(self.catalog, self.database, path, name)
+        schema = self.schema(name.name) if found is not None and name.name[1:] else None
+        if schema is not None and not self.owner and not may_look_into(self.catalog, self.role, schema):
+            raise SqlError("42501", f"permission denied for schema {schema.name}", position=name.at + 1)
+        return found
 
     # --- relations --------------------------------------------------------------------------------------------
 

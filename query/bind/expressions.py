@@ -380,6 +380,8 @@ class Expressions(Equalities):
 
     def type_named(self, name: tree.TypeName) -> tuple[int, int]:
         """The number and the modifier of a type as it was written."""
+        if (own := self.context.user_type(name)) is not None:
+            return own, -1
         modifiers = [each.text for each in name.modifiers if isinstance(each, tree.Literal)]
         base = name.name[-1] if name.name != ("char",) else '"char"'
         text = f"{base}({','.join(modifiers)})" if modifiers else base

@@ -9,6 +9,7 @@ from mesh.dataclass import dataclass
 
 if TYPE_CHECKING:
     from query.catalog.catalog import Catalog
+    from query.catalog.definitions import EnumType
     from query.context.cursor import Cursor
     from query.prepared import Prepared
     from query.types import Value
@@ -108,3 +109,6 @@ class ObjectNames(Protocol):
 
     def number_of(self, type_: int, name: str) -> int:
         """What a text means as such a value; raises `SqlError` if there is no such object."""
+
+    def enum(self, type_: int, *, newest: bool = False) -> EnumType | None:
+        """Find an enum of the session's database; `newest` looks past the transaction's snapshot."""

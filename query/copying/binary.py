@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from struct import Struct
 
+from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError
 from query.prepared import ResultColumn, Row
 from query.types import Value
@@ -112,9 +113,11 @@ class BinaryReader:
         return fields, at
 
 
-def binary_writer(columns: Sequence[ResultColumn]) -> Callable[[Sequence[Row]], list[bytes]]:
+def binary_writer(
+    columns: Sequence[ResultColumn], settings: Settings = DEFAULT_SETTINGS
+) -> Callable[[Sequence[Row]], list[bytes]]:
     """What turns rows into binary ones."""
-    codecs = [(codec_of(column.type), column.typmod) for column in columns]
+    codecs = [(codec_of(column.type, settings), column.typmod) for column in columns]
     head = INT16.pack(len(columns))
 
     def field(value: Value, place: int) -> bytes:

@@ -60,7 +60,7 @@ class FromClient:
         self._insert, self._together = insert, together
         self._lines = LineReader(options, table, [column.name for column in targets])
         self._rows = BinaryReader(table, len(targets))
-        self._codecs = [codec_of(column.type) for column in targets]
+        self._codecs = [codec_of(column.type, settings) for column in targets]
         self._waiting: list[Row] = []
         self._waiting_bytes = 0
         self._count = 0
@@ -143,7 +143,7 @@ class ToClient:
         self.columns = len(columns)
         self.count = 0
         self._source = source
-        self._write = binary_writer(columns) if self.binary else line_writer(options, columns, settings)
+        self._write = binary_writer(columns, settings) if self.binary else line_writer(options, columns, settings)
         self._first = HEADER if self.binary else header(options, columns) if options.header else b""
         self._is_over = False
 

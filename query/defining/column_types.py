@@ -40,8 +40,8 @@ def set_types(draft: Draft, table: Table, actions: Sequence[SetType]) -> None:
         column = column_named(table, action.column)
         if sum(other.column == action.column for other in actions) > 1:
             raise SqlError("0A000", f'cannot alter type of column "{column.name}" twice')
-        type_, typmod = type_named(action.type)
-        if not _keeps_values(column, action):
+        type_, typmod = type_named(action.type, draft)
+        if not _keeps_values(draft, column, action):
             refuse_retyping(table, column.name)
         check_storable(column.name, type_)
         value = _value(draft, draft.before.table(table.oid), column, action, type_)
@@ -63,18 +63,18 @@ def set_types(draft: Draft, table: Table, actions: Sequence[SetType]) -> None:
     draft.steps += (no_nulls(draft, changed, each) for each in changed.columns if each.not_null and each.name in names)
     _check_again(draft, changed, names)
     _index_again(draft, changed, names, pin)
-    stay = all(_keeps_values(column_named(table, action.column), action) for action in actions)
+    stay = all(_keeps_values(draft, column_named(table, action.column), action) for action in actions)
     _refer_again(draft, changed, {column_named(changed, name).number for name in names}, values_stay=stay)
 
 
-def _keeps_values(column: Column, action: SetType) -> bool:
+def _keeps_values(draft: Draft, column: Column, action: SetType) -> bool:
     """Whether it is the type that the column has, or a longer text, and USING says nothing but the column."""
-    type_, typmod = type_named(action.type)
+    type_, typmod = type_named(action.type, draft)
     is_longer = {type_, column.type} <= {TEXT, VARCHAR} and (typmod < 0 or 0 <= column.typmod <= typmod)
     if (type_, typmod) != (column.type, column.typmod) and not is_longer:
         return False
     using = action.using
-    if isinstance(using, tree.Cast) and type_named(using.type) == (type_, typmod):
+    if isinstance(using, tree.Cast) and type_named(using.type, draft) == (type_, typmod):
         using = using.operand
     return using is None or (isinstance(using, tree.Name) and using.parts[-1] == column.name)
 

@@ -12,7 +12,7 @@ from query.bind.context import refuse_row_type
 from query.catalog.definitions import Column, Table
 from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.defining.draft import Draft
-from query.defining.expressions import bind, columns_in, is_immutable, is_untyped, plain_type, stored
+from query.defining.expressions import bind, binder, columns_in, is_immutable, is_untyped, plain_type, stored
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.rewriting import nodes
@@ -40,6 +40,8 @@ def type_named(name: tree.TypeName, draft: Draft | None = None) -> tuple[int, in
     Raises:
         SqlError: 42704, there is none of this name; 0A000, this database has none of its values.
     """
+    if draft is not None and (own := binder(draft).context.user_type(name)) is not None:
+        return own, -1
     text = QueryWriter().type_name(name)
     with located(name.at):
         found = read_type(text.removeprefix("pg_catalog."))

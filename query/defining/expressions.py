@@ -28,7 +28,8 @@ from query.parse.written import string
 from query.parse.written_queries import QueryWriter, written
 from query.resolution.tables import table
 from query.resolution.types import format_type, read_type
-from query.types import DATE, ELEMENT_OF, INTERVAL, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, UNKNOWN
+from query.resolution.user_types import numbered_type
+from query.types import ARRAY_OF, DATE, ELEMENT_OF, INTERVAL, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, UNKNOWN, enum_of
 from query.types import REGCLASS as REGCLASS_OID
 
 OF_SEQUENCES = frozenset({"nextval", "currval", "setval"})
@@ -104,7 +105,8 @@ def resolver(draft: Draft, table: Table | None) -> Callable[[object], object]:
             case tree.Name(parts=(*_, qualifier, name), at=at) if table is not None and qualifier == table.name:
                 return tree.Name((name,), at)
             case tree.TypeName():
-                return canonical(node)
+                own = binder(draft).context.user_type(node)
+                return numbered_type(own, node.name[-1]) if own and enum_of(own) else canonical(node)
             case tree.Cast(operand=tree.Literal(kind="string", text=text, at=at), type=tree.TypeName(name=name)):
                 return _numbered(draft, text, at) if name[-1] == "regclass" else node
             case tree.Call(name=name, arguments=(tree.Literal(kind="string", text=text, at=at), *rest)):
@@ -125,6 +127,8 @@ def canonical(name: tree.TypeName) -> tree.TypeName:
 
 def plain_type(type_: int, dimensions: int = 0) -> tree.TypeName:
     """A type without a modifier, to be written in a cast."""
+    if enum_of(type_):
+        return numbered_type(ARRAY_OF[type_] if dimensions else type_)
     name = format_type(type_, -1)
     dimensions += name.count("[]")
     name = name.replace("[]", "").strip('"').removesuffix(" without time zone")
@@ -184,6 +188,8 @@ def is_immutable(found: object) -> bool:
             if getattr(node, "function", "") in _changeable():
                 return False
             if isinstance(node, Reread) and ({node.type} | {node.operand.type} - {TIME, TIMETZ}) & WRITTEN_BY_SETTINGS:
+                return False
+            if isinstance(node, Reread) and (enum_of(node.type) or enum_of(node.operand.type)):  # labels are renamed
                 return False
             waiting.extend(getattr(node, field) for field in type(node).__slots__)  # type: ignore[attr-defined]
     return True

@@ -1,4 +1,7 @@
-"""Strings that mean a date or a time are kept so that no reader's TimeZone or DateStyle changes them."""
+"""Strings that mean a date or a time are kept so that no reader's TimeZone or DateStyle changes them.
+
+Likewise enum labels, which can be renamed.
+"""
 
 from __future__ import annotations
 
@@ -6,11 +9,12 @@ from dataclasses import replace
 
 from query.bind.coercions import TIMES
 from query.bind.context import Context
+from query.bind.enum_constants import stored_constant
 from query.bind.queries import Binder
 from query.bind.scope import Scope
 from query.bound.bound import Bound, Constant
 from query.parse import tree
-from query.types import ELEMENT_OF
+from query.types import ELEMENT_OF, enum_of
 from query.values.codecs import codec_of
 
 
@@ -36,6 +40,8 @@ class Moments(Binder):
             if ELEMENT_OF.get(target, target) in TIMES and isinstance(read, Constant) and read.value is not None:
                 # Not in UTC: the column beside it may be given a type without zone later.
                 text = codec_of(target).write_text(read.value, -1, replace(self.context.settings, date_style="ISO"))
+            elif enum_of(target) and isinstance(read, Constant) and read.value is not None:
+                text = stored_constant(self.context, target, read.value)
             self._texts.setdefault(id(literal), set()).add(text)
         return read
 

@@ -42,6 +42,7 @@ from query.parse.definition_tree import (
     SchemaElement,
     Truncate,
 )
+from query.resolution.user_types import naming
 
 ELEMENT_ORDER = (CreateSequence, CreateTable, CreateView, CreateIndex, Grant)
 """Of CREATE SCHEMA, however they are written: `parse_utilcmd.c` (transformCreateSchemaStmtElements)."""
@@ -54,7 +55,8 @@ def plan_definition(catalog: Catalog, statement: Definition, context: Context) -
         SqlError: It makes no sense, or this role must not do it; nothing has changed.
     """
     draft = Draft(catalog, context)
-    return draft.planned(_carry_out(draft, statement))
+    with naming(catalog, context.database, context.search_path):
+        return draft.planned(_carry_out(draft, statement))
 
 
 def _carry_out(draft: Draft, statement: Definition) -> str:

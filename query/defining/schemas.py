@@ -6,7 +6,7 @@ Source: PostgreSQL 15, `schemacmds.c`, `dbcommands.c` (createdb).
 from __future__ import annotations
 
 from query.catalog.catalog import PG_CATALOG
-from query.catalog.definitions import PUBLIC, Database, Grant, Schema
+from query.catalog.definitions import PUBLIC, Database, EnumType, Grant, Schema
 from query.catalog.privileges import is_member, may
 from query.context.function_context import ObjectNames
 from query.defining.draft import Draft
@@ -44,6 +44,9 @@ class DraftedNames:
 
     def name_of(self, type_: int, number: int) -> str:
         return self._known.name_of(type_, number)
+
+    def enum(self, type_: int, *, newest: bool = False) -> EnumType | None:
+        return self._known.enum(type_, newest=newest)
 
 
 def create_schema(draft: Draft, statement: CreateSchema) -> str:

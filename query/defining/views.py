@@ -12,6 +12,7 @@ from query.bound.bound import Output
 from query.catalog.catalog import PG_TEMP
 from query.catalog.definitions import Relation, Schema, View, ViewColumn
 from query.defining.draft import Draft
+from query.defining.enum_labels import with_label_oids
 from query.defining.expressions import describe_with_rules, relations_in
 from query.defining.names import is_relation
 from query.defining.queries import Keeper
@@ -35,7 +36,7 @@ def create_view(draft: Draft, statement: CreateView) -> str:
     outputs, lenient = describe_with_rules(draft, statement.query)
     columns = _columns(statement, outputs)
     keeper = Keeper(draft, lenient=lenient)
-    text = written(keeper.query(statement.query))
+    text = written(keeper.query(with_label_oids(draft, statement.query, lenient=lenient)))
     needs = tuple(sorted(keeper.needs))
     seen = tuple(len(getattr(draft.catalog.find(oid), "columns", ())) for oid in needs)
     temporary = statement.temporary

@@ -42,6 +42,7 @@ from query.parse.statement import Statement, parse
 from query.parse.tokens import cut_names
 from query.parse.tree import Delete, Insert, Query, Update
 from query.prepared import ResultColumn
+from query.resolution.user_types import naming
 from query.types import INT2, INT4, INT8, TEXT, UNKNOWN, VARCHAR, Value
 
 if TYPE_CHECKING:
@@ -266,6 +267,13 @@ def make_plan(
     statement: Statement | None, types: Sequence[int], catalog: Catalog, place: Place, *, into: Table | None = None
 ) -> Plan:
     """The plan of a statement that was read; for `into` see `bind.changes.ChangeBinder`."""
+    with naming(catalog, place.database, place.search_path):
+        return _make_plan(statement, types, catalog, place, into)
+
+
+def _make_plan(
+    statement: Statement | None, types: Sequence[int], catalog: Catalog, place: Place, into: Table | None
+) -> Plan:
     if not isinstance(statement, Query | Insert | Update | Delete):
         return Plan(statement)
     parameters = [type_ or UNKNOWN for type_ in types]

@@ -8,6 +8,7 @@ from query import types
 from query.catalog.definitions import Column, Table
 from query.context.settings import DEFAULT_SETTINGS
 from query.store.numerics import scale_of, text_of, unscaled
+from query.store.shown import ENUM_MARK, marked
 from query.types import Value
 from query.values.codecs import codec_of
 
@@ -19,6 +20,8 @@ def shown_value(column: Column, value: Value) -> str:
     """A value that lies in this column, as its text."""
     if value is None:
         return "null"
+    if types.enum_of(column.type):
+        return marked(column.type, value)
     if column.type == types.NUMERIC:
         digits = scale_of(column.typmod)
         return text_of(str(value)) if digits is None else unscaled(value, digits)  # type: ignore[arg-type]  # as it lies
@@ -29,7 +32,7 @@ def failing_row(table: Table, values: Sequence[Value]) -> str:
     """What PostgreSQL says of a row that breaks a rule."""
     live = [column for column in table.columns if not column.dropped]
     texts = (shown_value(column, value) for column, value in zip(live, values, strict=True) if column.is_visible)
-    cut = (text if len(text) <= SHOWN_MAX else f"{text[:SHOWN_MAX]}..." for text in texts)
+    cut = (text if len(text) <= SHOWN_MAX or text[0] == ENUM_MARK else f"{text[:SHOWN_MAX]}..." for text in texts)
     return f"Failing row contains ({', '.join(cut)})."
 
 

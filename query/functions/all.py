@@ -49,6 +49,7 @@ FAMILIES = (
     "query.functions.json_records",
     "query.functions.jsonpaths",
     "query.functions.records",
+    "query.functions.enums",
     "query.functions.percentiles",
     "query.system.session_facts",
     "query.system.objects",

@@ -36,6 +36,7 @@ from query.parse.command_tree import Modes
 from query.prepared import Prepared
 from query.session.asked import Asked
 from query.session.bearings import bearings
+from query.session.enum_types import SessionEnums, with_labels
 from query.session.read_levels import QUORUM
 from query.session.roles import parameters_at_start
 from query.shards.writing.involvement import sharded_tables
@@ -142,7 +143,7 @@ class SessionState:
         """Those before what was set outside of a transaction block, until that series of statements ends."""
         self.last_begun: tuple[Parameters, Modes, Parameters] | None = None
         """How the last transaction block began, and what came of that: most begin like the one before."""
-        self._objects = SessionObjects(WeakMethod(self._present))
+        self._objects = SessionObjects(WeakMethod(self._present), SessionEnums(self).find)
         self.bearings = self._other_bearings = bearings(
             parameters, self._objects, self.shared.limits.idle_transaction_s
         )
@@ -228,6 +229,7 @@ class SessionState:
         """Have an error say whose rule was broken, and show nothing that this session may not read."""
         hide_values(error, catalog, self.database, self.bearings.role, self.user)
         name_table(error, catalog, self.database)
+        error.detail = error.why = with_labels(error.detail, self.settings)
 
     def is_leased(self) -> bool:
         """Whether this node's copy is as new as can be; behind what was computed from it, that is to be asked again."""

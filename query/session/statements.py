@@ -18,11 +18,13 @@ from query.parse import tree
 from query.parse.rewriting import rewritten
 from query.parse.statement import parse, parse_expression
 from query.parse.written import qualified
-from query.parse.written_queries import written
+from query.parse.written_queries import QueryWriter, written
 from query.prepared import Execution, Prepared, Row
 from query.resolution.types import format_type
+from query.resolution.user_types import numbered_type
 from query.session import cursors
 from query.session.definitions import define
+from query.types import enum_of
 from query.values.codecs import codec_of
 
 if TYPE_CHECKING:
@@ -40,7 +42,8 @@ def named(state: SessionState, name: str) -> Prepared:
 
 async def prepare(session: SqlSession, statement: commands.Prepare) -> Execution:
     state = session.state
-    types = [type_named(name)[0] for name in statement.types]
+    names = state.place(state.catalog).context(state.catalog)
+    types = [names.user_type(name) or type_named(name)[0] for name in statement.types]
     prepared = await session.parsed(await session.prepare_within(statement.text, types), is_kept=True)
     assert isinstance(prepared, PreparedStatement), "this session has made it"
     if statement.name in state.statements:
@@ -72,13 +75,17 @@ async def execute(session: SqlSession, statement: commands.Execute) -> Execution
 
 
 async def _values(session: SqlSession, arguments: Sequence[tree.Expression], types: Sequence[int]) -> Row:
-    listed = [f"({written(value)})::{format_type(type_, -1)}" for value, type_ in zip(arguments, types, strict=True)]
+    listed = [f"({written(value)})::{_cast_name(type_)}" for value, type_ in zip(arguments, types, strict=True)]
     try:
         given = await session.execute(await session.prepare(f"SELECT {', '.join(listed)}", ()), ())
     except SqlError as error:
         error.position = _place_of(error.position, listed, [argument.at for argument in arguments])
         raise
     return (await given.fetch(1))[0]
+
+
+def _cast_name(type_: int) -> str:
+    return QueryWriter().type_name(numbered_type(type_)) if enum_of(type_) else format_type(type_, -1)
 
 
 def _place_of(position: int, listed: Sequence[str], places: Sequence[int]) -> int:
@@ -100,7 +107,7 @@ def _query_with(prepared: Prepared, values: Row, settings: Settings) -> tree.Que
     for value, type_ in zip(values, prepared.parameter_types, strict=True):
         text = "NULL" if value is None else codec_of(type_).write_text(value, -1, settings)
         quoted_text = text if value is None else "'" + text.replace("'", "''") + "'"
-        constants.append(parse_expression(f"{quoted_text}::{format_type(type_, -1)}"))
+        constants.append(parse_expression(f"{quoted_text}::{_cast_name(type_)}"))
     return rewritten(query, lambda node: constants[node.number - 1] if isinstance(node, tree.Parameter) else node)
 
 

@@ -17,7 +17,7 @@ from query.parse.rewriting import nodes
 from query.parse.written import quoted
 from query.resolution.casts import select_common_type
 from query.resolution.operators import find_operator
-from query.resolution.types import array_of, format_type, type_of
+from query.resolution.types import array_of, type_of
 from query.spelling.terms import Kind, Term, Terms, listed
 from query.types import BOOL, INT4, JSONB, RECORD, TEXT, UNKNOWN
 
@@ -161,7 +161,7 @@ class Expressions(Terms):
         while isinstance(inner, tree.Cast):
             inner = inner.operand
         if isinstance(inner, tree.SubQuery) and array.kind is Kind.OPERATION:  # without a cast it would mean its rows
-            array = replace(array, text=f"{self.operand(array)}::{format_type(array.type, -1)}", kind=Kind.CLOSED)
+            array = replace(array, text=f"{self.operand(array)}::{self.type_name(array.type, -1)}", kind=Kind.CLOSED)
         return self._with_array(self.term(found.left), found.operator, word, array)
 
     def _with_array(self, left: Term, name: str, word: str, array: Term) -> Term:
@@ -195,7 +195,7 @@ class Expressions(Terms):
         )
         items = listed(self._cast(item, type_ if is_nested else element, typmod) for item in operand.items)
         return Term(
-            f"ARRAY[{items}]" if items else f"ARRAY[]::{format_type(type_, typmod)}", type_, Kind.CLOSED, typmod
+            f"ARRAY[{items}]" if items else f"ARRAY[]::{self.type_name(type_, typmod)}", type_, Kind.CLOSED, typmod
         )
 
     def _case(self, found: tree.Case, type_: int) -> str:

@@ -15,7 +15,6 @@ from query.catalog.definitions import Table, View
 from query.errors import unsupported
 from query.parse import tree
 from query.parse.written import qualified, quoted
-from query.resolution.types import format_type
 from query.spelling.calls import Calls
 from query.spelling.meanings import Meanings
 from query.spelling.terms import STEP, Kind, Term
@@ -124,7 +123,7 @@ class Sources(Calls):
             text = terms[0].text if len(terms) == 1 else f"ROWS FROM({', '.join(term.text for term in terms)})"
         names = in_brackets(columns)
         if found.alias is not None and found.alias.types:
-            types = (format_type(*self.meanings.type_named(each)) for each in found.alias.types)
+            types = (self.type_name(*self.meanings.type_named(each)) for each in found.alias.types)
             names = f"({', '.join(f'{quoted(name)} {type_}' for name, type_ in zip(columns, types, strict=False))})"
         is_lateral = found.lateral or any(map(self.has_column, arguments))
         return f"{'LATERAL ' * is_lateral}{text}{' WITH ORDINALITY' * found.ordinality} {self.name(found)}{names}"

@@ -17,6 +17,7 @@ from query.resolution.casts import Context as Occasion
 from query.resolution.casts import Method, find_cast
 from query.resolution.operators import find_operator
 from query.resolution.types import format_type, type_of
+from query.resolution.user_types import shown_user_type
 from query.spelling.meanings import Meanings
 from query.types import BOOL, BPCHAR, INT4, INTERVAL, NUMERIC, TEXT, UNKNOWN
 from query.values.codecs import codec_of
@@ -100,14 +101,14 @@ class Terms:
     def constant(self, value: Constant) -> Term:
         type_ = value.type
         if value.value is None:
-            return _labelled("NULL", type_, value.typmod)
+            return self._labelled("NULL", type_, value.typmod)
         if type_ == UNKNOWN:
             return Term(string(str(value.value)), type_, Kind.CONSTANT, untyped=str(value.value))
         text = codec_of(type_).write_text(value.value, value.typmod, self.meanings.context.settings)
         if type_ == BOOL:
             text = "true" if value.value else "false"
         elif not (text[:1].isdigit() and (type_ == INT4 or (type_ == NUMERIC and "." in text))):
-            return _labelled(string(text), type_, value.typmod)
+            return self._labelled(string(text), type_, value.typmod)
         return Term(text, type_, Kind.CONSTANT, bare=text)
 
     def typed(self, term: Term, type_: int = TEXT, typmod: int = -1) -> Term:
@@ -117,7 +118,7 @@ class Terms:
         value = self.meanings.cast(Constant(UNKNOWN, term.untyped), type_, typmod=typmod if type_ == INTERVAL else -1)
         if isinstance(value, Constant) and (type_ != BPCHAR or term.untyped is None):
             return self.constant(value)
-        return _labelled(string(term.untyped or ""), type_, -1)  # 'today' stays a word, and a char keeps its blanks
+        return self._labelled(string(term.untyped or ""), type_, -1)  # 'today' stays a word; a char keeps its blanks
 
     def implied(self, term: Term, type_: int) -> Term:
         """Where a cast is not shown: only its brackets are."""
@@ -146,7 +147,7 @@ class Terms:
             kind = Kind.CALL
         else:
             kind = Kind.CLOSED if term.kind in SIMPLE else Kind.OPEN
-        return Term(f"{text}::{format_type(type_, typmod)}", type_, kind, typmod)
+        return Term(f"{text}::{self.type_name(type_, typmod)}", type_, kind, typmod)
 
     # --- operators --------------------------------------------------------------------------------------------
 
@@ -182,11 +183,15 @@ class Terms:
         """What is ordered or grouped by: it must not look like the number of a column, nor like CUBE (…)."""
         term = self.typed(term)
         if term.kind is Kind.CONSTANT:
-            return _labelled(term.bare, term.type, term.typmod).text
+            return self._labelled(term.bare, term.type, term.typmod).text
         if term.kind is not Kind.COLUMN and (self.is_pretty or term.kind is Kind.CALL):
             term = replace(term, text=f"({term.text})")
         return term.text
 
+    def type_name(self, type_: int, typmod: int | None = None) -> str:
+        context = self.meanings.context
+        own = shown_user_type(context.catalog, context.database, context.search_path, type_)
+        return own or format_type(type_, typmod)
 
-def _labelled(bare: str, type_: int, typmod: int) -> Term:
-    return Term(f"{bare}::{format_type(type_, typmod)}", type_, Kind.CONSTANT, typmod, bare=bare)
+    def _labelled(self, bare: str, type_: int, typmod: int) -> Term:
+        return Term(f"{bare}::{self.type_name(type_, typmod)}", type_, Kind.CONSTANT, typmod, bare=bare)

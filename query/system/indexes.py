@@ -15,7 +15,7 @@ from query.system.relations import BTREE
 from query.system.types import type_facts
 from query.system.unbuilt_indexes import classes_of
 from query.system.written import part_type
-from query.types import ANYARRAY, TEXT, VARCHAR
+from query.types import ANYARRAY, ANYENUM, TEXT, VARCHAR, is_enum
 from query.values.array_form import listed
 
 TABLES = SystemTables()
@@ -43,7 +43,7 @@ def operator_class(type_: int) -> int:
     known = _operator_classes()
     if type_of(type_).element:
         return known.get(ANYARRAY, 0)
-    return known.get(TEXT if type_ == VARCHAR else type_, 0)
+    return known.get(TEXT if type_ == VARCHAR else ANYENUM if is_enum(type_) else type_, 0)
 
 
 def _index(oid: int, table: Table, columns: Sequence[int], types: Sequence[int], options: Sequence[int]) -> Record:

@@ -16,7 +16,8 @@ from query.parse.dotted_names import parts_of
 from query.parse.written import quoted
 from query.resolution.system_rows import system_relation_with
 from query.resolution.system_tables import INFORMATION_SCHEMA, YIELDING_VIEWS, system_table_named
-from query.resolution.types import format_type, read_type
+from query.resolution.types import LAST_BUILT_IN, array_of, format_type, read_type
+from query.resolution.user_types import find_user_type, shown_user_type
 from query.system.library import Seen
 
 PG_CATALOG_OID = 11
@@ -112,7 +113,13 @@ def shown_type(seen: Seen, number: int, typmod: int | None = None) -> str:
         relation = number - (ROW_ARRAY if is_array else ROW_TYPE)
         if relation_name(seen, relation) is not None:
             return shown_relation(seen, relation) + "[]" * is_array
-    return format_type(number, typmod)
+    own = shown_user_type(seen.catalog, seen.database.oid, type_path(seen), number) if number > LAST_BUILT_IN else None
+    return own or format_type(number, typmod)
+
+
+def type_path(seen: Seen) -> list[str]:
+    """List the schemas in which a type without one is looked for."""
+    return [PG_TEMP, *usable_path(seen.catalog, seen.role, seen.database.oid, seen.moment.search_path)]
 
 
 def find_type(seen: Seen, text: str) -> int | None:
@@ -121,5 +128,8 @@ def find_type(seen: Seen, text: str) -> int | None:
     if found is not None:
         return found[0]
     name = text.rstrip()
+    own = find_user_type(seen.catalog, seen.database.oid, type_path(seen), parts_of(name.removesuffix("[]")))
+    if own is not None:
+        return array_of(own) if name.endswith("[]") else own
     relation = find_relation(seen, parts_of(name.removesuffix("[]")))
     return None if relation is None else relation + (ROW_ARRAY if name.endswith("[]") else ROW_TYPE)

@@ -13,6 +13,7 @@ from query.catalog.definitions import Role, Sequence, Table, View
 from query.context.settings import Moment
 from query.errors import SqlError, unsupported
 from query.functions.library import Library
+from query.parse.dotted_names import parts_of
 from query.resolution.system_rows import system_relation, system_rows
 from query.resolution.types import format_type
 from query.system import wanted, written
@@ -84,7 +85,11 @@ def table_is_visible(moment: Moment, number: int) -> int | None:
 @LIBRARY.scalar("pg_type_is_visible", momentary=True)
 def type_is_visible(moment: Moment, number: int) -> int | None:
     shown = shown_type(seen_at(moment), number)
-    return None if shown in ("-", "???") else int("." not in shown)
+    return (
+        None
+        if shown in ("-", "???")
+        else int(len(parts_of(shown.removesuffix("[]"))) == 1 if '"' in shown else "." not in shown)
+    )
 
 
 @cache

@@ -28,11 +28,12 @@ from query.parse.written import quoted
 from query.parse.written_queries import written
 from query.resolution.system_tables import system_table_named
 from query.resolution.types import format_type
+from query.spelling.enum_names import with_enum_names
 from query.spelling.meanings import Meanings
 from query.spelling.queries import Speller
 from query.spelling.terms import in_lines, listed
 from query.system.library import Record, Seen
-from query.system.names import qualified, relation_name, shown_relation
+from query.system.names import qualified, relation_name, shown_relation, type_path
 from query.system.unbuilt_indexes import class_clause, with_clause
 from query.types import BOOL, TEXT
 from query.values.array_form import unpack
@@ -78,6 +79,7 @@ def _meanings(seen: Seen, table: Table, *texts: str) -> list[Bound]:
 
 def _named(seen: Seen, text: str) -> str:
     """As the catalog keeps it, but relations have their names instead of their numbers."""
+    text = with_enum_names(seen.catalog, seen.database.oid, type_path(seen), text)
     return with_names(text, lambda number: shown_relation(seen, number))
 
 

@@ -33,6 +33,7 @@ from query.catalog.catalog import Catalog
 from query.emit.failing import may_fail
 from query.functions.all import needs_session
 from query.retrace.verdict import ROWS_MAX
+from query.shards.pushdown.enum_labels import needs_labels
 from query.shards.pushdown.partial_aggregates import PARTIAL_ROWS, NotPushable, PartialColumns
 
 AGGREGATE, DISTINCT, TOP_K = "partial aggregate", "distinct", "top-k"
@@ -205,6 +206,8 @@ def _check_portable(fragment: BoundQuery) -> None:
         raise NotPushable("the query has a constant that cannot be computed")
     if any(getattr(part, "type", 0) in _NAMED_OBJECTS for part in within(fragment, object)):
         raise NotPushable("the query uses an object identifier type")
+    if needs_labels(fragment):
+        raise NotPushable("the query needs the labels of an enum")
 
 
 def _row_id(scan: TableScan) -> ColumnOf:

@@ -27,6 +27,7 @@ class OnConflict:
     excluded: int
     values: tuple[tuple[int, Bound], ...] | None  # column and its new value; None: nothing happens
     where: Bound | None = None
+    given: tuple[int, ...] = ()  # the columns that SET names
 
 
 @dataclass(frozen=True, slots=True)

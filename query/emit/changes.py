@@ -23,7 +23,7 @@ from query.emit.failing import may_fail
 from query.emit.functions import Functions
 from query.emit.guards import guarded
 from query.emit.literals import literal
-from query.emit.queries import Emitter
+from query.emit.queries import Emitter, Written
 from query.functions.library import Scalar
 from query.store.columns import compared
 from query.store.numerics import key_of, scale_of, scaled
@@ -65,6 +65,17 @@ class WrittenChange:
     is_joined: bool  # a row may be found several times
     conflict: WrittenConflict | None = None
     concerns_others: bool = True  # a rule between rows may speak of it: a unique key, or a reference
+    firing: Firing | None = None  # None: it fires no trigger, not even through a referential action
+
+
+@dataclass(frozen=True, slots=True)
+class Firing:
+    """The part of a change's plan that `query.triggers` needs."""
+
+    given: frozenset[int]  # the columns that SET names
+    proposed: WrittenChange | None = None  # with BEFORE triggers: finds the rows to pass them
+    returning: Written | None = None  # and computes RETURNING of a row that they keep
+    parameters: int = 0  # of the statement
 
 
 class ChangeEmitter(Emitter):

@@ -12,6 +12,7 @@ from functools import partial
 from query.bind.arbiters import arbiters
 from query.bind.blanks import PADDED, storable
 from query.bind.coercions import located
+from query.bind.inserted_parameters import with_typed_parameters
 from query.bind.scope import Clause, Common, Namespace, Scope
 from query.bind.sources import refuse_lateral
 from query.bind.through_views import Changed, ThroughViews, refuse_computed, with_defaults_of_view
@@ -97,6 +98,7 @@ class ChangeBinder(ThroughViews):
             query = self.query(written.source, scope)
             self.resolves_unknown = True
             self._check_count(len(query.outputs), columns, written, ())
+            query = with_typed_parameters(query, [column.type for column in columns], self.wanted)
             number, values = self.columns_of(query)
             rows = Derived(number, query)
             pairs = zip(columns, values, strict=False)

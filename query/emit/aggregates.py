@@ -279,7 +279,8 @@ class Aggregates(Expressions):
                 rows = f"SELECT {', '.join(keys)} FROM ({rows})"
             return f"({wanted} IN ({rows}))"
         _refuse_volatile(value.condition)
-        condition = f"SELECT {self.text(value.condition)} AS v FROM ({rows}) AS r{value.source}"
+        name = f"r{value.source}"  # SQLite computes a materialized query only once, unless it is correlated
+        condition = f"WITH {name} AS MATERIALIZED ({rows}) SELECT {self.text(value.condition)} AS v FROM {name}"
         return _summed(condition, value.all)
 
     def _looked_for(self, value: ComparedWith | ComparedWithItems) -> str | None:

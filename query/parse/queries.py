@@ -294,7 +294,9 @@ class Queries(Expressions):
             calls = self.in_brackets(lambda: self.listed(self._call_in_from))
             return self._finish_call(calls, lateral, at)
         if self.next.kind is Kind.WORD and (self.next.text in OF_FUNCTIONS or self.next.text in RESERVED - {"only"}):
-            special = self.special_call(self.next) if self.next.text in RESERVED else None
+            special = self.special_call(self.next)
+            if special is None and self.next.text in OF_FUNCTIONS:
+                special = self.call((self.advance().text,), at)
             return self._finish_call((special,), lateral, at) if isinstance(special, Call) else self.refuse()
         only = self.take("only")
         name = self.in_brackets(self.names) if only and self.is_mark("(") else self.names()

@@ -1,0 +1,17 @@
+SELECT * FROM current_schema();
+SELECT * FROM current_schema;
+SELECT * FROM left('abc', 2) AS l;
+SELECT * FROM left;
+CREATE TABLE visits (id int PRIMARY KEY, who varchar(3), day date);
+PREPARE fill AS INSERT INTO visits SELECT g, $1, $2 FROM generate_series(1, 40) g;
+EXECUTE fill('ann', '2020-01-31');
+PREPARE once AS INSERT INTO visits (id, who) SELECT $1, $2 WHERE NOT EXISTS (SELECT FROM visits WHERE id = 99);
+EXECUTE once(99, 'too long');
+EXECUTE once(99, 'bo');
+EXECUTE once(100, 'bo');
+SELECT count(*), min(who), max(day) FROM visits;
+SELECT count(*) FROM visits WHERE id > ALL (SELECT avg(id) FROM visits GROUP BY id % 5);
+SELECT count(*) FROM visits v WHERE id >= ALL (SELECT id FROM visits WHERE id % 5 = v.id % 5);
+SELECT count(*) FROM visits v WHERE id < ANY (SELECT max(id) FROM visits WHERE id % 7 = v.id % 7 GROUP BY who);
+SELECT (SELECT count(*) FROM visits WHERE id > ALL (SELECT id FROM visits WHERE id < v.id)) FROM visits v ORDER BY id;
+SELECT (WITH w AS (SELECT v.id AS n) SELECT count(*) FROM visits WHERE id > ALL (SELECT n FROM w)) FROM visits v ORDER BY id;

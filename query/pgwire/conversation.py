@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
@@ -327,7 +328,9 @@ class Conversation:
         if (rest := self._bind(message, is_renewed=True)) is not None:
             await rest
 
-    def _bind(self, message: messages.Bind, *, is_renewed: bool = False) -> Awaitable[None] | None:
+    def _bind(
+        self, message: messages.Bind, *, is_renewed: bool = False, is_retry: bool = False
+    ) -> Awaitable[None] | None:
         name, portals, session = message.portal, self.portals, self._session
         statement = self.statements.find(message.statement)
         if session.standing is Standing.FAILED and not session.may_end(statement.prepared):
@@ -343,7 +346,8 @@ class Conversation:
         try:
             portal = bind(statement, message, session.settings)
         except SqlError as error:
-            return statements.refuse_values(session, message, statement.prepared, error)
+            again = None if is_retry else partial(self._bind, message, is_renewed=True, is_retry=True)
+            return statements.refuse_values(session, message, statement.prepared, error, again)
         portals.keep(name, portal)
         self._say(replies.BIND_COMPLETE)
         if not name and self._protocol.take(requests.DESCRIBE_AND_EXECUTE):

@@ -104,10 +104,18 @@ def cell_writer(column: ResultColumn, code: int, settings: Settings) -> CellWrit
 def parameter_readers(parameter_types: Sequence[int], formats: Sequence[int], settings: Settings) -> list[CellReader]:
     """What turns each of a statement's parameters into its stored form."""
     codes = spread(formats, len(parameter_types))
-    return [
-        partial(_read_binary, type_, number, settings) if code else _text_reader(type_, settings)
-        for number, (type_, code) in enumerate(zip(parameter_types, codes, strict=True), 1)
-    ]
+    readers: list[CellReader] = []
+    for number, (type_, code) in enumerate(zip(parameter_types, codes, strict=True), 1):
+        read = partial(_read_binary, type_, number, settings) if code else _text_reader(type_, settings)
+        readers.append(partial(_read_by_newest_labels, type_, settings, read) if types.enum_of(type_) else read)
+    return readers
+
+
+def _read_by_newest_labels(type_: int, settings: Settings, read: CellReader, raw: bytes) -> Value:
+    """Read an enum parameter. Its statement has not begun yet, so the session may not know of a renamed label."""
+    if settings.objects is not None:
+        settings.objects.enum(types.enum_of(type_), newest=True)
+    return read(raw)
 
 
 def _text_reader(type_: int, settings: Settings) -> CellReader:

@@ -5,7 +5,7 @@ The ways are worked out at the first use and kept: that takes as long as all the
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
 from mesh.dataclass import dataclass
@@ -255,13 +255,26 @@ async def parsed(session: Session, message: Parse) -> Prepared:
     return await session.parsed(await session.prepare(text, message.parameter_types), is_kept=bool(message.name))
 
 
-async def refuse_values(session: Session, message: Bind, prepared: Prepared, error: SqlError) -> None:
-    """Raise what `bind` has raised; or 40001, if that was for types of which nobody had made sure."""
-    if not message.statement and prepared.parameter_types:
+async def refuse_values(
+    session: Session,
+    message: Bind,
+    prepared: Prepared,
+    error: SqlError,
+    bind_again: Callable[[], Awaitable[None] | None] | None,
+) -> None:
+    """Raise what `bind` has raised; or 40001, if that was for types of which nobody had made sure.
+
+    An unknown enum label may have just been added through another node, so it gets a second try after catching up.
+    """
+    has_enum = error.sqlstate == "22P02" and any(map(types.enum_of, prepared.parameter_types))
+    if has_enum or (not message.statement and prepared.parameter_types):
         sure = await session.parsed(prepared, is_kept=True)
-        if sure.parameter_types != prepared.parameter_types:
+        if not message.statement and sure.parameter_types != prepared.parameter_types:
             raise other_types() from error
-    raise error
+    if not has_enum or bind_again is None:
+        raise error
+    if (rest := bind_again()) is not None:
+        await rest
 
 
 def bind(statement: Statement, message: Bind, settings: Settings) -> Portal:

@@ -28,7 +28,8 @@ class SessionEnums:
 
     def __init__(self, state: SessionState) -> None:
         self._state = ref(state)
-        self._known: dict[int, tuple[int, EnumType]] = {}  # committed ones, with the version of their catalog
+        self._known: dict[tuple[int, int], tuple[int, EnumType]] = {}
+        """Committed ones by database and oid, with the version of their catalog. The worker changes databases."""
 
     def find(self, type_: int, newest: bool) -> EnumType | None:
         """See `query.context.function_context.ObjectNames.enum`."""
@@ -36,12 +37,14 @@ class SessionEnums:
         if state is None:
             return None
         catalog = _catalog_of(state)
-        known = self._known.get(type_)
-        if known is not None and not newest and known[0] == catalog.version and not catalog.changes:
+        known = self._known.get((state.database, type_))
+        if known is not None and not newest and known[0] >= catalog.version and not catalog.changes:
             return known[1]
         found = enum_in(catalog, state.database, type_)
         if found is not None and not catalog.entry_of(type_):  # this session has created or altered it
             return found
+        if known is not None and not newest and known[0] >= catalog.version:
+            return known[1]
         if found is None or newest:
             catalog = state.stored_catalog()
             found = enum_in(catalog, state.database, type_) or found
@@ -49,7 +52,7 @@ class SessionEnums:
             return None if known is None else known[1]
         if len(self._known) >= KNOWN_MAX:
             self._known.clear()
-        self._known[type_] = catalog.version, found
+        self._known[state.database, type_] = catalog.version, found
         return found
 
 

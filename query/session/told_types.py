@@ -19,6 +19,7 @@ from query.execution.taking import take_table
 from query.prepared import Prepared
 from query.session.read_levels import NEWEST
 from query.session.standstill import is_retyped
+from query.types import enum_of
 
 if TYPE_CHECKING:
     from query.session.session import SqlSession
@@ -30,7 +31,8 @@ async def made_sure(session: SqlSession, prepared: Prepared) -> Prepared:
     assert isinstance(prepared, PreparedStatement), "this session has made it"
     state, relations = session.state, prepared.relations
     has_inferred = prepared.parameter_types != prepared.types
-    if not relations or not (has_inferred or prepared.columns):
+    has_enum = any(map(enum_of, prepared.parameter_types))  # its labels have to be the newest
+    if not has_enum and (not relations or not (has_inferred or prepared.columns)):
         return prepared
     if state.bearings.read_level not in NEWEST and (prepared.plan.only_reads or prepared.reads_away):
         return prepared

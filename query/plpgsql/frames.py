@@ -206,7 +206,7 @@ class UsingValues:
     """The parameters of EXECUTE."""
 
     def __init__(self, values: Sequence[Datum]) -> None:
-        self._values = {(f"${number}",): value for number, value in enumerate(values, 1)}
+        self._values: dict[tuple[str, ...], Datum] = {(f"${number}",): value for number, value in enumerate(values, 1)}
 
     def find(self, parts: tuple[str, ...]) -> Datum | None:
         return self._values.get(parts)

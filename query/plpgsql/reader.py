@@ -11,8 +11,9 @@ from itertools import islice
 from query.errors import SqlError, too_deep, unsupported
 from query.parse import tree as sql
 from query.parse.rewriting import nodes
-from query.parse.statement import TOKENS_MAX, Statement, Statements, parse
+from query.parse.statement import TOKENS_MAX, Statement, parse
 from query.parse.tokens import Kind, Token, each_token
+from query.parse.type_names import TypeNames
 from query.plpgsql.tree import TRIGGER_VARIABLES, Header, Into, Namespace, Sql, Target, Variable
 
 NESTING_MAX = 100
@@ -33,7 +34,7 @@ def is_token(token: Token, *texts: str) -> bool:
     return token.text in texts and token.kind in (Kind.WORD, Kind.MARK, Kind.OPERATOR)
 
 
-class BodyReader(Statements):
+class BodyReader(TypeNames):
     """A position in a function's body, and the variables that are visible there."""
 
     def __init__(self, body: str, header: Header) -> None:
@@ -57,6 +58,11 @@ class BodyReader(Statements):
     def line(self) -> int:
         """The line of the next token."""
         return bisect_left(self._line_ends, self.next.at) + 1
+
+    def expression(self) -> sql.Expression:
+        """Read a type modifier, the only expression that is not passed on as text."""
+        at = self.next.at
+        return sql.Literal("integer", str(self.integer()), at)
 
     def new_variable(self, name: str, *, is_scalar: bool = False) -> Variable:
         """Add a variable to the innermost namespace, visible from the next token on."""

@@ -79,6 +79,8 @@ VOID = 2278
 UUID = 2950
 JSONB = 3802
 JSONPATH = 4072
+CITEXT = 16000
+"""The type of the extension `citext`. It is stored as text, and compared by `query.values.letter_case`."""
 
 REFERENCES = (REGPROC, 2202, 2203, 2204, REGCLASS, REGTYPE, 3734, 3769, 4089, 4096, 4191)
 """regproc, regprocedure, regoper, regoperator, regclass, regtype, regconfig, regdictionary, regnamespace, regrole and
@@ -153,6 +155,7 @@ _ARRAYS = {
     JSONB: 3807,
     RECORD: 2287,
     ACLITEM: 1034,
+    CITEXT: 16001,
 }
 
 ARRAY_OF = _Related(_ARRAYS, ENUMS, ENUM_ARRAYS)

@@ -16,6 +16,7 @@ from query.bind.coercions import common_typmod, located
 from query.bind.collations import check_collated, collated
 from query.bind.equalities import INTEGERS
 from query.bind.expressions import Expressions
+from query.bind.extension_calls import function_called, is_of_extension
 from query.bind.folding import folded
 from query.bind.hypothetical import standing
 from query.bind.scope import Clause, Scope
@@ -92,7 +93,7 @@ class Calls(Expressions):
         *schema, name = call.name
         if schema == [INFORMATION_SCHEMA]:
             return self._function(".".join(call.name), call, scope)
-        if schema and schema != ["pg_catalog"]:
+        if schema and schema != ["pg_catalog"] and not is_of_extension(self.context, call.name):
             raise SqlError("42883", f"function {'.'.join(call.name)} does not exist", position=call.at + 1)
         if name.startswith("sql "):
             return self._moment_or_who(name.removeprefix("sql "), call)
@@ -140,7 +141,7 @@ class Calls(Expressions):
         rows_before = 0 if scope.rows is None else len(scope.rows)
         arguments = [self.bind(each, scope) for each in call.arguments]
         direct = [self.bind(key.expression, scope) for key in call.order] if call.within_group else []
-        function, arguments = self._resolved(name, call, arguments, direct, scope)
+        function, arguments = self._resolved(call, arguments, direct, scope)
         if function.kind == "c":
             cast = self.cast(arguments[0], function.result, Occasion.EXPLICIT)
             assert cast is not None, "a call that is a cast is one that there is"
@@ -167,14 +168,14 @@ class Calls(Expressions):
         return folded(collated(Apply(function.result, called, given, width), call, self.context), self.context)
 
     def _resolved(
-        self, name: str, call: tree.Call, arguments: list[Bound], direct: Sequence[Bound], scope: Scope
+        self, call: tree.Call, arguments: list[Bound], direct: Sequence[Bound], scope: Scope
     ) -> tuple[Function, list[Bound]]:
         """Find the function and its arguments; if none takes the value of a scalar function, pass its record."""
 
         def find(given: Sequence[Bound]) -> Function:
             with located(call.at):
                 types = [argument.type for argument in (*given, *direct)]
-                return find_function(name, types, names=call.names, variadic=call.variadic)
+                return function_called(self.context, call, types)
 
         try:
             return find(arguments), arguments

@@ -13,6 +13,7 @@ from query.bind.coercions import common_typmod, located
 from query.bind.collations import collated, note_collation
 from query.bind.context import refuse_row_type
 from query.bind.equalities import Equalities
+from query.bind.extension_calls import operator_called
 from query.bind.folding import folded
 from query.bind.guesses import missing_column, missing_relation
 from query.bind.rows_compared import rows_compared
@@ -228,7 +229,7 @@ class Expressions(Equalities):
     def operate(self, name: str, left: Bound | None, right: Bound, at: int, of: tree.Expression | None = None) -> Bound:
         """An operator between two values, or before one; `of` is where it was written, with its collations."""
         with located(at):
-            operator = find_operator(name, None if left is None else left.type, right.type)
+            operator = operator_called(self.context, name, None if left is None else left.type, right.type)
         operands = [self.wanted(right, operator.right, at)]
         if left is not None:
             assert operator.left is not None, "it stands between two"
@@ -305,7 +306,8 @@ class Expressions(Equalities):
         array = self.bind(found.right, scope)
         if array.type == UNKNOWN:
             with located(found.at):
-                array = self.wanted(array, array_of(find_operator(found.operator, left.type, UNKNOWN).right), found.at)
+                operator = operator_called(self.context, found.operator, left.type, UNKNOWN)
+                array = self.wanted(array, array_of(operator.right), found.at)
         element = type_of(array.type).element
         if not element:
             raise SqlError("42809", "op ANY/ALL (array) requires array on right side", position=found.at + 1)

@@ -12,6 +12,7 @@ from query.bind.blanks import width_of
 from query.bind.calls import Calls
 from query.bind.coercions import located
 from query.bind.collations import check_collated
+from query.bind.extension_calls import function_called
 from query.bind.scope import Clause, Namespace, Scope
 from query.bound.bound import (
     Apply,
@@ -32,8 +33,7 @@ from query.bound.bound_parts import all_of, within
 from query.bound.volatile import VOLATILE
 from query.errors import SqlError
 from query.parse import tree
-from query.resolution.functions import Function, find_function
-from query.resolution.system_tables import INFORMATION_SCHEMA
+from query.resolution.functions import Function
 from query.resolution.types import type_of
 from query.types import (
     BPCHAR,
@@ -168,9 +168,7 @@ class FunctionSources(Calls):
         arguments = [self.bind(each, scope) for each in call.arguments]
         with located(call.at):
             types = [argument.type for argument in arguments]
-            is_standard = call.name[:-1] == (INFORMATION_SCHEMA,) and call.name[-1].startswith("_pg_")
-            name = ".".join(call.name) if is_standard else call.name[-1]
-            return find_function(name, types, names=call.names, variadic=call.variadic), arguments
+            return function_called(self.context, call, types), arguments
 
     def _scan(
         self, call: tree.Call, source: int, alias: tree.Alias | None, scope: Scope, *, ordinality: bool = False

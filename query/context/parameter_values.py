@@ -54,6 +54,15 @@ OTHERS = (
 """Those that the file doesn't have."""
 
 OWN = (
+    *(
+        Parameter(
+            f"pg_trgm.{name}_threshold", "user", "real", "", default, "0", "1", (),
+            f"Sets the threshold used by the {operator} operator.",
+        )
+        for name, default, operator in (
+            ("similarity", "0.3", "%"), ("word_similarity", "0.6", "<%"), ("strict_word_similarity", "0.5", "<<%"),
+        )
+    ),
     Parameter(
         "freecloud.read_level", "user", "enum", "", "strong", "", "", ("quorum", "strong", "bounded", "local"),
         "Sets whether queries see every committed change or read this node's possibly stale copy.",

@@ -13,6 +13,7 @@ from functools import lru_cache
 
 from query.bind.context import Context as BindingContext
 from query.bind.context import with_fallback
+from query.bind.extension_calls import stored_call
 from query.bind.queries import Binder
 from query.bind.scope import Clause, Scope
 from query.bound.bound import Bound, Output, Reread
@@ -21,6 +22,8 @@ from query.catalog.definitions import Table
 from query.defining.draft import Draft
 from query.defining.moments import Moments
 from query.errors import SqlError
+from query.extensions.installed import STORED_SCHEMA
+from query.extensions.signatures import changeable
 from query.parse import tree
 from query.parse.rewriting import nodes, rewritten
 from query.parse.statement import parse_expression
@@ -29,7 +32,19 @@ from query.parse.written_queries import QueryWriter, written
 from query.resolution.tables import table
 from query.resolution.types import format_type, read_type
 from query.resolution.user_types import numbered_type
-from query.types import ARRAY_OF, DATE, ELEMENT_OF, INTERVAL, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, UNKNOWN, enum_of
+from query.types import (
+    ARRAY_OF,
+    CITEXT,
+    DATE,
+    ELEMENT_OF,
+    INTERVAL,
+    TIME,
+    TIMESTAMP,
+    TIMESTAMPTZ,
+    TIMETZ,
+    UNKNOWN,
+    enum_of,
+)
 from query.types import REGCLASS as REGCLASS_OID
 
 OF_SEQUENCES = frozenset({"nextval", "currval", "setval"})
@@ -106,9 +121,13 @@ def resolver(draft: Draft, table: Table | None) -> Callable[[object], object]:
                 return tree.Name((name,), at)
             case tree.TypeName():
                 own = binder(draft).context.user_type(node)
+                if own in (CITEXT, ARRAY_OF[CITEXT]):
+                    return plain_type(own)
                 return numbered_type(own, node.name[-1]) if own and enum_of(own) else canonical(node)
             case tree.Cast(operand=tree.Literal(kind="string", text=text, at=at), type=tree.TypeName(name=name)):
                 return _numbered(draft, text, at) if name[-1] == "regclass" else node
+            case tree.Call() if (own_call := stored_call(binder(draft).context, node)) is not node:
+                return own_call
             case tree.Call(name=name, arguments=(tree.Literal(kind="string", text=text, at=at), *rest)):
                 if name[-1] in OF_SEQUENCES:
                     return tree.Call(name, (_numbered(draft, text, at), *rest), node.at)
@@ -129,6 +148,8 @@ def plain_type(type_: int, dimensions: int = 0) -> tree.TypeName:
     """A type without a modifier, to be written in a cast."""
     if enum_of(type_):
         return numbered_type(ARRAY_OF[type_] if dimensions else type_)
+    if type_ in (CITEXT, ARRAY_OF[CITEXT]):
+        return tree.TypeName((STORED_SCHEMA, "citext"), (), dimensions or int(type_ != CITEXT), 0)
     name = format_type(type_, -1)
     dimensions += name.count("[]")
     name = name.replace("[]", "").strip('"').removesuffix(" without time zone")
@@ -174,7 +195,7 @@ def with_column_renamed(text: str, old: str, new: str) -> str:
 def _changeable() -> frozenset[str]:
     """The functions that do not always give the same for the same arguments, by their internal names."""
     every = table("functions").all()
-    return frozenset(function for _, _, _, _, _, flags, function, *_ in every if flags[0] != "i")
+    return frozenset(function for _, _, _, _, _, flags, function, *_ in every if flags[0] != "i") | changeable()
 
 
 def is_immutable(found: object) -> bool:

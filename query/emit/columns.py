@@ -9,6 +9,7 @@ from __future__ import annotations
 from decimal import ROUND_CEILING, ROUND_FLOOR, Decimal
 
 from query.catalog.definitions import Column
+from query.functions.comparisons import OPERATORS
 from query.functions.library import Scalar
 from query.store.numerics import SCALE_SIGNS, key_of, scale_of, text_of, unscaled
 from query.types import NUMERIC, Value
@@ -32,6 +33,7 @@ COMPARISONS = {
     "numeric_le": "<=",
     "numeric_gt": ">",
     "numeric_ge": ">=",
+    **{f"citext_{ending}": sign for ending, sign in OPERATORS.items()},  # they compare keys as well
 }
 EXCHANGED = {"=": "=", "<>": "<>", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 

@@ -370,6 +370,8 @@ class Expressions:
             if columns.scale(column) is None:
                 return self._key_column(value.source, column) or f"rtrim({self.raw(value)}, {literal(SCALE_SIGNS)})"
             return self.named("numeric_key", columns.KEY, self.text(value))
+        if isinstance(value, ColumnOf) and column is not None and column.type == types.CITEXT:
+            return self._key_column(value.source, column) or compared(column, self.raw(value))
         if value.type == types.BPCHAR:
             return self.text(self.bare(value))
         return self.key_of(self.text(value), value.type, value.typmod)
@@ -380,6 +382,8 @@ class Expressions:
             return self.named("numeric_key", columns.KEY, text)
         if is_whole(type_, typmod):
             return f"rtrim({text})"
+        if type_ == types.CITEXT:
+            return compared(Column(0, "", type_), text)
         if type_ == types.INTERVAL:
             return f"substr({text}, 1, 16)"
         if type_ in (types.JSONB, types.RECORD) or type_of(type_).element:

@@ -39,7 +39,12 @@ BTREE_GIN = {
     "timestamptz": types.TIMESTAMPTZ, "timetz": types.TIMETZ, "uuid": types.UUID, "varchar": types.VARCHAR,
 }  # fmt: skip
 
-READ_AS = {types.VARCHAR: (types.TEXT, types.BPCHAR), types.TEXT: (types.BPCHAR,), types.CIDR: (types.INET,)}
+READ_AS = {
+    types.VARCHAR: (types.TEXT, types.BPCHAR),
+    types.TEXT: (types.BPCHAR,),
+    types.CITEXT: (types.TEXT, types.VARCHAR),
+    types.CIDR: (types.INET,),
+}
 """Other types whose operator classes accept a type. The first one supplies the default class."""
 
 

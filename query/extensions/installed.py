@@ -6,6 +6,9 @@ from collections.abc import Collection
 
 from query.catalog.catalog import Catalog
 
+STORED_SCHEMA = "pg_extension"
+"""Stands for the schema of an extension's function in a stored expression, which then ignores the search path."""
+
 
 def schema_of_extension(catalog: Catalog, database: int, name: str) -> str | None:
     """Return the name of an extension's schema, or None if it is not installed."""

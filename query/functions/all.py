@@ -51,6 +51,10 @@ FAMILIES = (
     "query.functions.records",
     "query.functions.enums",
     "query.functions.percentiles",
+    "query.functions.uuids",
+    "query.functions.hashing",
+    "query.functions.trigrams",
+    "query.functions.citexts",
     "query.system.session_facts",
     "query.system.objects",
     "query.system.object_rows",
@@ -79,7 +83,8 @@ def find(name: str) -> Implementation | None:
 
 def needs_session(name: str) -> bool:
     """Return whether a function may read the catalog or the state of its session, beyond settings and times."""
-    return _index().get(name, "").startswith("query.system.")
+    is_of_extension = name == "pgcrypto_crypt" or (name.startswith("trgm_") and name.endswith(("_op", "_limit")))
+    return is_of_extension or _index().get(name, "").startswith("query.system.")
 
 
 def index() -> str:

@@ -12,7 +12,7 @@ from functools import lru_cache
 from mesh.dataclass import dataclass
 from query.errors import SqlError
 from query.resolution.tables import table
-from query.resolution.types import ANY, all_types, format_type, type_of
+from query.resolution.types import ANY, declared_types, format_type, type_of
 from query.types import BPCHAR, INT2, INT4, OID, TEXT, UNKNOWN
 
 
@@ -55,6 +55,17 @@ RELABELLED = (TO_CHAR, TO_OID, FROM_OID)
 """What PostgreSQL does without a function; here the stored form is another one."""
 
 
+OF_CITEXT = (
+    *(["citext", other, "i", "b", "", "0", ""] for other in ("text", "varchar")),
+    *([other, "citext", "a", "b", "", "0", ""] for other in ("text", "varchar")),
+    ["citext", "bpchar", "a", "b", "", "0", ""],
+    ["bpchar", "citext", "a", "f", "rtrim1", "1", ""],
+    ["bool", "citext", "a", "f", "booltext", "1", ""],
+    ["inet", "citext", "a", "f", "network_show", "1", ""],
+)
+"""The casts that the extension adds, as lines of `casts.tsv`."""
+
+
 def _by_line(source: int, target: int, method: str, function: str, arguments: str) -> Cast:
     """What a line of `pg_cast` means for values in their stored form.
 
@@ -75,9 +86,9 @@ def _by_line(source: int, target: int, method: str, function: str, arguments: st
 @lru_cache
 def _declared() -> dict[tuple[int, int], tuple[Context, Cast]]:
     """The casts of `pg_cast`; resolving an operator asks for a hundred."""
-    names = {name: type_.oid for name, type_ in all_types().by_name.items()}
+    names = {name: type_.oid for name, type_ in declared_types().items()}
     found = {}
-    for source, target, context, method, function, arguments, _ in table("casts").all():
+    for source, target, context, method, function, arguments, _ in (*table("casts").all(), *OF_CITEXT):
         ends = names[source], names[target]
         found[ends] = CONTEXTS[context], _by_line(*ends, method, function, arguments)
     return found

@@ -10,11 +10,12 @@ from functools import lru_cache
 
 from mesh.dataclass import dataclass
 from query.errors import SqlError
+from query.extensions import signatures
 from query.resolution.candidates import Refusal, choose
 from query.resolution.casts import RELABELLED, Context, Method, find_cast
 from query.resolution.polymorphism import resolve
 from query.resolution.tables import table
-from query.resolution.types import ANY, all_types, format_type, type_of
+from query.resolution.types import ANY, all_types, declared_types, format_type, type_of
 from query.types import RECORD, UNKNOWN
 
 
@@ -61,7 +62,14 @@ HINTS = {
 
 
 def find_function(
-    name: str, arguments: Sequence[int], *, names: Sequence[str] = (), variadic: bool = False, literal: bool = True
+    name: str,
+    arguments: Sequence[int],
+    *,
+    names: Sequence[str] = (),
+    variadic: bool = False,
+    literal: bool = True,
+    extensions: tuple[str, ...] = (),
+    built_in: bool = True,
 ) -> Function:
     """The function that is meant by a call with arguments of these types.
 
@@ -71,11 +79,13 @@ def find_function(
         names: Of the last arguments, in a call such as `make_interval(days => 10)`.
         variadic: The last argument is an array with the rest: `concat(VARIADIC array)`.
         literal: An argument of unknown type is a string in the statement, not a parameter: `date($1)` is no cast.
+        extensions: Their functions are candidates too.
+        built_in: Whether PostgreSQL's own functions are candidates.
 
     Raises:
         SqlError: 42883, there is none; 42725, there are several and none is better; 42804, no array after VARIADIC.
     """
-    found = _resolved(name, tuple(arguments), tuple(names), variadic, literal)
+    found = _resolved(name, tuple(arguments), tuple(names), variadic, literal, extensions, built_in)
     if isinstance(found, Function):
         return found
     told = [format_type(type_) for type_ in arguments]
@@ -87,10 +97,19 @@ def find_function(
 
 @lru_cache(maxsize=512)
 def _resolved(
-    name: str, given: tuple[int, ...], names: tuple[str, ...], variadic: bool, literal: bool
+    name: str,
+    given: tuple[int, ...],
+    names: tuple[str, ...],
+    variadic: bool,
+    literal: bool,
+    extensions: tuple[str, ...],
+    built_in: bool,
 ) -> Function | Refusal:
     calls: dict[tuple[int, ...], Call] = {}
-    for fields in table("functions").lines(name):
+    added = (
+        [fields for each, fields in signatures.functions().get(name, ()) if each in extensions] if extensions else []
+    )
+    for fields in (*(table("functions").lines(name) if built_in else ()), *added):
         call = _as_called(fields, len(given), names, variadic)
         # Of two that take the same, the one without VARIADIC is meant.
         if call and (call.takes not in calls or calls[call.takes].expanded):
@@ -106,7 +125,7 @@ def _resolved(
 
 def _as_called(fields: list[str], count: int, names: tuple[str, ...], variadic: bool) -> Call | None:
     """A function, as it would take so many arguments; None: it takes more, or fewer, or none of these names."""
-    by_name = all_types().by_name
+    by_name = declared_types()
     declared = fields[3].removesuffix("*").split(",") if fields[3] else []
     types = [by_name[name].oid for name in declared]
     defaults = fields[8].split(";") if fields[8] else []
@@ -164,7 +183,7 @@ def _as_cast(name: str, given: tuple[int, ...], literal: bool) -> Function | Non
 def _complete(call: Call, given: tuple[int, ...], variadic: bool) -> Function:
     """The function that is called, with all that depends on the arguments."""
     name, oid, kind, _, result, flags, function, _, _, written, direct = call.fields
-    by_name = all_types().by_name
+    by_name = declared_types()
     pairs = zip(call.parameters, call.types, strict=True)
     actual = [given[source] if isinstance(source, int) else type_ for source, type_ in pairs]
     columns = [column.rsplit(" ", 1) for column in written.split(",") if column]

@@ -9,11 +9,12 @@ from functools import lru_cache
 
 from mesh.dataclass import dataclass
 from query.errors import SqlError
+from query.extensions import signatures
 from query.resolution.candidates import Refusal, choose
 from query.resolution.polymorphism import resolve
 from query.resolution.tables import table
-from query.resolution.types import all_types, format_type
-from query.types import UNKNOWN
+from query.resolution.types import declared_types, format_type
+from query.types import CITEXT, UNKNOWN
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,16 +47,17 @@ HINTS = {
 HINT_FOR_ONE = "No operator matches the given name and argument type. You might need to add an explicit type cast."
 
 
-def find_operator(name: str, left: int | None, right: int) -> Operator:
+def find_operator(name: str, left: int | None, right: int, extension: str = "") -> Operator:
     """The operator that is meant between operands of these types.
 
     Args:
         left: None for one that stands before its only operand, such as `- x`.
+        extension: Its operators are candidates too. Those of `citext` are whenever an operand has that type.
 
     Raises:
         SqlError: 42883, there is none; 42725, there are several and none is better.
     """
-    found = _resolved(name, left, right)
+    found = _resolved(name, left, right, extension)
     if isinstance(found, Operator):
         return found
     operands = f"{name} {format_type(right)}" if left is None else f"{format_type(left)} {name} {format_type(right)}"
@@ -66,11 +68,13 @@ def find_operator(name: str, left: int | None, right: int) -> Operator:
 
 
 @lru_cache(maxsize=512)
-def _resolved(name: str, left: int | None, right: int) -> Operator | Refusal:
-    names = all_types().by_name
+def _resolved(name: str, left: int | None, right: int, extension: str) -> Operator | Refusal:
+    names = declared_types()
     given = (right,) if left is None else (left, right)
     candidates = []
-    for fields in table("operators").lines(name):
+    extensions = (extension, "citext") if CITEXT in given else (extension,)
+    added = (fields for each, fields in signatures.operators().get(name, ()) if each in extensions)
+    for fields in (*table("operators").lines(name), *added):
         if (fields[1] == "") == (left is None):
             takes = tuple(names[type_].oid for type_ in fields[1:3] if type_)
             candidates.append(Declared(takes, fields))

@@ -14,7 +14,7 @@ from query.context.type_scope import SCOPE
 from query.errors import SqlError
 from query.resolution import modifiers
 from query.resolution.tables import table
-from query.types import ARRAY_OF, BPCHAR, INTERVAL, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, enum_of
+from query.types import ARRAY_OF, BPCHAR, CITEXT, INTERVAL, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, enum_of
 
 SYSTEM_SCHEMA = "pg_catalog"
 
@@ -49,6 +49,13 @@ class Types:
     by_name: dict[str, TypeInfo]
 
 
+OF_EXTENSIONS = (
+    TypeInfo(CITEXT, "citext", "", -1, "S", False, 0, ARRAY_OF[CITEXT], "b"),
+    TypeInfo(ARRAY_OF[CITEXT], "_citext", "", -1, "A", False, CITEXT, 0, "b"),
+)
+"""Statements find these by name only where their extension is installed."""
+
+
 @lru_cache
 def all_types() -> Types:
     """The system's types. They are few, and each statement needs some: they are objects from the start."""
@@ -64,7 +71,13 @@ def all_types() -> Types:
             pseudo = "p" if int(array) == RECORD_ARRAY else "b"
             category = "P" if pseudo == "p" else "A"
             found.append(TypeInfo(int(array), f"_{name}", SYSTEM_SCHEMA, -1, category, False, int(oid), 0, pseudo))
-    return Types({type_.oid: type_ for type_ in found}, {type_.name: type_ for type_ in found})
+    return Types({type_.oid: type_ for type_ in (*found, *OF_EXTENSIONS)}, {type_.name: type_ for type_ in found})
+
+
+@lru_cache
+def declared_types() -> dict[str, TypeInfo]:
+    """Return the types that signatures of functions, operators and casts can name."""
+    return all_types().by_name | {type_.name: type_ for type_ in OF_EXTENSIONS}
 
 
 def type_of(oid: int) -> TypeInfo:

@@ -15,12 +15,13 @@ from query.catalog.catalog import Catalog
 from query.catalog.definitions import EnumType
 from query.context.type_scope import SCOPE, TypeScope
 from query.errors import SqlError
+from query.extensions.installed import STORED_SCHEMA
 from query.parse import tree
 from query.parse.written import qualified, quoted
 from query.resolution.types import SPELLINGS, all_types, array_of
-from query.types import ARRAY_OF, ELEMENT_OF, enum_of
+from query.types import ARRAY_OF, CITEXT, ELEMENT_OF, enum_of
 
-EXTENSION_TYPES: dict[str, int] = {}
+EXTENSION_TYPES: dict[str, int] = {"citext": CITEXT}
 """The oids of types that belong to the extension of the same name."""
 
 NUMBERED = re.compile(r'"pg_type (\d{1,10})"\.(?:"(?:[^"]|"")+"|[\w$]+)')
@@ -34,6 +35,8 @@ def find_user_type(catalog: Catalog, database: int, path: Iterable[str], parts: 
         return None
     if len(parts) == 2 and (numbered := _NUMBERED_SCHEMA.fullmatch(parts[0])):
         return enum.oid if (enum := enum_in(catalog, database, int(numbered[1]))) else None
+    if tuple(parts[:-1]) == (STORED_SCHEMA,):
+        return EXTENSION_TYPES.get(name) if catalog.extension(database, name) else None
     for schema in filter(None, (catalog.schema(database, each) for each in parts[-2:-1] or path)):
         if (enum := catalog.enum_named(schema.oid, name)) is not None:
             return enum.oid

@@ -8,13 +8,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 from query.bind.calls import nulls_first
+from query.bind.extension_calls import function_called
 from query.errors import unsupported
 from query.parse import tree
 from query.parse.written import LIKE_CALLS, qualified, quoted, string
 from query.parse.written_queries import written
-from query.resolution.functions import Function, find_function
+from query.resolution.functions import Function
 from query.resolution.types import array_of, type_of
 from query.spelling.expressions import Expressions
+from query.spelling.extension_names import function_name
 from query.spelling.terms import Kind, Term, listed
 from query.types import INT4, INT8, INTERVAL
 
@@ -45,13 +47,15 @@ class Calls(Expressions):
         types = [term.type for term in terms]
         types += (self.meanings.value(key.expression).type for key in found.order if found.within_group)
         parts = found.name[1:] if found.name[0] == "pg_catalog" else found.name
-        function = find_function(".".join(parts), types, names=found.names, variadic=found.variadic)
+        function = function_called(self.meanings.context, found, types)
         if function.kind == "c":
             return self.cast(terms[0], function.result)
         taken = dict(zip(function.parameters, function.arguments, strict=True))
         types = [taken[place] for place in range(len(types))]
         text = self._in_words(name, terms, types) if parts != found.name and not found.names else ""
-        text = text or qualified(parts) + self._arguments(found, function, terms, types)
+        text = text or qualified(function_name(self.meanings.context, function, parts)) + self._arguments(
+            found, function, terms, types
+        )
         if found.filter is not None:
             text += f" FILTER (WHERE {self.condition(found.filter)})"
         if found.over is not None:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial, reduce
 
+from query.bind.extension_calls import operator_called
 from query.bound.bound import Constant
 from query.bound.volatile import is_volatile
 from query.errors import unsupported
@@ -18,6 +19,7 @@ from query.parse.written import quoted
 from query.resolution.casts import select_common_type
 from query.resolution.operators import find_operator
 from query.resolution.types import array_of, type_of
+from query.spelling.extension_names import operator_name
 from query.spelling.terms import Kind, Term, Terms, listed
 from query.types import BOOL, INT4, JSONB, RECORD, TEXT, UNKNOWN
 
@@ -165,7 +167,8 @@ class Expressions(Terms):
         return self._with_array(self.term(found.left), found.operator, word, array)
 
     def _with_array(self, left: Term, name: str, word: str, array: Term) -> Term:
-        operator = find_operator(name, left.type, type_of(array.type).element or UNKNOWN)
+        operator = operator_called(self.meanings.context, name, left.type, type_of(array.type).element or UNKNOWN)
+        name = operator_name(self.meanings.context, operator)
         left, array = self.wanted(left, operator.left or left.type), self.wanted(array, array_of(operator.right))
         return Term(self.bracketed(f"{self.operand(left)} {name} {word} ({self.operand(array)})"), BOOL, Kind.OPEN)
 

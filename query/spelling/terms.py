@@ -11,13 +11,14 @@ from dataclasses import replace
 from enum import Enum, auto
 
 from mesh.dataclass import dataclass
+from query.bind.extension_calls import operator_called
 from query.bound.bound import Constant
 from query.parse.written import string
 from query.resolution.casts import Context as Occasion
 from query.resolution.casts import Method, find_cast
-from query.resolution.operators import find_operator
 from query.resolution.types import format_type, type_of
 from query.resolution.user_types import shown_user_type
+from query.spelling.extension_names import operator_name
 from query.spelling.meanings import Meanings
 from query.types import BOOL, BPCHAR, INT4, INTERVAL, NUMERIC, TEXT, UNKNOWN
 from query.values.codecs import codec_of
@@ -153,15 +154,16 @@ class Terms:
 
     def operands(self, name: str, left: Term, right: Term) -> tuple[Term, Term]:
         """As the operator takes them."""
-        operator = find_operator(name, left.type, right.type)
+        operator = operator_called(self.meanings.context, name, left.type, right.type)
         return self.wanted(left, operator.left or left.type), self.wanted(right, operator.right)
 
     def operation(self, name: str, left: Term | None, right: Term) -> Term:
-        operator = find_operator(name, None if left is None else left.type, right.type)
+        operator = operator_called(self.meanings.context, name, None if left is None else left.type, right.type)
         if left is None:
             text = f"{name} {self.operand(self.wanted(right, operator.right))}"
             return Term(self.bracketed(text), operator.result, Kind.OPERATION)
         left, right = self.operands(name, left, right)
+        name = operator_name(self.meanings.context, operator)
         own = STRENGTHS.get(name, 0)
         first = self.operand(left, is_clear=STRENGTHS.get(left.operator, 0) >= own > 0)
         second = self.operand(right, is_clear=STRENGTHS.get(right.operator, 0) > own > 0)

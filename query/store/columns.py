@@ -15,7 +15,17 @@ from query.store.numerics import SCALE_SIGNS, scale_of
 _NUMBERS = (types.BOOL, types.INT2, types.INT4, types.INT8, types.OID, types.REGPROC, types.REGCLASS, types.REGTYPE)
 _WHOLE = frozenset((*_NUMBERS, types.DATE, types.TIME, types.TIMESTAMP, types.TIMESTAMPTZ))
 _TEXTS = frozenset(
-    (types.TEXT, types.VARCHAR, types.BPCHAR, types.NAME, types.CHAR, types.JSON, types.JSONB, types.UNKNOWN)
+    (
+        types.TEXT,
+        types.VARCHAR,
+        types.BPCHAR,
+        types.NAME,
+        types.CHAR,
+        types.JSON,
+        types.JSONB,
+        types.UNKNOWN,
+        types.CITEXT,
+    )
 )
 _BYTES = frozenset((types.BYTEA, types.UUID, types.INET, types.CIDR, types.INTERVAL, types.TIMETZ))
 

@@ -15,6 +15,7 @@ import msgpack
 
 from query import types
 from query.types import ELEMENT_OF, Value
+from query.values.letter_case import folded_case
 
 FUNCTION = "canonical"
 
@@ -27,19 +28,26 @@ def _without_zeros(text: str) -> str:
     return _STRING_OR_FRACTION.sub(lambda found: found[1].rstrip("0").rstrip(".") if found[1] else found[0], text)
 
 
+def _without_case(text: Value) -> Value:
+    return folded_case(text) if isinstance(text, str) else text
+
+
 def _without_sign(number: float | str) -> float | str:
     return number if isinstance(number, str) else number + 0.0
 
 
 _ELEMENTS: dict[int, Callable[[Any], Value]] = {
     types.JSONB: _without_zeros,
+    types.CITEXT: _without_case,
     types.NUMERIC: _without_zeros,
     types.FLOAT4: _without_sign,
     types.FLOAT8: _without_sign,
     types.INTERVAL: lambda interval: interval[:16],
 }
 
-TYPES = frozenset((types.JSONB, *(array for array, element in ELEMENT_OF.items() if element in _ELEMENTS)))
+TYPES = frozenset(
+    (types.JSONB, types.CITEXT, *(array for array, element in ELEMENT_OF.items() if element in _ELEMENTS))
+)
 
 
 def canonical(type_: Any, value: Any) -> Any:
@@ -47,8 +55,8 @@ def canonical(type_: Any, value: Any) -> Any:
     if value is None:
         return None
     try:
-        if type_ == types.JSONB:
-            return _without_zeros(value)
+        if type_ in (types.JSONB, types.CITEXT):
+            return _ELEMENTS[type_](value)
         dimensions, elements = msgpack.unpackb(value)
         of_element = _ELEMENTS[ELEMENT_OF[type_]]
         return msgpack.packb([dimensions, [None if each is None else of_element(each) for each in elements]])

@@ -11,7 +11,9 @@ from query.store.columns import named
 from query.store.numerics import scale_of, text_of, unscaled
 from query.types import Value
 
-AS_THEY_ARE = frozenset((types.INT2, types.INT4, types.INT8, types.OID, types.TEXT, types.VARCHAR, types.NAME))
+AS_THEY_ARE = frozenset(
+    (types.INT2, types.INT4, types.INT8, types.OID, types.TEXT, types.VARCHAR, types.NAME, types.CITEXT)
+)
 
 
 ENUM_MARK = "\ufdd1"

@@ -14,6 +14,7 @@ FAMILIES: dict[str, str] = {
     "query.system.types": "pg_type pg_proc pg_cast",
     "query.system.enum_types": "pg_enum",
     "query.system.databases": "pg_namespace pg_database pg_description pg_init_privs",
+    "query.system.extensions": "pg_extension pg_available_extensions pg_available_extension_versions pg_opclass",
     "query.system.instances": "db_instances",
     "query.system.dependencies": "pg_depend pg_rewrite",
     "query.system.roles": "pg_authid pg_auth_members pg_roles pg_shadow pg_user pg_group pg_db_role_setting",
@@ -31,7 +32,7 @@ FAMILIES: dict[str, str] = {
 
 EMPTY = frozenset(
     """
-    pg_available_extension_versions pg_available_extensions pg_default_acl pg_event_trigger pg_extension
+    pg_default_acl pg_event_trigger
     pg_foreign_data_wrapper pg_foreign_server pg_foreign_table pg_inherits pg_largeobject
     pg_largeobject_metadata pg_matviews pg_parameter_acl pg_partitioned_table pg_policies pg_policy
     pg_prepared_xacts pg_publication pg_publication_namespace pg_publication_rel pg_publication_tables

@@ -23,6 +23,7 @@ from query.catalog.definitions import (
 )
 from query.resolution.system_tables import INFORMATION_SCHEMA
 from query.system.access_lists import access_list
+from query.system.extensions import comment_rows
 from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.names import INFORMATION_SCHEMA_OID, PG_CATALOG_OID, schema_number
 
@@ -113,6 +114,7 @@ def _comments(found: Object | None) -> Iterator[Record]:
 @TABLES.table("pg_description")
 def descriptions(seen: Seen) -> Iterator[Record]:
     yield from system_records("pg_description")
+    yield from comment_rows(seen)
     for found in (*seen.catalog.schemas(seen.database.oid), *seen.catalog.everything(seen.database.oid)):
         yield from _comments(found)
 
@@ -120,5 +122,6 @@ def descriptions(seen: Seen) -> Iterator[Record]:
 @TABLES.found_by("pg_description", "objoid")
 def descriptions_of(seen: Seen, number: int) -> Iterator[Record]:
     yield from system_records("pg_description", number)
+    yield from (row for row in comment_rows(seen) if row["objoid"] == number)
     found = seen.catalog.find(number) or seen.catalog.owner_of(number)
     yield from (record for record in _comments(found) if record["objoid"] == number)

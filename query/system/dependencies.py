@@ -15,6 +15,7 @@ from query.catalog.definitions import Index, Key, Relation, Sequence, Table, Vie
 from query.defining.expressions import relations_in
 from query.errors import SqlError
 from query.system.databases import PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE
+from query.system.extensions import dependency_rows
 from query.system.indexes import index_referred_to
 from query.system.library import Record, Seen, SystemTables
 from query.system.relations import default_number, tables_of_default
@@ -40,12 +41,14 @@ def rules(seen: Seen) -> Iterator[Record]:
 
 @TABLES.table("pg_depend")
 def dependencies(seen: Seen) -> Iterator[Record]:
+    yield from dependency_rows(seen)
     for relation in seen.catalog.everything(seen.database.oid):
         yield from _of_relation(seen, relation)
 
 
 @TABLES.found_by("pg_depend", "objid")
 def dependencies_of(seen: Seen, number: int) -> Iterator[Record]:
+    yield from (row for row in dependency_rows(seen) if row["objid"] == number)
     owner = seen.catalog.owner_of(number)
     for found in map(seen.catalog.find, {owner.oid if owner else number, *tables_of_default(seen, number)}):
         if isinstance(found, Relation) and seen.catalog.schema_of(found).database == seen.database.oid:

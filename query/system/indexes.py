@@ -15,7 +15,7 @@ from query.system.relations import BTREE
 from query.system.types import type_facts
 from query.system.unbuilt_indexes import classes_of
 from query.system.written import part_type
-from query.types import ANYARRAY, ANYENUM, TEXT, VARCHAR, is_enum
+from query.types import ANYARRAY, ANYENUM, CITEXT, TEXT, VARCHAR, is_enum
 from query.values.array_form import listed
 
 TABLES = SystemTables()
@@ -41,6 +41,7 @@ def _operator_classes() -> dict[object, int]:
 def operator_class(type_: int) -> int:
     """The number of the way in which values of a type are ordered in an index."""
     known = _operator_classes()
+    type_ = TEXT if type_ == CITEXT else type_
     if type_of(type_).element:
         return known.get(ANYARRAY, 0)
     return known.get(TEXT if type_ == VARCHAR else ANYENUM if is_enum(type_) else type_, 0)

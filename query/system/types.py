@@ -9,11 +9,13 @@ from collections.abc import Iterator
 from functools import lru_cache
 
 from query.catalog.definitions import Table, View
+from query.extensions.signatures import extension_with
 from query.resolution.user_types import enum_in
+from query.system import extensions
 from query.system.enum_types import OF_ENUM_ARRAYS, OF_ENUMS, enums_of, type_rows
 from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.names import ROW_ARRAY, ROW_TYPE
-from query.types import Value, enum_of, is_enum
+from query.types import ARRAY_OF, CITEXT, TEXT, Value, enum_of, is_enum
 
 TABLES = SystemTables()
 
@@ -52,7 +54,9 @@ def _system_type(number: int) -> Record | None:
 @lru_cache(maxsize=100)
 def type_facts(number: int) -> tuple[Value, ...]:
     """What `pg_attribute` repeats of a column's type: typlen, typbyval, typalign, typstorage, typcollation."""
-    found = _system_type(number) or (OF_ENUMS if is_enum(number) else OF_ENUM_ARRAYS if enum_of(number) else OF_ROWS)
+    found = _system_type({CITEXT: TEXT, ARRAY_OF[CITEXT]: ARRAY_OF[TEXT]}.get(number, number)) or (
+        OF_ENUMS if is_enum(number) else OF_ENUM_ARRAYS if enum_of(number) else OF_ROWS
+    )
     names = ("typlen", "typbyval", "typalign", "typstorage", "typcollation")
     return tuple(found.get(name, 0) for name in names)
 
@@ -67,6 +71,7 @@ def _of_relation(relation: Table | View) -> Iterator[Record]:
 @TABLES.table("pg_type")
 def types(seen: Seen) -> Iterator[Record]:
     yield from system_records("pg_type")
+    yield from extensions.type_rows(seen)
     for enum in enums_of(seen):
         yield from type_rows(seen, enum)
     for relation in seen.catalog.everything(seen.database.oid):
@@ -78,6 +83,8 @@ def types(seen: Seen) -> Iterator[Record]:
 def type_with(seen: Seen, number: int) -> Iterator[Record]:
     if (enum := enum_in(seen.catalog, seen.database.oid, number)) is not None:
         return (row for row in type_rows(seen, enum) if row["oid"] == number)
+    if number in (CITEXT, ARRAY_OF[CITEXT]):
+        return (row for row in extensions.type_rows(seen) if row["oid"] == number)
     if number < ROW_TYPE:
         known = _system_type(number)
         return iter(() if known is None else (known,))
@@ -100,12 +107,15 @@ def type_of_rows(seen: Seen, number: int) -> Iterator[Record]:
 
 @TABLES.table("pg_proc")
 def functions(seen: Seen) -> Iterator[Record]:
-    return system_records("pg_proc")
+    yield from system_records("pg_proc")
+    yield from extensions.function_rows(seen)
 
 
 @TABLES.found_by("pg_proc", "oid")
 def function_with(seen: Seen, number: int) -> Iterator[Record]:
-    return system_records("pg_proc", number)
+    yield from system_records("pg_proc", number)
+    if extension_with(number):
+        yield from (row for row in extensions.function_rows(seen) if row["oid"] == number)
 
 
 @TABLES.table("pg_cast")

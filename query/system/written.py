@@ -22,6 +22,7 @@ from query.catalog.definitions import Check, Column, ForeignKey, Index, IndexPar
 from query.defining.expressions import with_names
 from query.defining.queries import query_of, with_later_columns_aside
 from query.errors import SqlError
+from query.extensions.stored_names import with_extension_schemas
 from query.parse import tree
 from query.parse.statement import parse_expression
 from query.parse.written import quoted
@@ -80,6 +81,7 @@ def _meanings(seen: Seen, table: Table, *texts: str) -> list[Bound]:
 def _named(seen: Seen, text: str) -> str:
     """As the catalog keeps it, but relations have their names instead of their numbers."""
     text = with_enum_names(seen.catalog, seen.database.oid, type_path(seen), text)
+    text = with_extension_schemas(seen.catalog, seen.database.oid, text)
     return with_names(text, lambda number: shown_relation(seen, number))
 
 

@@ -44,6 +44,7 @@ FAMILIES: dict[str, tuple[int, ...]] = {
     "query.values.texts": (
         types.TEXT,
         types.VARCHAR,
+        types.CITEXT,
         types.BPCHAR,
         types.NAME,
         types.CHAR,

@@ -14,6 +14,7 @@ from query import types
 from query.types import ELEMENT_OF, Value
 from query.values.array_form import unpack
 from query.values.json_form import Json, parsed
+from query.values.letter_case import folded_case
 from query.values.record_form import unpack_bare as unpack_record
 
 Key = Callable[[Value], bytes]
@@ -39,6 +40,10 @@ def text_key(value: Value) -> bytes:
 
 def char_key(value: Value) -> bytes:
     return text_key(str(value).rstrip(" "))
+
+
+def citext_key(value: Value) -> bytes:
+    return text_key(folded_case(str(value)))
 
 
 def bytes_key(value: Value) -> bytes:
@@ -127,6 +132,7 @@ _KEYS: dict[int, Key] = {
     types.RECORD: record_key,
     types.NUMERIC: numeric_key,
     types.BPCHAR: char_key,
+    types.CITEXT: citext_key,
     types.JSONB: json_key,
     types.INTERVAL: interval_key,
     types.TIMETZ: bytes_key,
@@ -142,7 +148,16 @@ _KEYS: dict[int, Key] = {
 }
 
 
-_SEVERAL_FORMS = {types.NUMERIC, types.FLOAT4, types.FLOAT8, types.JSONB, types.INTERVAL, types.RECORD, types.BPCHAR}
+_SEVERAL_FORMS = {
+    types.NUMERIC,
+    types.FLOAT4,
+    types.FLOAT8,
+    types.JSONB,
+    types.INTERVAL,
+    types.RECORD,
+    types.BPCHAR,
+    types.CITEXT,
+}
 
 
 def identity_of(type_: int) -> Callable[[Value], Value]:

@@ -167,6 +167,7 @@ TEXT = Codec(_text, _text, lambda payload, _: decoded(payload), _encoded)
 CODECS = {
     types.TEXT: TEXT,
     types.UNKNOWN: TEXT,
+    types.CITEXT: TEXT,
     types.VARCHAR: Codec(
         lambda text, typmod, _: limited(text, typmod, "character varying"),
         _text,

@@ -11,6 +11,7 @@ OF_THE_SESSION = frozenset(
         *("pg_currval_oid", "pg_lastval", "pg_setval_oid", "pg_setval3_oid"),
         *("pg_lock_row", "pg_setseed", "pg_set_config_by_name", "pg_pg_sleep", "pg_pg_sleep_for_interval_"),
         *("pg_pg_cancel_backend", "pg_pg_terminate_backend", "pg_current_of"),
+        *("pg_trgm_set_limit", "pg_pgcrypto_crypt"),
     )
 )
 """Functions, as SQLite knows them, that change the session which calls them, or have others wait for it."""

@@ -41,7 +41,7 @@ def has_several_forms(value: Bound) -> bool:
     if value.type == NUMERIC:
         return value.typmod < 0
     is_composite = value.type in (types.JSONB, types.RECORD) or bool(type_of(value.type).element)
-    return is_composite or value.type == INTERVAL or is_whole(value.type, value.typmod)
+    return is_composite or value.type in (INTERVAL, types.CITEXT) or is_whole(value.type, value.typmod)
 
 
 class PartialColumns:

@@ -60,6 +60,7 @@ from tests.fuzz import (
     liar,
     links,
     messages,
+    plpgsql,
     provider_logins,
     remote_backends,
     s3_cors,
@@ -646,6 +647,15 @@ TARGETS = (
         {"query/defining/shard_values.py": "default_directory check_setting"},
         0.2,
         swollen_bytes=16 * 1024,  # an input is parsed once for each type of key
+    ),
+    Target(
+        "plpgsql",
+        plpgsql.parse,
+        plpgsql.EXAMPLES,
+        plpgsql.WORDS,
+        {f"query/plpgsql/{name}.py": "" for name in ("parser", "reader", "simple_statements")},
+        0.2,
+        swollen_bytes=1024,  # an input is parsed once for each kind of function
     ),
     Target(
         "s3-signatures",

@@ -32,7 +32,8 @@ class ActionBinder(ChangeBinder):
         given = {number: self._set_to(table, key, place, action) for place, number in enumerate(key.columns)}
         new = self._generated(table, source, {**own, **given})
         values = tuple((number, value) for number, value in new.items() if value != own[number])
-        return BoundChange("update", table.oid, source, rows, values, where=where, checks=self._checks(table, source))
+        checks = self._checks(table, source)
+        return BoundChange("update", table.oid, source, rows, values, where=where, checks=checks, given=key.columns)
 
     def _set_to(self, table: Table, key: ForeignKey, place: int, action: str) -> Bound:
         column = table.columns[key.columns[place] - 1]

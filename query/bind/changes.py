@@ -375,7 +375,7 @@ class ChangeBinder(ThroughViews):
         new = {column.number: ColumnOf(column.type, source, column.number, column.typmod) for column in _live(table)}
         generated = self._generated(table, source, {**new, **values})
         changed = tuple((number, value) for number, value in generated.items() if value != new[number])
-        return OnConflict(keys, excluded, changed, where)
+        return OnConflict(keys, excluded, changed, where, tuple(values))
 
 
 def _to_insert(written: tree.Insert) -> str:

@@ -15,6 +15,7 @@ from functools import lru_cache
 from mesh.dataclass import dataclass
 from query.bind.actions import SET_DEFAULT, ActionBinder
 from query.bind.context import Context
+from query.bound.bound_changes import BoundChange
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Column, Role, ShardedTable, Table
 from query.context.settings import Settings
@@ -23,7 +24,7 @@ from query.errors import unsupported
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Changing
 from query.execution.connection import Connection
-from query.execution.rules import CASCADES, Referred, Row, Rules, moved, places_of, references_to
+from query.execution.rules import CASCADES, DISABLED, Referred, Row, Rules, moved, places_of, references_to
 from query.shards.writing.prefetching import prefetch
 from query.store.columns import named
 from query.store.numerics import scale_of, text_of, unscaled
@@ -54,6 +55,23 @@ class Left:
     action: str
     referring: list[tuple[int, int]]  # numbers and stamps
 
+    @property
+    def kind_of_action(self) -> tuple[int, bool]:
+        """The foreign key, and whether the referenced row was deleted."""
+        return self.referred.key.oid, self.now is None
+
+
+class Moves:
+    """The updates that the actions of one statement have made, to detect an endless cycle."""
+
+    def __init__(self) -> None:
+        self._seen: set[tuple[int, int, Row, Row | None]] = set()
+
+    def note(self, left: Left, row: int) -> None:
+        if (move := (left.referred.key.oid, row, left.was, left.now)) in self._seen:
+            raise unsupported("swapping key values through a cycle of ON UPDATE CASCADE foreign keys")
+        self._seen.add(move)
+
 
 class Cascades:
     """Those of one statement; for the arguments see `Settling`."""
@@ -66,7 +84,7 @@ class Cascades:
         self._changing = changing
         self._rules = rules
         self._write = write
-        self._moves: set[tuple[int, int, Row, Row | None]] = set()
+        self._moves = Moves()
         self.done: dict[tuple[int, bool], tuple[WrittenChange, list[ChangedRow]]] = {}
         """The statement of each action, and its rows."""
         self.latest: dict[int, dict[int, ChangedRow]] = {}
@@ -87,7 +105,7 @@ class Cascades:
                 known = self.before.setdefault(waiting[0].table.oid, {})
                 known.update({number: old for number, old in waiting[0].before.items() if number not in known})
             # All are found before any is written: one row's new key may be the old one of another.
-            for left in list(self._left(waiting.popleft())):
+            for left in list(self.left(waiting.popleft())):
                 if left.action in CASCADES:
                     table = left.referred.table
                     self._act(left, following.setdefault(table.oid, Wave(table, {}, {})))
@@ -98,9 +116,10 @@ class Cascades:
                 self._rules.check_unique(wave.table, list(wave.rows.values()), frozenset().union(*sets))
             waiting += following.values()
 
-    def _left(self, wave: Wave) -> Iterator[Left]:
+    def left(self, wave: Wave) -> Iterator[Left]:
         """Those that somebody refers to."""
         references, places = references_to(self._catalog, wave.table), places_of(wave.table)
+        is_disabled = bool(references) and self._rules.are_disabled(wave.table)
         for referred in references:
             self._prefetch(wave, referred)
         for number, old in wave.before.items():
@@ -112,6 +131,8 @@ class Cascades:
                 if None not in was and now != was:
                     self._rules.note_left(key, was)
                     action = key.on_delete if now is None else key.on_update
+                    if is_disabled:
+                        action = DISABLED
                     if action in CASCADES:
                         self._rules.refuse_unseen(referred, was)
                     if referring := self._rules.referring(referred, was):
@@ -128,10 +149,9 @@ class Cascades:
                 prefetch(self._connection, wave.table, key.target_columns, keys)
 
     def _act(self, left: Left, wave: Wave) -> None:
-        table, action = wave.table, (left.referred.key.oid, left.now is None)
+        table, action = wave.table, left.kind_of_action
         if action not in self.done:
-            settings = self._connection.moment.settings.within(0)  # the plan is for later transactions, too
-            self.done[action] = _planned(self._catalog, table.oid, *action, settings), []
+            self.done[action] = planned_action(self._catalog, left, self._connection.moment.settings), []
         written, all_rows = self.done[action]
         latest, referring = self.latest.setdefault(table.oid, {}), left.referring
         if any(number in latest for number, _ in referring):  # another action was there first
@@ -150,13 +170,31 @@ class Cascades:
 
     def _updated(self, written: WrittenChange, left: Left, number: int, stamp: int) -> list[ChangedRow]:
         """The row keeps the stamp at which it was seen to refer: if somebody has changed it since, that is noticed."""
-        key = left.referred.key
-        if (move := (key.oid, number, left.was, left.now)) in self._moves:
-            raise unsupported("swapping key values through a cycle of ON UPDATE CASCADE foreign keys")
-        self._moves.add(move)
-        new = map(_as_input, named(self._catalog.table(key.target), key.target_columns), left.now or ())
+        self._moves.note(left, number)
+        new = action_inputs(self._catalog, left)
         found = self._changing.find(written, left.referred.table, (number, *new), lambda row: None)
         return [ChangedRow(number, stamp, row.values) for row in found.rows]
+
+
+def action_inputs(catalog: Catalog, left: Left) -> Row:
+    """Return the new key, as the parameters of an action that follow the row's number."""
+    key = left.referred.key
+    return tuple(map(as_input, named(catalog.table(key.target), key.target_columns), left.now or ()))
+
+
+def planned_action(catalog: Catalog, left: Left, settings: Settings) -> WrittenChange:
+    """Return the statement that changes one referencing row. It is kept for later transactions."""
+    return _planned(catalog, left.referred.table.oid, *left.kind_of_action, settings.within(0))
+
+
+def planned_change(emitter: ChangeEmitter, change: BoundChange, catalog: Catalog, parameters: int) -> WrittenChange:
+    """Write a change, with what it needs to fire triggers."""
+    written = emitter.change(change)
+    if not catalog.triggers():
+        return written
+    from query.triggers.plans import with_triggers
+
+    return with_triggers(written, change, catalog, parameters)
 
 
 @lru_cache(PLANS_KEPT)
@@ -166,10 +204,11 @@ def _planned(catalog: Catalog, oid: int, reference: int, is_gone: bool, settings
     owner = catalog.find(table.owner)
     assert isinstance(owner, Role), "who owns something cannot be dropped"
     binder = ActionBinder(Context(catalog, catalog.database_of(table), owner, settings=settings))
-    return ChangeEmitter(catalog, 1 + len(key.columns)).change(binder.action(table, key, is_gone=is_gone))
+    change, parameters = binder.action(table, key, is_gone=is_gone), 1 + len(key.columns)
+    return planned_change(ChangeEmitter(catalog, parameters), change, catalog, parameters)
 
 
-def _as_input(column: Column, value: Value) -> Value:
+def as_input(column: Column, value: Value) -> Value:
     """A value that lies in this column, as statements take it."""
     if column.type != NUMERIC or not isinstance(value, int | str):
         return value

@@ -6,6 +6,7 @@ What concerns several rows is checked behind: unique keys and references by `rul
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 
 from mesh.dataclass import dataclass
 from query.catalog.definitions import Table
@@ -86,12 +87,12 @@ class Changing:
         if written.conflict is not None:
             found = self._settled(written, table, inputs, list(found), touched, left_alone)
         elif written.is_joined:
-            found = _once(found)
+            found = found_once(found)
         for row in found:
             number, stamp, *rest = row
             values = tuple(rest[:width])
             if written.kind != "delete":
-                self._check(written, table, values, rest[width + written.returning :])
+                check_row(written, table, values, rest[width + written.returning :])
             if written.conflict is not None and written.conflict.returning is not None:
                 returned.append(_with_columns(written, inputs, row))
             elif written.returning:
@@ -113,21 +114,6 @@ class Changing:
             for changed in rows if reads_table else ():
                 show(changed)
         return Outcome(rows, returned, len(rows), left_alone)
-
-    def _check(self, written: WrittenChange, table: Table, values: Row, checks: Sequence[Value]) -> None:
-        if None in values:
-            live = [column for column in table.columns if not column.dropped]
-            for column, value in zip(live, values, strict=True):
-                if value is None and column.not_null:
-                    place = f'column "{column.name}" of relation "{table.name}"'
-                    what = f"null value in {place} violates not-null constraint"
-                    raise SqlError(
-                        "23502", what, detail=failing_row(table, values), fields={"c": column.name, "t": table.name}
-                    )
-        for name, holds in zip(written.checks, checks, strict=True):
-            if holds == 0:
-                what = f'new row for relation "{table.name}" violates check constraint "{name}"'
-                raise SqlError("23514", what, detail=failing_row(table, values), fields={"n": name, "t": table.name})
 
     # --- ON CONFLICT ------------------------------------------------------------------------------------------
 
@@ -151,28 +137,52 @@ class Changing:
         end = 2 + len(written.columns)
         if self._prefetch is not None:
             self._prefetch(table, (row[2:end] for row in found))
-        before = [self._in_the_way(written, inputs, row) if conflict.reads_table else None for row in found]
+        in_the_way = partial(row_in_the_way, self._connection, written, inputs)
+        before = [in_the_way(row) if conflict.reads_table else None for row in found]
         for row, old in zip(found, before, strict=True):
-            self._check(written, table, row[2:end], row[end + written.returning :])  # even if it is left out
-            there = self._in_the_way(written, inputs, row) if old is None or old[0] in touched else old
+            check_row(written, table, row[2:end], row[end + written.returning :])  # even if it is left out
+            there = in_the_way(row) if old is None or old[0] in touched else old
             if there is None:
                 yield row
             elif conflict.updates and there[0] in touched:
-                raise SqlError("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time", hint=TWICE)
+                raise affected_twice()
             elif conflict.updates and there[-1]:
                 yield there[:-1]
             elif isinstance(there[0], int):
                 left_alone.append(there[0])
 
-    def _in_the_way(self, written: WrittenChange, inputs: Sequence[Value], row: Row) -> Row | None:
-        conflict = written.conflict
-        assert conflict is not None, "there is one to settle"
-        given = _with_columns(written, inputs, row)
-        for text, count in conflict.lookups:
-            found: Row | None = self._connection.execute(text, given[:count]).fetchone()
-            if found is not None:
-                return found
-        return None
+
+def check_row(written: WrittenChange, table: Table, values: Row, checks: Sequence[Value]) -> None:
+    """Raise 23502 or 23514 if a row breaks NOT NULL, or if one of the results of its checks is false."""
+    if None in values:
+        live = [column for column in table.columns if not column.dropped]
+        for column, value in zip(live, values, strict=True):
+            if value is None and column.not_null:
+                place = f'column "{column.name}" of relation "{table.name}"'
+                what = f"null value in {place} violates not-null constraint"
+                raise SqlError(
+                    "23502", what, detail=failing_row(table, values), fields={"c": column.name, "t": table.name}
+                )
+    for name, holds in zip(written.checks, checks, strict=True):
+        if holds == 0:
+            what = f'new row for relation "{table.name}" violates check constraint "{name}"'
+            raise SqlError("23514", what, detail=failing_row(table, values), fields={"n": name, "t": table.name})
+
+
+def row_in_the_way(connection: Connection, written: WrittenChange, inputs: Sequence[Value], row: Row) -> Row | None:
+    """Return the result of the first ON CONFLICT lookup that finds a row."""
+    conflict = written.conflict
+    assert conflict is not None, "there is one to settle"
+    given = _with_columns(written, inputs, row)
+    for text, count in conflict.lookups:
+        found: Row | None = connection.execute(text, given[:count]).fetchone()
+        if found is not None:
+            return found
+    return None
+
+
+def affected_twice() -> SqlError:
+    return SqlError("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time", hint=TWICE)
 
 
 def _with_columns(written: WrittenChange, inputs: Sequence[Value], row: Row) -> Row:
@@ -183,7 +193,7 @@ def _with_columns(written: WrittenChange, inputs: Sequence[Value], row: Row) -> 
     return (*inputs, *columns)
 
 
-def _once(found: Iterator[Row]) -> Iterator[Row]:
+def found_once(found: Iterator[Row]) -> Iterator[Row]:
     """A row that was found several times is changed once, by the first find."""
     seen = set()
     for row in found:

@@ -54,7 +54,7 @@ class PromptTransaction(Transaction):
     def change_now(self, written: WrittenChange, inputs: Sequence[Value]) -> Outcome | None:
         """See `change`. None: it takes longer, somebody is in the way, or it is wrong."""
         tools, version = self.tools, self.tools.overlay.version
-        if tools.locks.tables:
+        if tools.locks.tables or written.firing is not None:
             return None
         settling = self.settling()
         self.locked.begin_statement()

@@ -33,12 +33,15 @@ from query.execution.shown_rows import shown_key
 from query.execution.timing import Timing
 from query.shards.writing.prefetching import ID, prefetch
 from query.store.columns import compared, named
+from query.triggers.firing_state import is_replica
 from query.types import Value
 
 Row = tuple[Value, ...]
 
 CASCADES = frozenset("cnd")
 NO_ACTION, RESTRICT = "a", "r"
+DISABLED = "disabled"
+"""Replaces the action of a foreign key that is disabled: no row is changed, and the commit checks the references."""
 
 TABLES_KEPT = 256
 
@@ -225,6 +228,10 @@ class Rules:
 
     # --- references -------------------------------------------------------------------------------------------
 
+    def are_disabled(self, table: Table) -> bool:
+        """Return whether PostgreSQL would skip the table's foreign key triggers. Here the commit checks instead."""
+        return self._catalog.disabled_references(table.oid) is not None or is_replica(self._connection.moment)
+
     def keys_before(self, table: Table, rows: Sequence[ChangedRow]) -> dict[int, Row]:
         """The columns of rows that are about to be changed, for `cascades`; to be asked before they are written."""
         may_move = table.foreign_keys and any(row.values is not None for row in rows)
@@ -258,6 +265,9 @@ class Rules:
     def check_left(self, referred: Referred, was: Row, action: str) -> None:
         """Raise 23503 if rows still refer to a key that its row has no more, and may not."""
         key, table = referred.key, self._catalog.table(referred.key.target)
+        if action == DISABLED:  # the store would take a missing cascade for a race
+            self._timing.put_off.setdefault((key.oid, True), {}).setdefault(was, self._overlay.version)
+            return
         if action == NO_ACTION and self._timing.is_deferred(key):
             self._put_off(referred.table, key, [was], is_left=True)
             return
@@ -271,7 +281,7 @@ class Rules:
         for key in table.foreign_keys:
             old = before if key.oid in table.not_valid else {row: was for row, was in before.items() if row > 0}
             keys = dict.fromkeys(values_in(table, key.columns, moved(table, key.columns, rows, old) if old else rows))
-            if self._timing.is_deferred(key):
+            if self._timing.is_deferred(key) or self.are_disabled(table):
                 self._put_off(table, key, keys)
                 if any(None not in values for values in keys) and self._catalog.schema_of(table).name != PG_TEMP:
                     self._timing.referring.setdefault(key.oid, self._overlay.version)

@@ -82,30 +82,30 @@ class Settling:
         self._catalog = catalog
         self._write = write
         self._changing = Changing(connection, overlay, self._prefetch_keys)
-        self._rules = Rules(connection, catalog, overlay, timing, newest)
+        self.rules = Rules(connection, catalog, overlay, timing, newest)
 
     @property
     def keys(self) -> Keys:
         """What others may have to wait for, besides rows."""
-        return self._rules.keys
+        return self.rules.keys
 
     def check_put_off(self) -> None:
         """See `Rules.check_put_off`."""
-        self._rules.check_put_off()
+        self.rules.check_put_off()
 
     def check_upserted(self, changes: Sequence[Changed]) -> None:
         """Raise 23505 if by now another row has the key of one that was written with ON CONFLICT."""
         for each in changes:
             if each.written.conflict is not None:
-                self._rules.check_unique(each.table, each.outcome.rows, None)
+                self.rules.check_unique(each.table, each.outcome.rows, None)
 
     def change(self, written: WrittenChange, inputs: Sequence[Value]) -> list[Changed]:
         """One statement that changes rows: what follows from it, and last what it does itself."""
         found, before = self._find(written, inputs)
         if not written.concerns_others:
-            self._write(found.table, found.outcome.rows, _touched(written))
+            self._write(found.table, found.outcome.rows, touched_by(written))
             return [self._for_locking(found, {})]
-        return self._settle([found], [self._show(found) if before is None else before])
+        return self._settle([found], [self.show(found) if before is None else before])
 
     def together(
         self, parts: Sequence[Part], inputs: Sequence[Value], returned: dict[int, Sequence[Row]]
@@ -115,6 +115,14 @@ class Settling:
         Args:
             returned: Is given the rows of each part, by its number.
         """
+        found = self.find_together(parts, inputs, returned)
+        refuse_twice(found)
+        return self._settle(found, [self.show(each) for each in found])
+
+    def find_together(
+        self, parts: Sequence[Part], inputs: Sequence[Value], returned: dict[int, Sequence[Row]]
+    ) -> list[Changed]:
+        """Find the rows of all parts in one snapshot, and write none."""
         before = self._overlay.version
         found = []
         # A query that has not ended keeps SQLite at the state that it has read first.
@@ -133,8 +141,7 @@ class Settling:
         finally:
             snapshot.close()
             self._overlay.is_query_open = False
-        _refuse_twice(found)
-        return self._settle(found, [self._show(each) for each in found])
+        return found
 
     def _prefetch_keys(self, table: Table, proposed: Iterable[Row]) -> None:
         """Fetch the sharded rows with which those of an INSERT may conflict."""
@@ -144,38 +151,45 @@ class Settling:
                 prefetch(self._connection, table, columns, values_in(table, columns, rows))
 
     def _find(self, written: WrittenChange, inputs: Sequence[Value]) -> tuple[Changed, dict[int, Row] | None]:
-        """What a statement does; and as `_show` if its rows were shown already: ON CONFLICT has to see them."""
+        """What a statement does; and as `show` if its rows were shown already: ON CONFLICT has to see them."""
         table = self._catalog.table(written.table)
         before: dict[int, Row] = {}
 
         def show(row: ChangedRow) -> None:
-            if _changes_old(written):
-                before.update(self._rules.keys_before(table, [row]))
+            if changes_old(written):
+                before.update(self.rules.keys_before(table, [row]))
             self._write(table, [row], None)
 
         outcome = self._changing.find(written, table, inputs, show)
         for number in outcome.left_alone:
-            self._rules.note_row(NO_KEY_UPDATE if _changes_old(written) else NO_LOCK, table, number)
+            self.rules.note_row(NO_KEY_UPDATE if changes_old(written) else NO_LOCK, table, number)
         found = changed(written, table, outcome, self._catalog)
         return found, before if written.conflict is not None and outcome.rows else None
 
-    def _show(self, change: Changed) -> dict[int, Row]:
+    def show(self, change: Changed) -> dict[int, Row]:
         """Write the rows; returns `Rules.keys_before`."""
         rows = change.outcome.rows
-        before = self._rules.keys_before(change.table, rows) if _changes_old(change.written) else {}
-        self._write(change.table, rows, _touched(change.written))
+        before = self.rules.keys_before(change.table, rows) if changes_old(change.written) else {}
+        self._write(change.table, rows, touched_by(change.written))
         return before
+
+    def check_keys(self, changes: list[Changed], before: Sequence[dict[int, Row]]) -> list[Changed]:
+        """Check the unique keys of written rows, and return the changes with the lock strength that they need."""
+        for each in changes:
+            if each.written.kind != "delete":
+                self.rules.check_unique(each.table, each.outcome.rows, touched_by(each.written), each.written.conflict)
+        return list(map(self._for_locking, changes, before))
+
+    def cascades(self) -> Cascades:
+        return Cascades(self._connection, self._catalog, self._changing, self.rules, self._write)
 
     def _settle(self, changes: list[Changed], before: Sequence[dict[int, Row]]) -> list[Changed]:
         """See to the rules between rows, now that all are written; returns them behind what follows from them."""
-        for each in changes:
-            if each.written.kind != "delete":
-                self._rules.check_unique(each.table, each.outcome.rows, _touched(each.written), each.written.conflict)
-        changes = list(map(self._for_locking, changes, before))
+        changes = self.check_keys(changes, before)
         if any(before):
             return [self._for_locking(each, {}) for each in self._follow(changes, before)] + changes
         for each in changes:
-            self._rules.check_targets(each.table, each.outcome.rows, {})
+            self.rules.check_targets(each.table, each.outcome.rows, {})
         return changes
 
     def _for_locking(self, change: Changed, before: dict[int, Row]) -> Changed:
@@ -187,7 +201,7 @@ class Settling:
             if not moved(change.table, keyed_columns(change.table, self._catalog), old, before):
                 return replace(change, strength=NO_KEY_UPDATE)
         if change.written.kind != "insert":  # an upsert locks keys in any case
-            self._rules.note_removal(change.table, min(change.numbers))
+            self.rules.note_removal(change.table, min(change.numbers))
         return change
 
     def _follow(self, changes: Sequence[Changed], before: Sequence[dict[int, Row]]) -> list[Changed]:
@@ -196,32 +210,32 @@ class Settling:
             Wave(each.table, {row.number: row for row in each.outcome.rows}, keys)
             for each, keys in zip(changes, before, strict=True)
         ]
-        cascades = Cascades(self._connection, self._catalog, self._changing, self._rules, self._write)
+        cascades = self.cascades()
         cascades.follow(waves)
         for each, keys in zip(changes, before, strict=True):
             again = cascades.latest.get(each.table.oid, {})
-            self._rules.check_targets(each.table, [row for row in each.outcome.rows if row.number not in again], keys)
+            self.rules.check_targets(each.table, [row for row in each.outcome.rows if row.number not in again], keys)
         for oid, latest in cascades.latest.items():
-            self._rules.check_targets(self._catalog.table(oid), list(latest.values()), cascades.before.get(oid, {}))
+            self.rules.check_targets(self._catalog.table(oid), list(latest.values()), cascades.before.get(oid, {}))
         return [
             changed(written, self._catalog.table(written.table), Outcome(rows, [], len(rows)), self._catalog)
             for written, rows in cascades.done.values()
         ]
 
 
-def _refuse_twice(changes: Sequence[Changed]) -> None:
+def refuse_twice(changes: Sequence[Changed]) -> None:
     """PostgreSQL carries out one of two changes of a row; which one depends on its plan."""
-    rows = [row[:2] for each in changes if _changes_old(each.written) for row in each.rows] if changes[1:] else []
+    rows = [row[:2] for each in changes if changes_old(each.written) for row in each.rows] if changes[1:] else []
     if len(set(rows)) < len(rows):
         raise unsupported("modifying the same row in two parts of a WITH statement")
 
 
-def _changes_old(written: WrittenChange) -> bool:
+def changes_old(written: WrittenChange) -> bool:
     """Whether it may change rows that were there."""
     return written.kind != "insert" or (written.conflict is not None and written.conflict.updates)
 
 
-def _touched(written: WrittenChange) -> frozenset[int] | None:
+def touched_by(written: WrittenChange) -> frozenset[int] | None:
     """The columns that may be others than before; None: any."""
     return written.changed if written.kind == "update" else None
 

@@ -87,7 +87,7 @@ def small_change(written: WrittenChange, read: ShortRead, reads: ShortReads) -> 
     """
     if written.conflict is not None or written.is_joined or written.returning or not reads.is_short(read.written):
         return None
-    return SmallChange(written, read)
+    return SmallChange(written, read) if written.firing is None else None
 
 
 def as_query(written: WrittenChange) -> Written:

@@ -1,0 +1,57 @@
+"""Queries over single rows that are passed as parameters: generated columns, checks, WHEN and RETURNING."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from query.bound.bound import Bound, BoundCommon, CommonScan
+from query.bound.bound_parts import common_uses, within
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Column, Table
+from query.emit.changes import ChangeEmitter
+from query.emit.queries import Written
+
+
+def live_columns(table: Table) -> list[Column]:
+    """Return the columns that a changed row has values for."""
+    return [column for column in table.columns if not column.dropped]
+
+
+class RowEmitter(ChangeEmitter):
+    """Writes one such query.
+
+    After the first `parameters`, it takes for each of the `sources` a row: number, stamp and values in stored form.
+    """
+
+    def __init__(self, catalog: Catalog, table: Table, sources: Sequence[int], parameters: int = 0) -> None:
+        super().__init__(catalog, parameters)
+        self.has_key_columns = True
+        self._table, self._rows = table, sources
+        self._stored.update(dict.fromkeys(sources, table))
+
+    def _key_column(self, source: int, column: Column) -> str | None:
+        return None if source in self._rows else super()._key_column(source, column)
+
+    def of_values(self, values: Sequence[Bound], common: tuple[BoundCommon, ...] = ()) -> Written:
+        """Return the query that computes these expressions, which may read the queries of WITH."""
+        is_read = common and within(tuple(values), CommonScan)
+        prefix = self._common(common, common_uses((tuple(values), common))) if is_read else ""
+        return self._select_from_rows([self.text(value) for value in values], prefix)
+
+    def of_columns(self, values: dict[int, Bound]) -> Written:
+        """Return the query that gives the whole row, with new values in these columns."""
+        listed = [
+            self.stored(values[each.number], each) if each.number in values else f"r{self._rows[0]}.c{each.number}"
+            for each in live_columns(self._table)
+        ]
+        return self._select_from_rows(listed, "")
+
+    def _select_from_rows(self, listed: Sequence[str], prefix: str) -> Written:
+        names = ["_id", "_stamp", *(f"c{column.number}" for column in live_columns(self._table))]
+        count, rows = self._parameters, []
+        for source in self._rows:
+            given = ", ".join(f"?{count + place} AS {name}" for place, name in enumerate(names, 1))
+            rows.append(f"(SELECT {given}) AS r{source}")
+            count += len(names)
+        text = f"{prefix}SELECT {', '.join(listed)} FROM {', '.join(rows)}"  # all of it was written by this program
+        return Written(text, self.functions, max(count, self.inputs), frozenset(self.system))

@@ -62,6 +62,7 @@ FAMILIES = (
     "query.system.privileges",
     "query.system.sequences",
     "query.system.sizes",
+    "query.system.triggers",
 )
 """The modules that have a `LIBRARY`."""
 

@@ -13,6 +13,7 @@ FAMILIES: dict[str, str] = {
     "query.system.indexes": "pg_index pg_constraint",
     "query.system.types": "pg_type pg_proc pg_cast",
     "query.system.enum_types": "pg_enum",
+    "query.system.triggers": "pg_trigger triggers triggered_update_columns",
     "query.system.databases": "pg_namespace pg_database pg_description pg_init_privs",
     "query.system.extensions": "pg_extension pg_available_extensions pg_available_extension_versions pg_opclass",
     "query.system.instances": "db_instances",
@@ -41,11 +42,11 @@ EMPTY = frozenset(
     pg_stat_progress_basebackup pg_stat_progress_cluster pg_stat_progress_copy pg_stat_progress_create_index
     pg_stat_progress_vacuum pg_stat_replication pg_stat_replication_slots pg_stat_ssl pg_stat_subscription
     pg_stat_user_functions pg_stat_wal_receiver pg_statistic pg_statistic_ext pg_statistic_ext_data pg_stats
-    pg_stats_ext pg_subscription pg_subscription_rel pg_transform pg_trigger pg_user_mapping pg_user_mappings
+    pg_stats_ext pg_subscription pg_subscription_rel pg_transform pg_user_mapping pg_user_mappings
     attributes check_constraint_routine_usage column_domain_usage column_options
     domain_constraints domain_udt_usage domains foreign_data_wrapper_options foreign_data_wrappers
     foreign_server_options foreign_servers foreign_table_options foreign_tables transforms
-    triggered_update_columns triggers user_defined_types user_mapping_options user_mappings
+    user_defined_types user_mapping_options user_mappings
     """.split()  # noqa: SIM905  # a list of words is read as one
 )
 """Of what this database does not have, or keeps no record of."""

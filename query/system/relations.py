@@ -58,7 +58,8 @@ def tables_of_default(seen: Seen, number: int) -> range:
 def has_triggers(seen: Seen, table: Table) -> int:
     """What PostgreSQL has triggers for: psql looks for foreign keys only where there are some."""
     is_deferred = any(key.deferrable for key in table.keys)
-    return int(bool(table.foreign_keys) or is_deferred or seen.catalog.is_referred_to(table.oid))
+    has_own = table.foreign_keys or seen.catalog.triggers(table.oid)
+    return int(bool(has_own) or is_deferred or seen.catalog.is_referred_to(table.oid))
 
 
 # --- pg_class -------------------------------------------------------------------------------------------------

@@ -31,6 +31,7 @@ from query.context.settings import Settings
 from query.emit.changes import ChangeEmitter, WrittenChange
 from query.emit.queries import Emitter, Written, write_query
 from query.errors import OTHER_RESULT, SqlError, other_types
+from query.execution.cascades import planned_change
 from query.execution.connection import Connection, Row
 from query.execution.retracing import Retracing
 from query.execution.runner import Runner
@@ -121,6 +122,11 @@ class Plan:
         """What a client is told of a statement that has concerned so many rows."""
         verb = self.change.kind.upper() if self.change is not None else "SELECT"
         return f"INSERT 0 {count}" if verb == "INSERT" else f"{verb} {count}"
+
+    @property
+    def fires_triggers(self) -> bool:
+        changes = (self.change, *(step.does for step in self.steps))
+        return any(isinstance(each, WrittenChange) and each.firing is not None for each in changes)
 
     @property
     def only_reads(self) -> bool:
@@ -319,7 +325,7 @@ def _written(bound: BoundQuery | BoundChange, catalog: Catalog, parameters: int)
         return write_query(emitter, bound)
     changes = ChangeEmitter(catalog, parameters)
     changes.has_key_columns = True
-    return changes.change(bound)
+    return planned_change(changes, bound, catalog, parameters)
 
 
 def result_columns(outputs: Sequence[Output]) -> tuple[ResultColumn, ...]:

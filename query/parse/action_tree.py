@@ -131,6 +131,15 @@ class SetSharding:
     reset: bool
 
 
+@dataclass(frozen=True, slots=True)
+class EnableTrigger:
+    """ENABLE TRIGGER and DISABLE TRIGGER."""
+
+    enabled: str  # see `definitions.Trigger`
+    name: str  # "": ALL or USER
+    is_all: bool = False
+
+
 Action = (
     AddColumn
     | DropColumn
@@ -151,4 +160,5 @@ Action = (
     | SetOwner
     | SetSharding
     | Tune
+    | EnableTrigger
 )

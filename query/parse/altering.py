@@ -15,6 +15,7 @@ from query.parse.action_tree import (
     DropConstraint,
     DropExpression,
     DropIdentity,
+    EnableTrigger,
     Rename,
     RenameColumn,
     RenameConstraint,
@@ -28,12 +29,14 @@ from query.parse.action_tree import (
     Tune,
     ValidateConstraint,
 )
-from query.parse.creating import Creating
+from query.parse.creating import KINDS, Creating
 from query.parse.definition_tree import Alter, AlterSequence, Comment, Definition, Drop, Truncate
+from query.parse.functions import needs_engine
+from query.parse.routine_tree import MEMBER_KINDS, CommentOnMember
 from query.parse.table_tree import Names, SequenceOption
 from query.parse.tokens import Kind
 
-RELATIONS = ("table", "index", "view", "sequence")
+RELATIONS = ("table", "index", "view", "sequence", "materialized view")
 
 NOT_OF_TABLES = (
     ("attach", "partition"),
@@ -42,13 +45,22 @@ NOT_OF_TABLES = (
     ("no", "inherit"),
     ("of",),
     ("not", "of"),
-    ("enable",),
-    ("disable",),
+    ("enable", "row", "level", "security"),
+    ("disable", "row", "level", "security"),
+    ("enable", "rule"),
+    ("enable", "always", "rule"),
+    ("enable", "replica", "rule"),
+    ("disable", "rule"),
     ("force", "row"),
     ("no", "force"),
     ("replica", "identity"),
 )
 """What ALTER TABLE can do there, and cannot do here."""
+
+TRIGGER_STATES = {"enable": "O", "disable": "D", "enable replica": "R", "enable always": "A"}
+
+OF_CREATE = ("constraint", "default", "procedural", "trusted")
+"""Words that begin a kind of object only after CREATE."""
 
 OF_DISKS = (("cluster", "on"), ("set", "without", "cluster"), ("set", "without", "oids"), ("set", "tablespace"))
 OF_LOGS = (("set", "logged"), ("set", "unlogged"), ("set", "access", "method"))
@@ -65,7 +77,9 @@ class Altering(Creating):
             raise unsupported("ALTER DEFAULT PRIVILEGES", position=at + 1)
         if self.is_word("system") or self.is_word("large", "object"):
             raise unsupported(f"ALTER {self.next.text.upper()}", position=at + 1)
-        kind = self.one_of(*RELATIONS, "schema", "database", "role", "user", "group") or self.refuse()
+        kind = self._kind(*MEMBER_KINDS, "user", "group")
+        if kind in MEMBER_KINDS:
+            return self.alter_member(kind, at)
         if kind in RELATIONS:
             return self._relation(kind, at)
         if kind in ("role", "user", "group"):
@@ -76,6 +90,11 @@ class Altering(Creating):
         if kind == "database" and not (self.is_word("rename") or self.is_word("owner")):
             raise unsupported("ALTER DATABASE other than RENAME TO and OWNER TO", position=at + 1)
         return Alter(kind, name, (self._of_any(),), at)
+
+    def _kind(self, *others: str) -> str:
+        """Read the words that name a kind of object."""
+        kinds = (*others, *RELATIONS, "schema", "database", "role")
+        return next((kind for kind in kinds if self.take(*kind.split())), "") or self.refuse()
 
     def _relation(self, kind: str, at: int) -> Alter | AlterSequence:
         if self.is_word("all", "in"):
@@ -106,9 +125,13 @@ class Altering(Creating):
 
     def _action(self) -> Action:
         at = self.next.at
+        for clause, enabled in TRIGGER_STATES.items():
+            if self.take(*clause.split(), "trigger"):
+                group = self.one_of("all", "user") if enabled in "OD" else ""
+                return EnableTrigger(enabled, "" if group else self.name(), group == "all")
         for words in NOT_OF_TABLES:
             if self.is_word(*words):
-                raise unsupported(f"ALTER TABLE … {' '.join(words).upper()}", position=at + 1)
+                raise needs_engine(f"ALTER TABLE … {' '.join(words).upper()}", at)
         if self.take("add"):
             return self._add()
         if self.take("drop"):
@@ -234,8 +257,11 @@ class Altering(Creating):
         if self.is_word("drop", "owned"):
             return self.owned()
         self.expect("drop")
-        self.refuse_by_name("DROP", at)
-        kind = self.one_of(*RELATIONS, "schema", "database", "role", "user", "group") or self.refuse()
+        self.take("procedural")
+        others = (*(" ".join(words) for words in KINDS if words[0] not in OF_CREATE), *MEMBER_KINDS)
+        kind = self._kind(*others, "user", "group")
+        if kind in others:
+            return self.drop_members(kind, at)
         kind = "role" if kind in ("user", "group") else kind
         if kind == "index":
             self.take("concurrently")
@@ -269,11 +295,15 @@ class Altering(Creating):
         self.take_mark("*")
         return found
 
-    def comment(self) -> Comment:
+    def comment(self) -> Comment | CommentOnMember:
         at = self.next.at
         self.expect("comment", "on")
         self.refuse_by_name("COMMENT ON", at)
-        kind = self.one_of(*RELATIONS, "column", "constraint", "schema", "database", "role") or self.refuse()
+        kind = self._kind(*MEMBER_KINDS, "column", "constraint")
+        if kind in MEMBER_KINDS:
+            target = self.member_name(kind)
+            self.expect("is")
+            return CommentOnMember(kind, target, None if self.take("null") else self.string(), at)
         name = self.names()
         on: Names = ()
         if kind == "constraint":

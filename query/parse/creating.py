@@ -12,6 +12,7 @@ from query.parse.command_tree import Execute
 from query.parse.definition_tree import (
     CreateDatabase,
     CreateIndex,
+    CreateMaterializedView,
     CreateSchema,
     CreateSequence,
     CreateTable,
@@ -19,19 +20,19 @@ from query.parse.definition_tree import (
     CreateView,
     Definition,
     IndexKey,
+    Refresh,
     SchemaElement,
 )
-from query.parse.roles import Roles
+from query.parse.functions import needs_engine
+from query.parse.members import Members
 from query.parse.table_tree import Names, ShardOptions
 from query.parse.tokens import Kind
 from query.parse.tree import Query, SortKey, Values
 
 NOT_HERE = """access method;aggregate;cast;collation;constraint trigger;conversion;default conversion;domain;
-    event trigger;
-    extension;foreign data wrapper;foreign table;function;language;materialized view;operator;operator class;
-    operator family;policy;procedural language;procedure;publication;routine;rule;server;statistics;subscription;
-    tablespace;text search configuration;text search dictionary;text search parser;text search template;transform;
-    trigger;trusted language;type;user mapping"""
+    event trigger;foreign data wrapper;foreign table;language;operator;operator class;operator family;policy;
+    procedural language;procedure;publication;rule;server;statistics;subscription;tablespace;text search configuration;
+    text search dictionary;text search parser;text search template;transform;trusted language;user mapping"""
 """What PostgreSQL has and this database has not."""
 
 KINDS = sorted((tuple(kind.split()) for kind in NOT_HERE.split(";")), key=len, reverse=True)
@@ -40,7 +41,7 @@ INDEX_METHODS = ("btree", "hash", "gin", "gist", "brin")
 """An index is ordered here in any case, and finds what a hash index would."""
 
 
-class Creating(Roles):
+class Creating(Members):
     """Reads CREATE."""
 
     def create(self) -> Definition | Execute:
@@ -48,6 +49,10 @@ class Creating(Roles):
         self.expect("create")
         replace = self.take("or", "replace")
         self.refuse_by_name("CREATE", at)
+        if self.take("function"):
+            return self.create_function(at, replaces=replace)
+        if self.take("trigger"):
+            return self.create_trigger(at, replaces=replace)
         if replace and not (self.is_word("view") or self.next.text in ("temp", "temporary", "recursive")):
             self.refuse()
         temporary = bool(self.one_of("temporary", "temp"))
@@ -65,6 +70,12 @@ class Creating(Roles):
             return self._view(at, replace=replace, temporary=temporary)
         if temporary:
             self.refuse()
+        if self.take("type"):
+            return self.create_type(at)
+        if self.take("extension"):
+            return self.create_extension(at)
+        if self.take("materialized", "view"):
+            return self._materialized_view(at)
         if self.is_word("index") or self.is_word("unique"):
             return self._index(at)
         if self.take("schema"):
@@ -77,7 +88,7 @@ class Creating(Roles):
         """Raises 0A000 if something comes next that PostgreSQL has, and this database has not."""
         for kind in KINDS:
             if self.is_word(*kind):
-                raise unsupported(f"{verb} {' '.join(kind).upper()}", position=at + 1)
+                raise needs_engine(f"{verb} {' '.join(kind).upper()}", at)
 
     # --- tables -----------------------------------------------------------------------------------------------
 
@@ -98,9 +109,7 @@ class Creating(Roles):
             self.expect("as")
             executed = self.execute() if self.is_word("execute") else None
             query = self.query() if executed is None else Query(Values((), at), at)
-            with_data = not self.take("with", "no", "data")
-            if with_data:
-                self.take("with", "data")
+            with_data = self._with_data()
             made = CreateTableAs(
                 name, columns, query, with_data, at, temporary, if_not_exists, on_commit, parameters, sharding
             )
@@ -110,6 +119,9 @@ class Creating(Roles):
         self.expect_mark(")")
         parameters, sharding, on_commit = self._behind_table(at)
         return CreateTable(name, elements, at, temporary, if_not_exists, on_commit, parameters, sharding)
+
+    def _with_data(self) -> bool:
+        return self.take("with", "data") or not self.take("with", "no", "data")
 
     def _has_only_names(self) -> bool:
         """Whether it is a table made AS a query."""
@@ -196,6 +208,28 @@ class Creating(Roles):
             check = self.one_of("local", "cascaded") or "cascaded"
             self.expect("check", "option")
         return CreateView(name, columns, query, at, replace, temporary, check, parameters)
+
+    def _materialized_view(self, at: int) -> CreateMaterializedView:
+        if_not_exists = self.take("if", "not", "exists")
+        name = self.names()
+        columns = self.column_names() if self.is_mark("(") else ()
+        if self.take("using"):
+            self.table_method()
+        parameters, sharding = self.table_parameters() if self.take("with") else ((), ())
+        if sharding:
+            raise unsupported("a sharded materialized view", position=at + 1)
+        if self.take("tablespace"):
+            self.name()
+        self.expect("as")
+        query = self.query()
+        table = CreateTableAs(name, columns, query, self._with_data(), at, False, if_not_exists, "", parameters)
+        return CreateMaterializedView(table, at)
+
+    def refresh(self) -> Refresh:
+        at = self.next.at
+        self.expect("refresh", "materialized", "view")
+        concurrently = self.take("concurrently")
+        return Refresh(self.names(), concurrently, self._with_data(), at)
 
     # --- what holds them --------------------------------------------------------------------------------------
 

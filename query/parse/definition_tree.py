@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from mesh.dataclass import dataclass
 from query.parse.action_tree import Action
+from query.parse.routine_tree import MemberDefinition
 from query.parse.table_tree import Element, Names, RoleName, SequenceOption, ShardOptions
 from query.parse.tree import Expression, Query, SortKey, TypeName
 
@@ -71,6 +72,22 @@ class CreateView:
     temporary: bool = False
     check_option: str = ""  # local, cascaded
     parameters: Names = ()  # of WITH (…)
+
+
+@dataclass(frozen=True, slots=True)
+class CreateMaterializedView:
+    table: CreateTableAs
+    at: int
+
+
+@dataclass(frozen=True, slots=True)
+class Refresh:
+    """REFRESH MATERIALIZED VIEW."""
+
+    name: Names
+    concurrently: bool
+    with_data: bool
+    at: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,4 +260,7 @@ Definition = (
     | Grant
     | GrantRole
     | ReassignOwned
+    | CreateMaterializedView
+    | Refresh
+    | MemberDefinition
 )

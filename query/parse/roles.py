@@ -17,7 +17,7 @@ from query.parse.definition_tree import (
     ReassignOwned,
     RoleOption,
 )
-from query.parse.parameters import Parameters
+from query.parse.functions import Functions
 from query.parse.table_tree import Names, RoleName
 from query.parse.tokens import Kind
 from query.parse.tree import TypeName
@@ -31,13 +31,13 @@ WITH_MEMBERS = {("in", "role"): "in role", ("in", "group"): "in role", ("role",)
 IN_SCHEMA = ("tables", "sequences", "functions", "procedures", "routines")
 
 NOT_GRANTED = (
-    ("procedure", "routine", "domain", "language", "tablespace", "type", "parameter"),
+    ("procedure", "domain", "language", "tablespace", "parameter"),
     (("foreign", "data"), ("foreign", "server"), ("large", "object")),
 )
 """Kinds of objects that are not here, by one word and by two."""
 
 
-class Roles(Parameters):
+class Roles(Functions):
     """Reads statements about roles."""
 
     def role_name(self) -> RoleName:
@@ -127,8 +127,11 @@ class Roles(Parameters):
         if not self.take("on"):
             return self._grant_role(privileges, at, revoke=revoke)
         arguments: list[tuple[TypeName, ...] | None] = []
-        if self.is_word("function") and self.ahead().kind in (Kind.WORD, Kind.NAME):
-            kind, objects = self.advance().text, self.listed(lambda: self._function(arguments))
+        is_kind = self.ahead().kind in (Kind.WORD, Kind.NAME) and self.ahead().text not in ("to", "from")
+        if is_kind and self.one_of("function", "routine"):
+            functions = self.listed(self.signature)
+            kind, objects = "function", tuple(each.name for each in functions)
+            arguments += (each.arguments for each in functions)
         else:
             kind, objects = self._objects(at)
         self.expect("from" if revoke else "to")
@@ -140,22 +143,6 @@ class Roles(Parameters):
             raise unsupported("GRANTED BY other than CURRENT_USER", position=at + 1)
         cascade = revoke and self.one_of("cascade", "restrict") == "cascade"
         return Grant(privileges, kind, objects, roles, at, revoke, grant_option, cascade, tuple(arguments))
-
-    def _function(self, arguments: list[tuple[TypeName, ...] | None]) -> Names:
-        """Its name; the types that stand behind it are added to these."""
-        name = self.names()
-        if not self.take_mark("("):
-            arguments.append(None)
-            return name
-        arguments.append(() if self.is_mark(")") else self.listed(self._argument))
-        self.expect_mark(")")
-        return name
-
-    def _argument(self) -> TypeName:
-        """Its type; in front of that may stand what it is called, and which way it goes."""
-        self.one_of("in", "variadic")
-        found = self.type_name()
-        return found if self.is_mark(",") or self.is_mark(")") else self.type_name()
 
     def _privileges(self) -> tuple[Privilege, ...]:
         if self.take("all"):
@@ -193,7 +180,7 @@ class Roles(Parameters):
             raise unsupported(f"GRANT or REVOKE on a {self.next.text}", position=at + 1)
         kind = "table"
         if self.ahead().kind in (Kind.WORD, Kind.NAME) and self.ahead().text not in ("to", "from"):
-            kind = self.one_of("table", "sequence", "schema", "database") or self.refuse()
+            kind = self.one_of("table", "sequence", "schema", "database", "type") or self.refuse()
         return kind, self.listed(self.names)
 
     def owned(self) -> ReassignOwned:

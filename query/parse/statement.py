@@ -6,15 +6,17 @@ from collections.abc import Callable
 from dataclasses import replace
 from itertools import islice
 
-from query.errors import SqlError, unsupported
+from query.errors import SqlError
 from query.limits import Limit
 from query.parse.command_tree import Command
 from query.parse.commands import Commands
 from query.parse.definition_tree import CreateTableAs, Definition
+from query.parse.functions import needs_engine
+from query.parse.routine_tree import Do
 from query.parse.tokens import Kind, Token, each_token, tokens_of
 from query.parse.tree import Delete, Expression, Insert, Query, Select, Update
 
-Statement = Query | Insert | Update | Delete | Definition | Command
+Statement = Query | Insert | Update | Delete | Definition | Command | Do
 
 TOKENS_MAX = 250_000
 """Of one statement; it takes Python ten seconds to understand them. A text between quotes is one."""
@@ -22,7 +24,7 @@ TOKENS_MAX = 250_000
 VALUES_TOKENS_MAX = 1 << 20
 """Of one with VALUES, which is mostly commas and constants: any mebibyte of them passes, in some 200 MB."""
 
-NOT_HERE = ("call", "do", "import", "load", "security")
+NOT_HERE = ("call", "import", "load", "security")
 """Statements that this database has not."""
 
 
@@ -36,13 +38,15 @@ class Statements(Commands):
     def _reader(self, word: str) -> Callable[[], Statement] | None:
         """Who reads statements that begin with this word; None: they are queries, or none at all."""
         if word in NOT_HERE:
-            raise unsupported(word.upper(), position=self.next.at + 1)
+            raise needs_engine(word.upper(), self.next.at)
         if word in ("begin", "start", "commit", "end", "rollback", "abort", "savepoint", "release"):
             return self.transaction
         if word in ("analyze", "analyse", "vacuum", "reindex", "cluster", "checkpoint"):
             return self.maintain
         return {
             "create": self.create,
+            "do": self.do,
+            "refresh": self.refresh,
             "alter": self.alter,
             "drop": self.drop,
             "truncate": self.truncate,

@@ -6,6 +6,7 @@ PostgreSQL's language, names resolved, and are understood anew when they are use
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from mesh.dataclass import dataclass
@@ -15,6 +16,15 @@ CATALOG = Codec(Limits(text_bytes_max=256 * 1024, items_max=20_000))
 
 FIRST_OID = 16384
 """Of objects that people make; PostgreSQL's own are below."""
+
+ROW_TYPE = 0x8000_0000
+"""Added to the oid of a table or view, this gives the oid of its row type. Objects have smaller oids."""
+
+ROW_ARRAY = 0xC000_0000
+"""The same for the array type of a row type."""
+
+NEWER_KIND = re.compile(rb"\x93[\xa0-\xbf]catalog\.(?!database|instance|role|schema|table|sharded|index|view|sequence)")
+"""Matches the start of an encoded record that nodes below feature level 20 cannot read."""
 
 PUBLIC = 0
 """Among the grantees of a `Grant`: everybody."""
@@ -275,6 +285,9 @@ class View:
     needs: tuple[int, ...] = ()  # tables and views that the query speaks of: none of them goes before this one
     seen: tuple[int, ...] = ()  # how many columns each of those had then: `a NATURAL JOIN b` goes by no others
 
+    def as_view(self) -> View:
+        return self
+
 
 @CATALOG.message("catalog.sequence")
 @dataclass(frozen=True, slots=True)
@@ -306,6 +319,11 @@ class MaterializedView(Table):
     needs: tuple[int, ...] = ()
     seen: tuple[int, ...] = ()
     is_populated: bool = True
+
+    def as_view(self) -> View:
+        """Return the plain view that has the same query."""
+        columns = tuple(ViewColumn(each.name, each.type, each.typmod) for each in self.columns if each.is_visible)
+        return View(self.oid, self.schema, self.name, self.owner, self.query, columns, (), "", self.needs, self.seen)
 
 
 @dataclass(frozen=True, slots=True)

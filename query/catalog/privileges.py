@@ -221,9 +221,11 @@ def require_all(catalog: Catalog, role: Role, needs: Iterable[Need]) -> None:
     """Raises 42501 unless a statement may do all that it does. A view reads with its owner's rights."""
     is_superuser = "s" in role.attributes
     for oid, wanted, owner in needs:
+        found = catalog.find(oid)
+        if type(found) is MaterializedView:
+            _check_materialized(found, wanted[0])
         if is_superuser and not owner:
             continue
-        found = catalog.find(oid)
         who = catalog.find(owner) if owner else role
         if not isinstance(found, Table | View | Sequence | Schema | Function):
             continue
@@ -231,6 +233,15 @@ def require_all(catalog: Catalog, role: Role, needs: Iterable[Need]) -> None:
             raise _denied(found)
         if len(wanted) == 1 or not _may_by_columns(catalog, who, found, wanted[0], wanted[1:]):
             require(catalog, who, found, wanted[0])
+
+
+def _check_materialized(view: MaterializedView, privilege: str) -> None:
+    """Refuse what no role may do with a materialized view."""
+    if privilege in "awd":
+        raise SqlError("42809", f'cannot change materialized view "{view.name}"')
+    if not view.is_populated:
+        hint = "Use the REFRESH MATERIALIZED VIEW command."
+        raise SqlError("55000", f'materialized view "{view.name}" has not been populated', hint=hint)
 
 
 def _may_by_columns(catalog: Catalog, role: Role, found: Grantable, privilege: str, columns: str) -> bool:

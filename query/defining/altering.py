@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from query.catalog.catalog import constraints_of
-from query.catalog.definitions import Key, Object, Relation, Table, View
+from query.catalog.definitions import Key, MaterializedView, Object, Relation, Table, View
 from query.defining.column_types import set_types
 from query.defining.columns import check_collation, column_named, default_of, find_column, type_named, with_column
 from query.defining.constraints import add_constraint, no_nulls, verify
@@ -21,6 +21,7 @@ from query.defining.roles import role_to_rename
 from query.defining.sequences import sequence_for, sequences_of, with_options
 from query.defining.sharding import refuse_lost_key, refuse_nullable_key, set_sharding
 from query.defining.tables import add_column, check_identity, fill_with_default
+from query.defining.triggers import enable_trigger
 from query.errors import SqlError, unsupported
 from query.parse.action_tree import (
     Action,
@@ -31,6 +32,7 @@ from query.parse.action_tree import (
     DropConstraint,
     DropExpression,
     DropIdentity,
+    EnableTrigger,
     Rename,
     RenameColumn,
     RenameConstraint,
@@ -127,7 +129,7 @@ def _found(draft: Draft, statement: Alter) -> Object | None:
 
 
 def _table(found: Object) -> Table:
-    if not isinstance(found, Table):
+    if not isinstance(found, Table) or isinstance(found, MaterializedView):
         raise SqlError("42809", f'"{found.name}" is not a table')
     return found
 
@@ -148,6 +150,11 @@ def _act(draft: Draft, found: Object, action: Action) -> None:
             raise unsupported("a view with check_option, security_barrier or security_invoker")
         case Tune():
             pass
+        case _ if isinstance(found, MaterializedView):
+            detail = "This operation is not supported for materialized views."
+            raise SqlError("42809", f'this ALTER action cannot be performed on relation "{found.name}"', detail=detail)
+        case EnableTrigger():
+            enable_trigger(draft, _table(found), action)
         case _:
             _act_on_table(draft, _table(found), action)
 

@@ -12,7 +12,7 @@ from functools import partial
 from query.catalog.definitions import Column, ShardedTable, Table
 from query.defining.columns import check_storable, column_named, type_named, with_column
 from query.defining.constraints import check_comparable, check_ordered, no_nulls, verify
-from query.defining.dependencies import views_on
+from query.defining.dependencies import describe, triggers_on, views_on
 from query.defining.draft import Draft
 from query.defining.expressions import bind, uses
 from query.defining.indexes import is_unique, written_for
@@ -21,6 +21,7 @@ from query.defining.planned import Convert
 from query.defining.queries import speaks_of_column
 from query.defining.sequences import sequences_of, with_options
 from query.defining.sharding import refuse_retyping
+from query.defining.uses import Thing
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.action_tree import SetType
@@ -87,9 +88,12 @@ def _check_unused(draft: Draft, table: Table, column: Column) -> None:
             what = "cannot alter type of a column used by a generated column"
             detail = f'Column "{column.name}" is used by generated column "{other.name}".'
             raise SqlError("0A000", what, detail=detail)
+    for trigger in triggers_on(draft, table, column.number):
+        detail = f'{describe(draft, Thing(trigger.oid))} depends on column "{column.name}"'
+        raise SqlError("0A000", "cannot alter type of a column used in a trigger definition", detail=detail)
     for view in views_on(draft, table.oid):
         if speaks_of_column(draft, view, table, column.number):
-            detail = f'rule _RETURN on view {draft.shown(view)} depends on column "{column.name}"'
+            detail = f'rule _RETURN on {describe(draft, Thing(view.oid))} depends on column "{column.name}"'
             raise SqlError("0A000", "cannot alter type of a column used by a view or rule", detail=detail)
 
 

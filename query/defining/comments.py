@@ -26,7 +26,7 @@ def comment(draft: Draft, statement: Comment) -> str:
             schema = draft.schema(statement.name[0])
             draft.require_owner(schema)
             draft.put(replace(schema, comment=text))
-        case "table" | "view" | "index" | "sequence" as kind:
+        case "table" | "view" | "materialized view" | "index" | "sequence" as kind:
             if draft.find(statement.name) is None and draft.key_named(statement.name) is not None:
                 raise unsupported("a comment on the index of a constraint", position=statement.at + 1)
             found = draft.relation(statement.name)

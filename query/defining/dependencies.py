@@ -9,27 +9,31 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from mesh.dataclass import dataclass
 from query.catalog.catalog import constraints_of
-from query.catalog.definitions import Index, Relation, Schema, Sequence, Table, View
+from query.catalog.definitions import (
+    Function,
+    Index,
+    MaterializedView,
+    Relation,
+    Schema,
+    Sequence,
+    Table,
+    Trigger,
+    View,
+)
+from query.defining.callers import calls_overload, everything
 from query.defining.draft import Draft, kind_of
 from query.defining.expressions import relations_in, uses
 from query.defining.queries import groups_by_key, speaks_of_column, with_columns_renamed
+from query.defining.uses import Thing, used_by
 from query.errors import SqlError
+from query.types import ENUMS
 
 SHOWN_MAX = 100
 """Of the details' lines, as in PostgreSQL."""
 
 
-@dataclass(frozen=True, slots=True)
-class Thing:
-    """An object of the catalog, or a part of a table."""
-
-    oid: int
-    column: int = 0
-    constraint: int = 0
-    default: bool = False  # of the column
-
+__all__ = ["Thing", "describe", "drop", "tables", "triggers_on", "views_on"]
 
 Dependent = tuple[Thing, bool]
 """What depends on something, and whether it goes with it without a word."""
@@ -45,7 +49,7 @@ def drop(draft: Draft, wanted: list[Thing], *, cascade: bool) -> None:
     automatic = set(wanted)
     waiting = list(reversed(wanted))
     order: list[Thing] = []
-    on_relations = _on_relations(draft)
+    on_relations = _on_relations(draft) if wanted else {}
     while waiting:
         thing = waiting.pop()
         order.append(thing)
@@ -66,7 +70,7 @@ def drop(draft: Draft, wanted: list[Thing], *, cascade: bool) -> None:
 def _age(dependent: Dependent) -> int:
     """PostgreSQL tells of what is older first."""
     thing, _ = dependent
-    return thing.constraint or thing.oid
+    return thing.constraint or thing.oid % ENUMS
 
 
 def _tell(draft: Draft, wanted: list[Thing], others: list[tuple[Thing, Thing]], *, cascade: bool) -> None:
@@ -104,6 +108,8 @@ def describe(draft: Draft, thing: Thing) -> str:
     found = draft.catalog.find(thing.oid)
     assert found is not None, f"{thing} is in the catalog"
     whole = f"{kind_of(found)} {draft.shown(found)}"
+    if isinstance(found, Trigger):
+        return f"{whole} on {describe(draft, Thing(found.table))}"
     if isinstance(found, Table) and thing.constraint:
         name = next(each.name for each in constraints_of(found) if each.oid == thing.constraint)
         return f"constraint {name} on {whole}"
@@ -122,6 +128,11 @@ def _dependents(draft: Draft, thing: Thing, on_relations: Mapping[int, list[Depe
     match found:
         case Schema():
             yield from ((Thing(each.oid), False) for each in draft.catalog.relations(found.oid) if not _is_part(each))
+            members = draft.catalog.members(found.database)
+            yield from ((Thing(m.oid), False) for m in members if not isinstance(m, Trigger) and m.schema == found.oid)
+        case Function():
+            users = on_relations.get(thing.oid, ())
+            yield from (user for user in users if calls_overload(draft, user[0], found))
         case Table() if thing.constraint:
             yield from _on_constraint(draft, found, thing.constraint)
         case Table() if thing.column and not thing.default:
@@ -135,10 +146,10 @@ def _is_part(found: Relation) -> bool:
     return isinstance(found, Index) or (isinstance(found, Sequence) and found.table != 0)
 
 
-def views_on(draft: Draft, oid: int) -> list[View]:
+def views_on(draft: Draft, oid: int) -> list[View | MaterializedView]:
     """The views that speak of a relation."""
     every = draft.catalog.everything(draft.context.database)
-    return [view for view in every if isinstance(view, View) and oid in view.needs]
+    return [view for view in every if isinstance(view, View | MaterializedView) and oid in view.needs]
 
 
 def tables(draft: Draft) -> Iterator[Table]:
@@ -147,13 +158,17 @@ def tables(draft: Draft) -> Iterator[Table]:
 
 
 def _on_relations(draft: Draft) -> Mapping[int, list[Dependent]]:
-    """What depends on each whole relation. In one look at all of them, for a schema may go with thousands."""
+    """What depends on each whole object. In one look at all of them, for a schema may go with thousands."""
     found: dict[int, list[Dependent]] = defaultdict(list)
-    for each in draft.catalog.everything(draft.context.database):
+    for each in everything(draft):
+        for part, oid in dict.fromkeys(used_by(draft.catalog, each)):
+            found[oid].append((part, False))
         match each:
+            case Trigger():
+                found[each.table].append((Thing(each.oid), True))
             case Index() | Sequence():
                 found[each.table].append((Thing(each.oid), True))
-            case View():
+            case View() | MaterializedView():
                 for oid in {*each.needs, *relations_in(each.query)}:
                     found[oid].append((Thing(each.oid), False))
             case Table():
@@ -187,6 +202,12 @@ def _on_constraint(draft: Draft, table: Table, oid: int) -> Iterator[Dependent]:
                 yield Thing(other.oid, constraint=foreign.oid), False
 
 
+def triggers_on(draft: Draft, table: Table, number: int) -> list[Trigger]:
+    """List the triggers that name a column, in UPDATE OF or in their condition."""
+    name, every = table.columns[number - 1].name, draft.catalog.triggers(table.oid)
+    return [each for each in every if number in each.columns or (each.when and uses(each.when, name))]
+
+
 def _on_column(draft: Draft, table: Table, number: int) -> Iterator[Dependent]:
     name = table.columns[number - 1].name
     for other in tables(draft):
@@ -203,6 +224,7 @@ def _on_column(draft: Draft, table: Table, number: int) -> Iterator[Dependent]:
     for column in table.columns:
         if column.generated and not column.hidden and uses(column.generated, name):
             yield Thing(table.oid, column.number), False
+    yield from ((Thing(trigger.oid), False) for trigger in triggers_on(draft, table, number))
     for sequence in _owned_by(draft, table, number):
         yield Thing(sequence.oid), True
     for view in views_on(draft, table.oid):

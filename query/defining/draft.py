@@ -9,14 +9,21 @@ from query.backend import Notice
 from query.bind.coercions import located
 from query.catalog.catalog import PG_CATALOG, PG_TEMP, Catalog, Member
 from query.catalog.definitions import (
+    ROW_ARRAY,
+    ROW_TYPE,
     Database,
+    EnumType,
+    Extension,
+    Function,
     Index,
     Key,
+    MaterializedView,
     Object,
     Relation,
     Role,
     Schema,
     Table,
+    Trigger,
     View,
 )
 from query.catalog.definitions import Sequence as SequenceOf
@@ -25,6 +32,8 @@ from query.defining.planned import Change, Context, Planned, Step
 from query.errors import SqlError, unsupported
 from query.parse.table_tree import RoleName
 from query.parse.written import qualified, quoted
+from query.resolution.types import format_type
+from query.resolution.user_types import shown_user_type
 
 __all__ = ["Draft", "kind_of"]
 
@@ -164,15 +173,30 @@ class Draft:
         if len(name) == 3 and (database is None or database.name != name[0]):
             raise unsupported(f"the cross-database reference {'.'.join(name)}")
 
-    def is_visible(self, found: Relation) -> bool:
+    def is_visible(self, found: Relation | Function) -> bool:
         """Whether its name alone means it."""
+        if isinstance(found, Function):
+            return found in self.catalog.search_functions(self.context.database, self.path, found.name)
         return self.catalog.search(self.context.database, self.path, found.name) == found
 
     def shown(self, found: Object) -> str:
         """Its name as errors have it: with its schema where that is needed."""
-        if isinstance(found, Database | Role | Schema) or self.is_visible(found):
+        if isinstance(found, EnumType):
+            return self.shown_type(found.oid)
+        if isinstance(found, Database | Role | Schema | Trigger | Extension):
             return quoted(found.name)
-        return qualified((self.catalog.schema_of(found).name, found.name))
+        name = (
+            quoted(found.name)
+            if self.is_visible(found)
+            else qualified((self.catalog.schema_of(found).name, found.name))
+        )
+        return f"{name}({','.join(map(self.shown_type, found.signature))})" if isinstance(found, Function) else name
+
+    def shown_type(self, type_: int) -> str:
+        """Write a type's name for a message."""
+        if type_ >= ROW_TYPE and (relation := self.catalog.find(type_ % (ROW_ARRAY - ROW_TYPE))) is not None:
+            return self.shown(relation) + "[]" * (type_ >= ROW_ARRAY)
+        return shown_user_type(self.catalog, self.context.database, self.path, type_) or format_type(type_)
 
     # --- relations --------------------------------------------------------------------------------------------
 
@@ -210,7 +234,7 @@ class Draft:
 
     def table(self, name: Sequence[str], at: int = -1) -> Table:
         found = self.relation(name, at)
-        if not isinstance(found, Table):
+        if not isinstance(found, Table) or isinstance(found, MaterializedView):
             raise SqlError("42809", f'"{found.name}" is not a table')
         return found
 

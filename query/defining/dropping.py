@@ -110,6 +110,8 @@ def _drop_database(draft: Draft, statement: Drop) -> None:
         raise SqlError("42809", f'cannot drop database "{name}" because it is an attached instance', hint=hint)
     if found.oid == draft.context.database:
         raise SqlError("55006", "cannot drop the currently open database")
+    for member in draft.catalog.members(found.oid):
+        draft.remove(member.oid)
     for schema in draft.catalog.schemas(found.oid):
         if schema.name != PG_TEMP:
             for relation in draft.catalog.relations(schema.oid):

@@ -21,6 +21,7 @@ from query.catalog.catalog import PG_TEMP, Catalog
 from query.catalog.definitions import Table
 from query.defining.draft import Draft
 from query.defining.moments import Moments
+from query.defining.uses import accepts
 from query.errors import SqlError
 from query.extensions.installed import STORED_SCHEMA
 from query.extensions.signatures import changeable
@@ -93,10 +94,10 @@ def bind(draft: Draft, expression: tree.Expression, table: Table | None, place: 
     if any(isinstance(node, tree.Parameter) for node in nodes(expression)):
         number = next(node.number for node in nodes(expression) if isinstance(node, tree.Parameter))
         raise SqlError("42P02", f"there is no parameter ${number}")
-    return _bound_by(binder(draft), draft, expression, table, place)
+    return bound_by(binder(draft), draft, expression, table, place)
 
 
-def _bound_by(found: Binder, draft: Draft, expression: tree.Expression, table: Table | None, place: str) -> Bound:
+def bound_by(found: Binder, draft: Draft, expression: tree.Expression, table: Table | None, place: str) -> Bound:
     scope = Scope(clause=Clause(place))
     if table is not None:
         scope.namespace = found.table_scan(table, None, draft.catalog.schema_of(table).name, 0)[1]
@@ -107,7 +108,7 @@ def stored(draft: Draft, expression: tree.Expression, table: Table | None = None
     """The expression as the catalog keeps it."""
     if any(isinstance(node, tree.Literal) and node.kind == "string" for node in nodes(expression)):
         moments = Moments(binder(draft).context)
-        _bound_by(moments, draft, expression, table, "definitions")
+        bound_by(moments, draft, expression, table, "definitions")
         expression = rewritten(expression, moments.fixed)
     return written(rewritten(expression, resolver(draft, table)))
 
@@ -117,6 +118,8 @@ def resolver(draft: Draft, table: Table | None) -> Callable[[object], object]:
 
     def change(node: object) -> object:
         match node:
+            case tree.Call(name=(name,)) if schema := _schema_called(draft, node):
+                return replace(node, name=(schema, name))
             case tree.Name(parts=(*_, qualifier, name), at=at) if table is not None and qualifier == table.name:
                 return tree.Name((name,), at)
             case tree.TypeName():
@@ -134,6 +137,16 @@ def resolver(draft: Draft, table: Table | None) -> Callable[[object], object]:
         return node
 
     return change
+
+
+def _schema_called(draft: Draft, call: tree.Call) -> str:
+    """Return the schema of the user-defined function that an unqualified call means; "" if it may mean another."""
+    found = draft.catalog.search_functions(draft.context.database, draft.path, call.name[0])
+    schemas = {draft.catalog.schema_of(each).name for each in found if accepts(each, call)}
+    if len(schemas) != 1:
+        return ""
+    counts = (len([each for each in line[3].split(",") if each]) for line in table("functions").lines(call.name[0]))
+    return "" if len(call.arguments) in counts else schemas.pop()
 
 
 def canonical(name: tree.TypeName) -> tree.TypeName:
@@ -186,7 +199,9 @@ def with_column_renamed(text: str, old: str, new: str) -> str:
     """A stored expression when a column that it may speak of has another name."""
 
     def change(node: object) -> object:
-        return tree.Name((new,), node.at) if isinstance(node, tree.Name) and node.parts == (old,) else node
+        if isinstance(node, tree.Name) and node.parts[-1] == old:
+            return tree.Name((*node.parts[:-1], new), node.at)  # a trigger's names begin with `old` or `new`
+        return node
 
     return written(rewritten(parse_expression(text), change)) if text else text
 

@@ -9,7 +9,18 @@ from collections.abc import Iterator
 from dataclasses import replace
 from itertools import product
 
-from query.catalog.definitions import PUBLIC, Database, Role, Schema, Sequence, Table, View
+from query.catalog.definitions import (
+    PUBLIC,
+    Database,
+    EnumType,
+    Extension,
+    Function,
+    Role,
+    Schema,
+    Sequence,
+    Table,
+    View,
+)
 from query.catalog.definitions import Grant as GrantOf
 from query.catalog.privileges import (
     ALL,
@@ -28,17 +39,17 @@ from query.catalog.privileges import (
     settled,
     upheld,
 )
-from query.defining.columns import type_named
 from query.defining.dependencies import Thing, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.roles import objects
+from query.defining.signatures import find_function, require_type
 from query.errors import SqlError, unsupported
 from query.parse.definition_tree import Grant, Privilege, ReassignOwned
+from query.parse.routine_tree import MemberName
 from query.parse.table_tree import Names, RoleName
-from query.resolution.tables import table
-from query.resolution.types import all_types, format_type
+from query.parse.tree import TypeName
 
-GRANTABLE = (Database, Schema, Table, View, Sequence)
+GRANTABLE = (Database, Schema, Table, View, Sequence, EnumType, Function)
 
 
 def grant(draft: Draft, statement: Grant) -> str:
@@ -94,9 +105,11 @@ def _is_public(role: RoleName) -> bool:
 def _objects(draft: Draft, statement: Grant) -> Iterator[Grantable]:
     kind = statement.kind
     if kind in ("functions", "procedures", "routines"):
+        for oid in [draft.schema(name[0]).oid for name in statement.objects]:
+            yield from draft.catalog.functions(oid) if kind != "procedures" else ()
         return
     if kind == "function":
-        _on_functions(draft, statement)
+        yield from _functions(draft, statement)
         return
     if kind in ("tables", "sequences"):
         wanted: tuple[type, ...] = (Table, View) if kind == "tables" else (Sequence,)
@@ -109,38 +122,31 @@ def _objects(draft: Draft, statement: Grant) -> Iterator[Grantable]:
         yield _object(draft, kind, name)
 
 
-def _on_functions(draft: Draft, statement: Grant) -> None:
-    """Everybody may call all that there are, and nobody can take that from them: to be allowed to changes nothing."""
+def _functions(draft: Draft, statement: Grant) -> Iterator[Function]:
     for name, arguments in zip(statement.objects, statement.arguments, strict=True):
-        if name[:-1] not in ((), ("pg_catalog",)):
-            draft.schema(name[0])
-        lines = table("functions").lines(name[-1]) if name[:-1] in ((), ("pg_catalog",)) else []
-        if arguments is None:
-            if len(lines) > 1:
-                hint = "Specify the argument list to select the function unambiguously."
-                raise SqlError("42725", f'function name "{".".join(name)}" is not unique', hint=hint)
-            if not lines:
-                raise SqlError("42883", f'could not find a function named "{".".join(name)}"')
-            continue
-        try:
-            types = [type_named(each)[0] for each in arguments]
-        except SqlError as error:
-            error.position = 0  # PostgreSQL does not say where either
-            raise
-        known = all_types().by_name
-        if not any(types == [known[each].oid for each in fields[3].rstrip("*").split(",") if each] for fields in lines):
-            told = ", ".join(map(format_type, types))
-            raise SqlError("42883", f"function {'.'.join(name)}({told}) does not exist")
+        if (found := find_function(draft, MemberName(name, arguments))) is not None:
+            yield found
+        else:
+            _on_built_in(statement)
+
+
+def _on_built_in(statement: Grant) -> None:
+    """Accept a grant on a built-in function, which everybody may call anyway."""
     for privilege in statement.privileges:
         if privilege.name not in ("all", "execute"):
             raise SqlError("0LP01", f"invalid privilege type {privilege.name.upper()} for function")
     if statement.revoke:
-        raise unsupported("REVOKE on a function", position=statement.at + 1)
+        raise unsupported("REVOKE on a built-in function", position=statement.at + 1)
 
 
 def _object(draft: Draft, kind: str, name: Names) -> Grantable:
     if kind == "schema":
         return draft.schema(name[0])
+    if kind == "type":
+        enum = draft.catalog.find(require_type(draft, TypeName(name, (), 0, -1)))
+        if not isinstance(enum, EnumType):
+            raise unsupported("GRANT or REVOKE on a type that is not an enum")
+        return enum
     if kind == "database":
         database = draft.catalog.database(name[0])
         if database is None:
@@ -241,6 +247,8 @@ def reassign_owned(draft: Draft, statement: ReassignOwned) -> str:
         for found in list(objects(draft)):
             if isinstance(found, GRANTABLE) and found.owner in owners:
                 draft.put(handed_over(found, new.oid))
+            elif isinstance(found, Extension) and found.owner in owners:
+                draft.put(replace(found, owner=new.oid))
         return "REASSIGN OWNED"
     for found in list(objects(draft)):
         if isinstance(found, GRANTABLE) and any(each.role in owners for each in found.grants):
@@ -249,7 +257,8 @@ def reassign_owned(draft: Draft, statement: ReassignOwned) -> str:
     mine = [
         Thing(found.oid)
         for found in objects(draft)
-        if isinstance(found, Schema | Table | View | Sequence) and found.owner in owners
+        if isinstance(found, Schema | Table | View | Sequence | EnumType | Function | Extension)
+        and found.owner in owners
     ]
     drop(draft, mine, cascade=statement.cascade)
     return "DROP OWNED"

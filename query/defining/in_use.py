@@ -12,7 +12,7 @@ from query.catalog.definitions import Index, ShardedTable, Table
 from query.defining.planned import Planned
 from query.errors import SqlError
 from query.parse.action_tree import Rename, RenameColumn, RenameConstraint, SetSchema
-from query.parse.definition_tree import Alter, Definition
+from query.parse.definition_tree import Alter, Definition, Refresh
 
 NAMES_ALONE = (Rename, RenameColumn, RenameConstraint, SetSchema)
 """Rows are read in the same way behind these."""
@@ -35,7 +35,7 @@ def _wanted(statement: Definition, planned: Planned, before: Catalog) -> Iterato
     """Tables, and what is done with each."""
     alters = isinstance(statement, Alter) and not all(isinstance(each, NAMES_ALONE) for each in statement.actions)
     for oid in planned.emptied:
-        yield oid, "TRUNCATE"
+        yield oid, "REFRESH MATERIALIZED VIEW" if isinstance(statement, Refresh) else "TRUNCATE"
     sharded = (now for _, now in planned.changes if isinstance(now, ShardedTable))
     renewed = {key.target for table in sharded for key in table.foreign_keys if key.target != table.oid}
     for oid, now in planned.changes:

@@ -9,9 +9,10 @@ from collections.abc import Callable, Iterable
 
 from query.bind.result_names import name_of
 from query.catalog.catalog import Catalog, constraints_of
-from query.catalog.definitions import Check, ForeignKey, IndexPart, Key, Table
+from query.catalog.definitions import Check, Extension, ForeignKey, IndexPart, Key, Table, View
 from query.parse.statement import parse_expression
 from query.parse.tokens import IDENTIFIER_BYTES_MAX
+from query.resolution.user_types import EXTENSION_TYPES
 
 Constraint = Key | ForeignKey | Check
 
@@ -49,6 +50,14 @@ def joined(names: Iterable[str]) -> str:
 def is_relation(catalog: Catalog, schema: int, name: str) -> bool:
     """Whether a relation of the schema has this name already; the index of a key is one."""
     return catalog.number_in(schema, name) is not None
+
+
+def has_type(catalog: Catalog, schema: int, name: str) -> bool:
+    """Tell whether a type of the schema has this name. Each table and view is also a type."""
+    if isinstance(catalog.relation(schema, name), Table | View) or catalog.enum_named(schema, name) is not None:
+        return True
+    others = catalog.objects.values() if name in EXTENSION_TYPES else ()
+    return any(isinstance(each, Extension) and (each.schema, each.name) == (schema, name) for _, each in others)
 
 
 def is_constraint(catalog: Catalog, schema: int, name: str) -> bool:

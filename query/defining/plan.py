@@ -12,12 +12,16 @@ from query.defining.draft import Draft
 from query.defining.dropping import drop_objects
 from query.defining.granting import grant, reassign_owned
 from query.defining.indexes import create_index
+from query.defining.materialized import create_materialized_view, refresh
+from query.defining.member_rules import check_changes
+from query.defining.members import define_member
 from query.defining.planned import Context, Planned
 from query.defining.renaming import referring
 from query.defining.roles import alter_role, alter_role_setting, create_role, grant_role
 from query.defining.schemas import DraftedNames, create_database, create_schema
 from query.defining.sequences import alter_sequence, create_sequence, sequences_of
 from query.defining.tables import create_table, create_table_as
+from query.defining.triggers import renew_tables
 from query.defining.views import create_view
 from query.errors import SqlError
 from query.parse.definition_tree import (
@@ -28,6 +32,7 @@ from query.parse.definition_tree import (
     Comment,
     CreateDatabase,
     CreateIndex,
+    CreateMaterializedView,
     CreateRole,
     CreateSchema,
     CreateSequence,
@@ -39,9 +44,11 @@ from query.parse.definition_tree import (
     Grant,
     GrantRole,
     ReassignOwned,
+    Refresh,
     SchemaElement,
     Truncate,
 )
+from query.parse.routine_tree import MemberDefinition
 from query.resolution.user_types import naming
 
 ELEMENT_ORDER = (CreateSequence, CreateTable, CreateView, CreateIndex, Grant)
@@ -56,7 +63,11 @@ def plan_definition(catalog: Catalog, statement: Definition, context: Context) -
     """
     draft = Draft(catalog, context)
     with naming(catalog, context.database, context.search_path):
-        return draft.planned(_carry_out(draft, statement))
+        tag = _carry_out(draft, statement)
+    renew_tables(draft)
+    planned = draft.planned(tag)
+    check_changes(draft, planned.changes)
+    return planned
 
 
 def _carry_out(draft: Draft, statement: Definition) -> str:
@@ -70,6 +81,10 @@ def _carry_out(draft: Draft, statement: Definition) -> str:
             return create_index(draft, statement)
         case CreateView():
             return create_view(draft, statement)
+        case CreateMaterializedView():
+            return create_materialized_view(draft, statement)
+        case Refresh():
+            return refresh(draft, statement)
         case CreateSequence():
             return create_sequence(draft, statement)
         case CreateSchema():
@@ -86,6 +101,8 @@ def _carry_out(draft: Draft, statement: Definition) -> str:
             return _truncate(draft, statement)
         case Comment():
             return comment(draft, statement)
+    if isinstance(statement, MemberDefinition):
+        return define_member(draft, statement)
     return _carry_out_on_roles(draft, statement)
 
 

@@ -50,6 +50,7 @@ class Context:
     notices: list[Notice] = field(default_factory=list)
     """What there is to tell, also if the definition fails in the end."""
     sharding: DefaultSharding = DefaultSharding()
+    checks_bodies: bool = True  # the setting `check_function_bodies`
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +86,14 @@ class Verify:
     is_early: bool = False  # it runs with the old definitions, before the other steps
 
 
-Step = Fill | Convert | Verify
+@dataclass(frozen=True, slots=True)
+class Populate:
+    """An empty materialized view gets the rows of its query."""
+
+    table: int
+
+
+Step = Populate | Fill | Convert | Verify
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from query.catalog.catalog import Catalog
-from query.catalog.definitions import Table, View
+from query.catalog.definitions import MaterializedView, Table, View
 from query.defining.draft import Draft
 from query.defining.expressions import binder, describe, resolver
 from query.errors import SqlError, unsupported
@@ -22,6 +22,8 @@ from query.parse.statement import parse
 from query.parse.written_queries import written
 
 N = TypeVar("N")
+
+V = TypeVar("V", bound=View | MaterializedView)
 
 Common = tuple[tree.CommonTable, ...]
 
@@ -141,14 +143,14 @@ def _name_of(source: tree.TableSource | tree.QuerySource | tree.CallSource) -> s
 # --- when something is renamed or dropped ---------------------------------------------------------------------
 
 
-def query_of(view: View) -> tree.Query:
+def query_of(view: View | MaterializedView) -> tree.Query:
     """What a view stands for."""
     found = parse(view.query)
     assert isinstance(found, tree.Query), "nothing else makes a view"
     return found
 
 
-def with_relation_renamed(view: View, old: Sequence[str], new: Sequence[str]) -> View:
+def with_relation_renamed(view: V, old: Sequence[str], new: Sequence[str]) -> V:
     """The view when a relation that it speaks of has another name, or stands in another schema."""
 
     def change(node: object) -> object:
@@ -162,7 +164,7 @@ def with_relation_renamed(view: View, old: Sequence[str], new: Sequence[str]) ->
     return replace(view, query=written(rewritten(query_of(view), change)))
 
 
-def with_columns_renamed(view: View, relation: Table | View, schema: str, names: Mapping[str, str | None]) -> View:
+def with_columns_renamed(view: V, relation: Table | View, schema: str, names: Mapping[str, str | None]) -> V:
     """The view when columns of a relation that it speaks of get other names, or are dropped (None)."""
     known = known_columns(view, relation)
 
@@ -210,7 +212,7 @@ def with_later_columns_aside(catalog: Catalog, view: View) -> View:
     return view if changed == query else replace(view, query=written(changed))
 
 
-def known_columns(view: View, relation: Table | View) -> list[str]:
+def known_columns(view: View | MaterializedView, relation: Table | View) -> list[str]:
     """The names of a relation's columns that the view knows: those that were there when it was made, and still are."""
     count = view.seen[view.needs.index(relation.oid)]
     if isinstance(relation, View):
@@ -218,7 +220,7 @@ def known_columns(view: View, relation: Table | View) -> list[str]:
     return [column.name for column in relation.columns[:count] if column.is_visible]
 
 
-def speaks_of_column(draft: Draft, view: View, table: Table, number: int) -> bool:
+def speaks_of_column(draft: Draft, view: View | MaterializedView, table: Table, number: int) -> bool:
     """Whether a view can't do without this column: it is tried."""
     column = table.columns[number - 1]
     if column.name not in known_columns(view, table):
@@ -228,16 +230,16 @@ def speaks_of_column(draft: Draft, view: View, table: Table, number: int) -> boo
     without = with_columns_renamed(view, table, draft.catalog.schema_of(table).name, {column.name: None})
     changed = draft.catalog.with_changes([(table.oid, replace(table, columns=tuple(columns)))])
     try:
-        binder(draft, changed).view_query(without)
+        binder(draft, changed).view_query(without.as_view())
     except SqlError:
         return True
     return False
 
 
-def groups_by_key(draft: Draft, view: View, table: Table) -> bool:
+def groups_by_key(draft: Draft, view: View | MaterializedView, table: Table) -> bool:
     """Whether a view has columns beside GROUP BY that only the table's primary key allows: it is tried without."""
     try:
-        binder(draft, draft.catalog.with_changes([(table.oid, replace(table, keys=()))])).view_query(view)
+        binder(draft, draft.catalog.with_changes([(table.oid, replace(table, keys=()))])).view_query(view.as_view())
     except SqlError as error:
         return error.sqlstate == "42803"
     return False

@@ -11,6 +11,7 @@ from query.catalog.catalog import PG_TEMP
 from query.catalog.definitions import (
     Column,
     Database,
+    Extension,
     Index,
     Instance,
     Object,
@@ -19,9 +20,11 @@ from query.catalog.definitions import (
     Schema,
     Sequence,
     Table,
+    Trigger,
     View,
 )
 from query.catalog.privileges import handed_over, is_member, may, require
+from query.defining.callers import rename_in_callers
 from query.defining.columns import column_named, find_column, with_column
 from query.defining.dependencies import tables, views_on
 from query.defining.draft import Draft, kind_of
@@ -54,7 +57,9 @@ def rename(draft: Draft, found: Object, name: str) -> None:
                 raise SqlError("42P06", f'schema "{name}" already exists')
             for relation in draft.catalog.relations(found.oid):
                 _tell_views(draft, relation, (found.name, relation.name), (name, relation.name))
+            rename_in_callers(draft, draft.catalog.functions(found.oid), name)
         case _:
+            assert isinstance(found, Relation), "`members` renames the other kinds"
             if is_relation(draft.catalog, found.schema, name):
                 raise SqlError("42P07", f'relation "{name}" already exists')
             schema = draft.catalog.schema_of(found).name
@@ -92,6 +97,9 @@ def rename_column(draft: Draft, found: Table | View, old: str, new: str) -> None
     generated = (_computed_with(each, old, new) for each in renamed.columns)
     checks = (replace(each, expression=with_column_renamed(each.expression, old, new)) for each in found.checks)
     draft.put(replace(renamed, columns=tuple(generated), checks=tuple(checks)))
+    for trigger in draft.catalog.triggers(found.oid):
+        if trigger.when:
+            draft.put(replace(trigger, when=with_column_renamed(trigger.when, old, new)))
     for index in draft.catalog.indexes(found.oid):
         parts = (replace(each, expression=with_column_renamed(each.expression, old, new)) for each in index.parts)
         changed = replace(index, parts=tuple(parts), where=with_column_renamed(index.where, old, new))
@@ -154,7 +162,7 @@ def _check_free(draft: Draft, schema: Schema, name: str) -> None:
 
 def set_owner(draft: Draft, found: Object, name: RoleName) -> None:
     new = draft.role(name)
-    if isinstance(found, Role | Index):
+    if isinstance(found, Role | Index | Trigger | Extension):
         raise SqlError("42809", f"cannot change owner of {kind_of(found)} {found.name}")
     if not is_member(draft.catalog, draft.context.role, new):
         raise SqlError("42501", f'must be member of role "{new.name}"')

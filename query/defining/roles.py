@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from query.catalog.definitions import Database, Index, Object, Role
+from query.catalog.definitions import Database, Index, Object, Role, Trigger
 from query.catalog.privileges import is_member, owner_of
 from query.context.parameters import NOTHING_SET
 from query.defining.draft import Draft, kind_of
@@ -159,6 +159,7 @@ def objects(draft: Draft) -> Iterable[Object]:
     """All that somebody owns by itself, in this database, and databases."""
     yield from draft.catalog.schemas(draft.context.database)
     yield from (found for found in draft.catalog.everything(draft.context.database) if not isinstance(found, Index))
+    yield from (found for found in draft.catalog.members(draft.context.database) if not isinstance(found, Trigger))
     every = (found for _, found in draft.catalog.objects.values())
     yield from (found for found in every if isinstance(found, Database))
 

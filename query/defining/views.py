@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from query.bound.bound import Output
 from query.catalog.catalog import PG_TEMP
-from query.catalog.definitions import Relation, Schema, View, ViewColumn
+from query.catalog.definitions import EnumType, Function, MaterializedView, Relation, Schema, View, ViewColumn
 from query.defining.draft import Draft
 from query.defining.enum_labels import with_label_oids
 from query.defining.expressions import describe_with_rules, relations_in
@@ -31,16 +31,10 @@ def create_view(draft: Draft, statement: CreateView) -> str:
         if parameter in ("check_option", "security_barrier", "security_invoker"):
             raise unsupported(f"a view with {parameter}", position=statement.at + 1)
         raise SqlError("22023", f'unrecognized parameter "{parameter}"')
-    if isinstance(statement.query.body, tree.Select) and statement.query.body.into:
-        raise SqlError("42601", "views must not contain SELECT INTO")
-    outputs, lenient = describe_with_rules(draft, statement.query)
-    columns = _columns(statement, outputs)
-    keeper = Keeper(draft, lenient=lenient)
-    text = written(keeper.query(with_label_oids(draft, statement.query, lenient=lenient)))
-    needs = tuple(sorted(keeper.needs))
-    seen = tuple(len(getattr(draft.catalog.find(oid), "columns", ())) for oid in needs)
+    kept = kept_view(draft, statement)
+    text, columns, needs, seen = kept.query, kept.columns, kept.needs, kept.seen
     temporary = statement.temporary
-    if not temporary and any(_is_temporary(draft, oid) for oid in (*needs, *relations_in(text))):
+    if not temporary and any(is_temporary(draft, oid) for oid in (*needs, *relations_in(text))):
         draft.notice(f'view "{statement.name[-1]}" will be a temporary view')
         temporary = True
     schema = draft.schema_to_create_in(statement.name, statement.at, temporary=temporary)
@@ -55,11 +49,24 @@ def create_view(draft: Draft, statement: CreateView) -> str:
     return "CREATE VIEW"
 
 
+def kept_view(draft: Draft, statement: CreateView) -> View:
+    """Check the query, and return a view that has only its columns and its stored form."""
+    if isinstance(statement.query.body, tree.Select) and statement.query.body.into:
+        raise SqlError("42601", "views must not contain SELECT INTO")
+    outputs, lenient = describe_with_rules(draft, statement.query)
+    columns = _columns(statement, outputs)
+    keeper = Keeper(draft, lenient=lenient)
+    text = written(keeper.query(with_label_oids(draft, statement.query, lenient=lenient)))
+    needs = tuple(sorted(keeper.needs))
+    seen = tuple(len(getattr(draft.catalog.find(oid), "columns", ())) for oid in needs)
+    return View(0, 0, "", 0, text, columns, needs=needs, seen=seen)
+
+
 def _below(draft: Draft, needs: Sequence[int]) -> set[int]:
     """These relations, and all that the views among them are made of."""
     found, waiting = set(needs), list(needs)
     while waiting:
-        if isinstance(view := draft.catalog.find(waiting.pop()), View):
+        if isinstance(view := draft.catalog.find(waiting.pop()), View | MaterializedView):
             waiting += set(view.needs) - found
             found.update(view.needs)
     return found
@@ -80,9 +87,9 @@ def _columns(statement: CreateView, outputs: Sequence[Output]) -> tuple[ViewColu
     return tuple(found)
 
 
-def _is_temporary(draft: Draft, oid: int) -> bool:
+def is_temporary(draft: Draft, oid: int) -> bool:
     found = draft.catalog.find(oid)
-    return isinstance(found, Relation) and draft.catalog.schema_of(found).name == PG_TEMP
+    return isinstance(found, Relation | EnumType | Function) and draft.catalog.schema_of(found).name == PG_TEMP
 
 
 def _before(draft: Draft, statement: CreateView, schema: Schema) -> View | None:

@@ -16,7 +16,8 @@ from query.catalog.definitions import Database, Index, ShardedTable, Table
 from query.defining.ahead import ahead
 from query.defining.in_use import refuse_in_use
 from query.defining.plan import plan_definition
-from query.defining.planned import Context, Convert, DefaultSharding, Fill, Planned, Verify
+from query.defining.planned import Context, Convert, DefaultSharding, Fill, Planned, Populate, Verify
+from query.defining.triggers import triggered
 from query.errors import SqlError
 from query.execution.plans import Place, make_plan
 from query.execution.portals import Said
@@ -27,6 +28,7 @@ from query.prepared import Execution
 from query.session.cursors import read_by_them
 from query.session.new_references import keep_referenced_rows
 from query.session.new_rows import converted, fill
+from query.session.refreshing import populate
 from query.session.rewrites import require_room
 from query.session.roles import SESSION
 from query.session.standstill import mode_for, relied_on, reshaped, stop_writers
@@ -125,6 +127,7 @@ async def _define(state: SessionState, statement: Definition) -> Execution:
             await _vacate(state, gone, force=statement.force)
     catalog, relied = transaction.catalog, list(relied_on(planned, transaction.stored))
     stopped = (*relied, *filter(transaction.stored.find, planned.emptied), *reshaped(planned, transaction.stored))
+    stopped += triggered(planned, transaction.stored)
     for table in stopped:
         await stop_writers(state, transaction, table, mode_for(planned, transaction.stored, table))
     if stopped and state.begun().catalog is not catalog:  # by somebody whom it has waited for
@@ -223,8 +226,9 @@ def context_of(state: SessionState, place: Place) -> Context:
         state.parameters.shown(f"freecloud.default_{name}") for name in ("sharding", "shard_step", "shard_map")
     )
     sharding = DefaultSharding(strategy, int(step), directory)
+    checks = state.parameters.shown("check_function_bodies") == "on"
     return Context(
-        place.database, place.role, number, verifier, place.search_path, session, place.settings, [], sharding
+        place.database, place.role, number, verifier, place.search_path, session, place.settings, [], sharding, checks
     )
 
 
@@ -248,6 +252,9 @@ async def _carry_out(state: SessionState, transaction: Transaction, planned: Pla
             await require_room(transaction, step.table)
             count = await fill(state, transaction, step, place)
             tag = f"SELECT {count}" if tag == "CREATE TABLE AS" else tag
+        elif isinstance(step, Populate):
+            count = await populate(state, transaction, step.table, place)
+            tag = f"SELECT {count}" if tag.startswith("CREATE") else tag
         elif isinstance(step, Verify) and not step.is_early:
             await verify(state, transaction, step, place)
     await keep_referenced_rows(transaction, planned)

@@ -15,7 +15,6 @@ from consensus.fsm.sqlite_state import SqliteState
 from mesh.errors import ProtocolError
 from query.catalog.definitions import (
     CATALOG,
-    FIRST_OID,
     PUBLIC,
     Database,
     EnumType,
@@ -35,6 +34,7 @@ from query.catalog.definitions import (
 from query.catalog.definitions import Sequence as SequenceOf
 from query.store.entries import ObjectChange
 from query.store.refusals import NotApplied, stale
+from query.types import enum_of
 
 OWNER = Role(10, "freecloud", "sldrib")
 DATABASE = Database(5, "freecloud", OWNER.oid)
@@ -53,9 +53,6 @@ FIRST_OBJECTS = (OWNER, DATABASE, PG_CATALOG, PUBLIC_SCHEMA, MAINTENANCE, *MAINT
 
 FIRST_ENTRY = 1
 """That the first objects are said to be from: the ledger begins with the mesh itself, so no other can be."""
-
-DRAWN_OID_END = 2**31
-"""Oids from here on are computed or fixed, and name no object of the catalog."""
 
 KNOWN_MAX = 500
 """Definitions that are kept as read; an idle node has a thousand tables and little memory."""
@@ -181,26 +178,16 @@ class Catalog:
                 run("DELETE FROM needs WHERE oid = ?", (old.oid,))
                 if new is None:
                     run("DELETE FROM objects WHERE oid = ?", (old.oid,))
-        for _, new in changed:
-            if new is not None:
-                self._take_names(new)
         for change, (_, new) in zip(changes, changed, strict=True):
             if new is not None:
-                needed = sorted({*_needs_of(new), *self._types_of(new)} - {new.oid})
-                self._state.run_each("INSERT INTO needs VALUES (?, ?)", [(each, new.oid) for each in needed])
+                self._take_names(new)
+                self._state.run_each("INSERT INTO needs VALUES (?, ?)", [(each, new.oid) for each in _needs_of(new)])
                 run("INSERT OR REPLACE INTO objects VALUES (?, ?, ?)", (new.oid, index, change.definition))
         run("INSERT OR REPLACE INTO changed VALUES (0, ?)", (index,))
         self.forget()
         for old, new in changed:
             self._check_needs(old, new)
         return changed
-
-    def _types_of(self, made: Object) -> Iterator[int]:
-        """Yield the objects that define the column types of a relation."""
-        columns = made.columns if isinstance(made, Table | View) else ()
-        for type_ in sorted({each.type for each in columns if each.name and FIRST_OID <= each.type < DRAWN_OID_END}):
-            row = self._state.row("SELECT oid FROM names WHERE space = 'array types' AND name = ?", (str(type_),))
-            yield row[0] if row and isinstance(row[0], int) else type_
 
     def _as_it_was(self, change: ObjectChange) -> Object | None:
         found = self.find(change.oid)
@@ -245,7 +232,7 @@ def _names_of(made: Object) -> list[tuple[str, str]]:
         case Schema():
             return [(f"schemas {made.database}", made.name)]
         case EnumType():
-            return [(f"types {made.schema}", made.name), ("array types", str(made.array))]
+            return [(f"types {made.schema}", made.name)]
         case Function():
             return [(f"functions {made.schema} {' '.join(map(str, made.signature))}", made.name)]
         case Trigger():
@@ -282,6 +269,8 @@ def _needs_of(made: Object) -> list[int]:
             needed = {made.owner, made.schema, *made.needs}
         case SequenceOf():
             needed = {made.owner, made.schema, *([made.table] if made.table else [])}
+    if isinstance(made, Table | View):
+        needed.update(filter(None, (enum_of(column.type) for column in made.columns if column.name)))
     needed.update(grant.role for grant in made.grants if grant.role != PUBLIC)
     return sorted(needed - {made.oid})
 

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 
 from query.catalog.catalog import PG_CATALOG, PG_TEMP
 from query.catalog.definitions import FIRST_OID, Index, Table, View
+from query.catalog.definitions import ROW_ARRAY as ROW_ARRAY
+from query.catalog.definitions import ROW_TYPE as ROW_TYPE
 from query.catalog.definitions import Sequence as SequenceOf
 from query.catalog.privileges import may_look_into, usable_path
 from query.errors import SqlError
@@ -25,12 +27,6 @@ PG_CATALOG_OID = 11
 
 INFORMATION_SCHEMA_OID = 13207
 """As `initdb` has it."""
-
-ROW_TYPE = 0x8000_0000
-"""Added to the number of a table or view it is the number of the type of its rows; objects have smaller ones."""
-
-ROW_ARRAY = 0xC000_0000
-"""The same for arrays of them."""
 
 
 # --- relations ------------------------------------------------------------------------------------------------

@@ -1,0 +1,51 @@
+"""Computing the rows of a materialized view."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from itertools import count
+from typing import TYPE_CHECKING
+
+from query.catalog.definitions import MaterializedView
+from query.execution.plans import OldPlan, Place, make_plan
+from query.parse.rewriting import rewritten
+from query.parse.statement import parse
+from query.parse.tree import Insert, Query, TableSource
+from query.session.new_rows import TRIES_MAX
+
+if TYPE_CHECKING:
+    from query.execution.transaction import Transaction
+    from query.session.state import SessionState
+
+SOURCE = 1
+"""An oid that no object has, for the plain view that the rows are read from."""
+
+
+async def populate(state: SessionState, transaction: Transaction, oid: int, place: Place) -> int:
+    """Insert the result of the view's query, read with its owner's privileges. Return the number of rows."""
+    transaction.taken.clear()
+    for attempt in count(1):
+        catalog = transaction.catalog
+        target = catalog.find(oid)
+        assert isinstance(target, MaterializedView), "it is locked, or this transaction has made it"
+        schema, source = catalog.schema_of(target).name, replace(target.as_view(), oid=SOURCE, name="")
+        everything = parse("SELECT * FROM source")
+        assert isinstance(everything, Query), "it is a SELECT"
+        query = rewritten(everything, partial(_from, (schema, "")))
+        insert = Insert((schema, target.name), "", (), query, "", None, (), 0)
+        plan = make_plan(insert, (), catalog.with_changes([(SOURCE, source)]), place)
+        assert plan.change is not None, "it changes rows"
+        state.require(transaction, [need for need in plan.privileges if need[0] not in (oid, SOURCE)])
+        transaction.note_read(plan)
+        try:
+            return (await transaction.change(plan.change, (), is_last=False)).count
+        except OldPlan:
+            if attempt == TRIES_MAX:
+                raise
+            transaction.know(state.stored_catalog())
+    raise AssertionError("the last attempt raises")
+
+
+def _from(name: tuple[str, ...], node: object) -> object:
+    return replace(node, name=name) if isinstance(node, TableSource) else node

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from mesh.dataclass import dataclass
 from mesh.versioned import Codec, Limits
+from query.catalog.definitions import NEWER_KIND
 
 PART = "sql"
 """The part's name in the ledger."""
@@ -28,6 +29,9 @@ SHARING_LEVEL = 11
 
 TENURES_LEVEL = 12
 """Before it, the ledger knows nothing of locks."""
+
+ROUTINES_LEVEL = 20
+"""Adds enums, functions, triggers, extensions, materialized views, and indexes that are only recorded."""
 
 SHARDS_LEVEL = 17
 """Adds sharded tables and attached instances."""
@@ -232,6 +236,8 @@ class SetSequence:
 
 def level_of(payload: bytes) -> int:
     """The feature level that an entry needs which goes alone."""
+    if NEWER_KIND.search(payload):
+        return ROUTINES_LEVEL
     if payload.startswith(SQL.encode(Fragment(b"", 0, b"", is_last=True)).partition(b"\xc4")[0]):  # up to its fields
         return FRAGMENTS_LEVEL
     if payload.startswith(SQL.encode(SharingCommit((), ())).partition(b"\x90")[0]):

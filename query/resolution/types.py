@@ -147,7 +147,7 @@ ONE_LONG = frozenset({"bit", "char", "character", "national char", "national cha
 FLOAT4_BITS_MAX = 24
 FLOAT8_BITS_MAX = 53
 
-_DIMENSIONS = re.compile(r"(?:\s*\[\s*\d*\s*\])+\s*$|\s+array(?:\s*\[\s*\d*\s*\])?\s*$", re.IGNORECASE)
+DIMENSIONS = re.compile(r"(?:\s*\[\s*\d*\s*\])+\s*$|\s+array(?:\s*\[\s*\d*\s*\])?\s*$", re.IGNORECASE)
 _PARAMETERS = re.compile(r"\(([^()]*)\)")
 _QUOTED = re.compile(r'(?:pg_catalog\s*\.\s*|"pg_catalog"\s*\.\s*)?"((?:[^"]|"")+)"$', re.IGNORECASE)
 
@@ -162,7 +162,7 @@ def read_type(text: str) -> tuple[int, int] | None:
         SqlError: 22023 or 42601, its modifiers are none.
     """
     text = text.strip()
-    dimensions = _DIMENSIONS.search(text)
+    dimensions = DIMENSIONS.search(text)
     named = text[: dimensions.start()] if dimensions else text
     told = _PARAMETERS.search(named)
     words = " ".join(_PARAMETERS.sub(" ", named, count=1).split())

@@ -46,7 +46,7 @@ class SessionEnums:
         if known is not None and not newest and known[0] >= catalog.version:
             return known[1]
         if found is None or newest:
-            catalog = state.stored_catalog()
+            catalog = _newest_catalog(state)
             found = enum_in(catalog, state.database, type_) or found
         if found is None:  # it was dropped while a result is still being sent
             return None if known is None else known[1]
@@ -68,6 +68,12 @@ def with_labels(detail: str, settings: Settings) -> str:
             return "?"
 
     return _MARKED.sub(label, detail) if ENUM_MARK in detail else detail
+
+
+def _newest_catalog(state: SessionState) -> Catalog:
+    """Return the newest committed catalog that this process knows; the session's connection may have a snapshot."""
+    stored = state.stored_catalog()
+    return state.shared.catalogs.newest or stored
 
 
 def _catalog_of(state: SessionState) -> Catalog:

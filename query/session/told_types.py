@@ -42,7 +42,7 @@ async def made_sure(session: SqlSession, prepared: Prepared) -> Prepared:
         await wait_for_types(state, relations)
     finally:
         state.is_active = was_active
-    if has_inferred and state.transaction is not None:  # it may be unable to see them
+    if (has_inferred or has_enum) and state.transaction is not None:  # it may be unable to see them
         seen, newest = state.transaction.stored, state.tools.short_reads.newest_catalog()
         if any(is_retyped(seen.find(oid), newest.find(oid)) for oid in relations):
             raise other_types()

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from query.catalog.definitions import EnumType
 from query.resolution.user_types import array_name, enum_in
+from query.system.access_lists import access_list
 from query.system.library import Record, Seen, SystemTables
 
 TABLES = SystemTables()
@@ -52,7 +53,8 @@ def enums_of(seen: Seen) -> Iterator[EnumType]:
 def type_rows(seen: Seen, enum: EnumType) -> Iterator[Record]:
     """Give the rows of `pg_type` for an enum and its array type."""
     own: Record = {"typnamespace": enum.schema, "typowner": enum.owner}
-    yield OF_ENUMS | own | {"oid": enum.oid, "typname": enum.name, "typarray": enum.array}
+    grants = access_list(seen.catalog, enum)
+    yield OF_ENUMS | own | {"oid": enum.oid, "typname": enum.name, "typarray": enum.array, "typacl": grants}
     yield OF_ENUM_ARRAYS | own | {"oid": enum.array, "typname": array_name(seen.catalog, enum), "typelem": enum.oid}
 
 

@@ -268,6 +268,10 @@ class Transaction:
 
     async def carry_out(self, plan: Plan, inputs: Several[Value], *, is_last: bool) -> tuple[int, Several[Row]]:
         """How many rows a statement concerns that changes some, maybe within WITH, and those that it returns."""
+        if plan.fires_triggers:
+            from query.triggers.statement import run_with_triggers
+
+            return await run_with_triggers(self, plan, inputs)
         if not plan.steps:
             assert plan.change is not None, "else it only reads"
             outcome = await self.change(plan.change, inputs, is_last=is_last)

@@ -5,6 +5,7 @@ Source: PostgreSQL 15, `tablecmds.c` (ATExecCmd and what it calls).
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 from query.catalog.catalog import constraints_of
@@ -152,11 +153,18 @@ def _act(draft: Draft, found: Object, action: Action) -> None:
             pass
         case _ if isinstance(found, MaterializedView):
             detail = "This operation is not supported for materialized views."
-            raise SqlError("42809", f'this ALTER action cannot be performed on relation "{found.name}"', detail=detail)
+            raise SqlError(
+                "42809", f'ALTER action {_called(action)} cannot be performed on relation "{found.name}"', detail=detail
+            )
         case EnableTrigger():
             enable_trigger(draft, _table(found), action)
         case _:
             _act_on_table(draft, _table(found), action)
+
+
+def _called(action: Action) -> str:
+    """Name an action by the words of its class: ADD COLUMN for `AddColumn`."""
+    return " ".join(re.findall("[A-Z][a-z]+", type(action).__name__)).upper()
 
 
 def _act_on_table(draft: Draft, table: Table, action: Action) -> None:

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from query.bind.coercions import located
 from query.catalog.catalog import PG_TEMP
-from query.catalog.definitions import Check, Column, ForeignKey, Index, Key, ShardedTable, Table
+from query.catalog.definitions import Check, Column, ForeignKey, Index, Key, MaterializedView, ShardedTable, Table
 from query.catalog.padded_references import may_be_padded, padding_refusal
 from query.catalog.privileges import require
 from query.defining.columns import find_column, with_column
@@ -213,7 +213,7 @@ _referred = _referring
 
 def _target(draft: Draft, table: Table, clause: ReferenceClause) -> Table:
     found = draft.relation(clause.table)
-    if not isinstance(found, Table):
+    if not isinstance(found, Table) or isinstance(found, MaterializedView):
         raise SqlError("42809", f'referenced relation "{found.name}" is not a table')
     if found.oid == table.oid:
         return table

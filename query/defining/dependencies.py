@@ -27,7 +27,7 @@ from query.defining.expressions import relations_in, uses
 from query.defining.queries import groups_by_key, speaks_of_column, with_columns_renamed
 from query.defining.uses import Thing, used_by
 from query.errors import SqlError
-from query.types import ENUMS
+from query.types import ARRAY_OF, ENUMS, is_enum
 
 SHOWN_MAX = 100
 """Of the details' lines, as in PostgreSQL."""
@@ -54,7 +54,9 @@ def drop(draft: Draft, wanted: list[Thing], *, cascade: bool) -> None:
         thing = waiting.pop()
         order.append(thing)
         new = []
-        for dependent, is_automatic in sorted(_dependents(draft, thing, on_relations), key=_age):
+        for dependent, is_automatic in sorted(
+            _dependents(draft, thing, on_relations), key=lambda each: _age(draft, thing, each[0])
+        ):
             if is_automatic:
                 automatic.add(dependent)
             if not {dependent, Thing(dependent.oid), Thing(dependent.oid, dependent.column)} & found.keys():
@@ -67,10 +69,16 @@ def drop(draft: Draft, wanted: list[Thing], *, cascade: bool) -> None:
     _remove(draft, list(found))
 
 
-def _age(dependent: Dependent) -> int:
-    """PostgreSQL tells of what is older first."""
-    thing, _ = dependent
-    return thing.constraint or thing.oid % ENUMS
+def _age(draft: Draft, needed: Thing, thing: Thing) -> tuple[bool, int]:
+    """Order dependents as PostgreSQL reports them: the users of an enum's array type, then the older ones first."""
+    return not _is_array_of(draft, thing, needed), thing.constraint or thing.oid % ENUMS
+
+
+def _is_array_of(draft: Draft, column: Thing, enum: Thing) -> bool:
+    table = draft.catalog.find(column.oid)
+    if not is_enum(enum.oid) or not isinstance(table, Table) or not column.column or column.default:
+        return False
+    return table.columns[column.column - 1].type == ARRAY_OF[enum.oid]
 
 
 def _tell(draft: Draft, wanted: list[Thing], others: list[tuple[Thing, Thing]], *, cascade: bool) -> None:
@@ -92,6 +100,10 @@ def _tell(draft: Draft, wanted: list[Thing], others: list[tuple[Thing, Thing]], 
 def _as_needed(draft: Draft, by: Thing, thing: Thing) -> str:
     """A foreign key depends on the index of a key."""
     found = draft.catalog.find(thing.oid)
+    if isinstance(found, Table | View) and isinstance(draft.catalog.find(by.oid), Function):
+        return f"type {draft.shown(found)}"
+    if _is_array_of(draft, by, thing):
+        return f"{describe(draft, thing)}[]"
     keys = found.keys if isinstance(found, Table) else ()
     name = next((key.name for key in keys if key.oid == thing.constraint), "")
     return f"index {name}" if name and by.constraint else describe(draft, thing)

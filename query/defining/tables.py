@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from query.catalog.definitions import Column, ShardedTable, Table, View
+from query.catalog.definitions import Column, MaterializedView, ShardedTable, Table, View
 from query.catalog.privileges import require
 from query.defining.columns import (
     check_storable,
@@ -153,7 +153,7 @@ def check_identity(type_: int) -> None:
 def _model(draft: Draft, clause: LikeClause) -> Table:
     """What LIKE names; a view as a table of its columns."""
     view = draft.find(clause.table)
-    found = view if isinstance(view, View) else draft.table(clause.table, clause.at)
+    found = view if isinstance(view, View | MaterializedView) else draft.table(clause.table, clause.at)
     require(draft.catalog, draft.context.role, found, "r")
     if isinstance(found, Table):
         return found

@@ -8,6 +8,7 @@ from itertools import count
 from typing import TYPE_CHECKING
 
 from query.catalog.definitions import MaterializedView
+from query.errors import SqlError
 from query.execution.plans import OldPlan, Place, make_plan
 from query.parse.rewriting import rewritten
 from query.parse.statement import parse
@@ -44,6 +45,12 @@ async def populate(state: SessionState, transaction: Transaction, oid: int, plac
             if attempt == TRIES_MAX:
                 raise
             transaction.know(state.stored_catalog())
+        except SqlError as error:
+            if error.sqlstate != "23505":
+                raise
+            what = f'could not create unique index "{error.fields.get("n")}"'
+            detail = error.detail.replace("already exists.", "is duplicated.")
+            raise SqlError("23505", what, detail=detail, fields=error.fields) from None
     raise AssertionError("the last attempt raises")
 
 

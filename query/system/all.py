@@ -21,7 +21,8 @@ FAMILIES: dict[str, str] = {
     "query.system.roles": "pg_authid pg_auth_members pg_roles pg_shadow pg_user pg_group pg_db_role_setting",
     "query.system.activity": "pg_settings pg_stat_activity pg_prepared_statements pg_cursors pg_stat_database",
     "query.system.views": "pg_tables pg_views pg_indexes pg_sequences pg_stat_user_tables pg_stat_sys_tables "
-    "pg_stat_all_tables pg_statio_user_tables pg_statio_sys_tables pg_statio_all_tables freecloud_tables",
+    "pg_stat_all_tables pg_statio_user_tables pg_statio_sys_tables pg_statio_all_tables freecloud_tables "
+    "pg_matviews",
     "query.system.standard_tables": "information_schema_catalog_name schemata tables views view_table_usage columns "
     "column_column_usage element_types sequences",
     "query.system.standard_constraints": "table_constraints key_column_usage referential_constraints "
@@ -35,7 +36,7 @@ EMPTY = frozenset(
     """
     pg_default_acl pg_event_trigger
     pg_foreign_data_wrapper pg_foreign_server pg_foreign_table pg_inherits pg_largeobject
-    pg_largeobject_metadata pg_matviews pg_parameter_acl pg_partitioned_table pg_policies pg_policy
+    pg_largeobject_metadata pg_parameter_acl pg_partitioned_table pg_policies pg_policy
     pg_prepared_xacts pg_publication pg_publication_namespace pg_publication_rel pg_publication_tables
     pg_replication_origin pg_replication_origin_status pg_replication_slots pg_rules pg_seclabel
     pg_seclabels pg_shdepend pg_shdescription pg_shseclabel pg_stat_gssapi pg_stat_progress_analyze

@@ -13,6 +13,7 @@ from query.catalog.definitions import (
     Column,
     Index,
     Key,
+    MaterializedView,
     Relation,
     Sequence,
     ShardedTable,
@@ -77,6 +78,8 @@ def _class(seen: Seen, relation: Relation) -> Record:
             found["relchecks"] = len(relation.checks)
             found["relhastriggers"] = has_triggers(seen, relation)
             found["relhasindex"] = int(bool(relation.keys or seen.catalog.indexes(relation.oid)))
+            if isinstance(relation, MaterializedView):
+                found |= {"relkind": "m", "relhasrules": 1, "relispopulated": int(relation.is_populated)}
             if isinstance(relation, ShardedTable):
                 found["reloptions"] = listed([f"{name}={value}" for name, value in shard_options(relation).items()])
         case View():

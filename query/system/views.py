@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.catalog.definitions import Index, Sequence, ShardedTable, Table, View
+from query.catalog.definitions import Index, MaterializedView, Sequence, ShardedTable, Table, View
 from query.defining.shard_values import shard_options
 from query.resolution.system_rows import system_relations
 from query.system import written
@@ -32,7 +32,7 @@ def _all(seen: Seen) -> Iterator[tuple[str, Table | View | Index | Sequence]]:
 @TABLES.table("freecloud_tables")
 def distributions(seen: Seen) -> Iterator[Record]:
     for schema, table in _all(seen):
-        if isinstance(table, Table):
+        if isinstance(table, Table) and not isinstance(table, MaterializedView):
             strategy, slot_map = table.distribution.strategy, listed(table.distribution.slot_map)
             found: Record = {"table_schema": schema, "table_name": table.name}
             options = shard_options(table) if isinstance(table, ShardedTable) else {}
@@ -44,7 +44,7 @@ def distributions(seen: Seen) -> Iterator[Record]:
 def tables(seen: Seen) -> Iterator[Record]:
     nothing: Record = {"hasindexes": 0, "hasrules": 0, "hastriggers": 0, "rowsecurity": 0}
     for schema, table in _all(seen):
-        if isinstance(table, Table):
+        if isinstance(table, Table) and not isinstance(table, MaterializedView):
             owner = _name(seen, table.owner)
             yield nothing | {
                 "schemaname": schema,
@@ -69,6 +69,20 @@ def views(seen: Seen) -> Iterator[Record]:
     for system in system_relations():
         if system.kind == "v":
             yield {"schemaname": system.schema, "viewname": system.name, "viewowner": owner}
+
+
+@TABLES.table("pg_matviews")
+def materialized_views(seen: Seen) -> Iterator[Record]:
+    for schema, view in _all(seen):
+        if isinstance(view, MaterializedView):
+            yield {
+                "schemaname": schema,
+                "matviewname": view.name,
+                "matviewowner": _name(seen, view.owner),
+                "hasindexes": int(bool(seen.catalog.indexes(view.oid))),
+                "ispopulated": int(view.is_populated),
+                "definition": written.query(seen, view.as_view()),
+            }
 
 
 @TABLES.table("pg_indexes")

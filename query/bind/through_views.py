@@ -14,7 +14,7 @@ from query.bind.queries import Binder
 from query.bind.scope import Clause, Namespace, Scope, Visible
 from query.bind.sources import aliased
 from query.bound.bound import Bound, ColumnOf, Output
-from query.catalog.definitions import Column, Table, View
+from query.catalog.definitions import Column, MaterializedView, Table, View
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.simple_views import NO_TABLE, why_not
@@ -89,7 +89,7 @@ class ThroughViews(Binder):
         body = query.body
         assert isinstance(body, tree.Select) and isinstance(body.sources[0], tree.TableSource), "see `why_not`"
         relation = self.context.find_relation(body.sources[0].name)
-        if not isinstance(relation, Table | View):
+        if not isinstance(relation, Table | View) or isinstance(relation, MaterializedView):
             raise _refused(view, kind, NO_TABLE)
         below = self.changed(relation, source, body.sources[0].alias, kind, privileges)
         clause = Clause("SELECT", aggregates=True, windows=True)

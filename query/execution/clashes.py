@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from query.catalog.catalog import Catalog
-from query.catalog.definitions import Index, Object, Role, Sequence, Table, View
+from query.catalog.definitions import Index, MaterializedView, Object, Role, Sequence, Table, View
 from query.errors import SqlError
 
 Defined = Mapping[int, Object | None]
@@ -41,7 +41,7 @@ def _ground(made: Object | None) -> Iterable[int]:
     match made:
         case Index():
             return (made.table,)
-        case View():
+        case View() | MaterializedView():
             return made.needs
         case Table():
             return (key.target for key in made.foreign_keys)

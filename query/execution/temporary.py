@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from query.catalog.catalog import PG_TEMP, Catalog
-from query.catalog.definitions import Database, Index, Object, Role, Schema, Sequence, Table, View
+from query.catalog.definitions import Database, Function, Index, Object, Role, Schema, Sequence, Table, Trigger, View
 from query.errors import SqlError
 from query.execution.overlay import Overlay
 from query.execution.own_sequences import OwnSequences
@@ -88,7 +88,9 @@ class Temporary:
         self._objects.pop(relation, None)
         for oid in list(self._objects):
             match self._objects.get(oid):
-                case Index(table=table) | Sequence(table=table) if table == relation:
+                case Index(table=table) | Sequence(table=table) | Trigger(table=table) if table == relation:
+                    self._forget(oid)
+                case Function(needs=needs) if relation in needs:
                     self._forget(oid)
                 case View(needs=needs, query=query) if relation in needs or f"'{relation}'::regclass" in query:
                     self._forget(oid)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from query.bind.context import Context
-from query.catalog.definitions import Column, Table, View
+from query.catalog.definitions import Column, MaterializedView, Table, View
 from query.catalog.definitions import Sequence as SequenceObject
 from query.catalog.privileges import require
 from query.copying.options import FORCED, CopyOptions, read_options
@@ -80,11 +80,12 @@ def _copied(state: SessionState, statement: commands.Copy) -> Table:
     found = context.find_relation(statement.table)
     if found is None:
         raise SqlError("42P01", f'relation "{".".join(statement.table)}" does not exist')
-    if isinstance(found, Table):
+    if isinstance(found, Table) and not isinstance(found, MaterializedView):
         return found
-    kind = {View: "view", SequenceObject: "sequence"}.get(type(found), "non-table relation")
+    kinds = {View: "view", MaterializedView: "materialized view", SequenceObject: "sequence"}
+    kind = kinds.get(type(found), "non-table relation")
     way, hint = ("to", "") if statement.is_from else ("from", "Try the COPY (SELECT ...) TO variant.")
-    raise SqlError("42809", f'cannot copy {way} {kind} "{found.name}"', hint=hint if kind == "view" else "")
+    raise SqlError("42809", f'cannot copy {way} {kind} "{found.name}"', hint=hint if kind.endswith("view") else "")
 
 
 def _check_forced(table: Table, targets: list[Column], options: CopyOptions) -> None:

@@ -12,12 +12,16 @@ from query.catalog.catalog import PG_CATALOG, constraints_of
 from query.catalog.definitions import (
     Column,
     Database,
+    EnumType,
+    Extension,
+    Function,
     Index,
     Instance,
     Object,
     Schema,
     Sequence,
     Table,
+    Trigger,
     View,
     ViewColumn,
 )
@@ -28,6 +32,9 @@ from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.names import INFORMATION_SCHEMA_OID, PG_CATALOG_OID, schema_number
 
 TABLES = SystemTables()
+
+MEMBER_TABLES: dict[type, int] = {EnumType: 1247, Function: 1255, Trigger: 2620, Extension: 3079}
+"""The oids of `pg_type`, `pg_proc`, `pg_trigger` and `pg_extension`."""
 
 UTF8 = 6
 DEFAULT_TABLESPACE = 1663
@@ -96,6 +103,8 @@ def _comments(found: Object | None) -> Iterator[Record]:
         if found.comment:
             yield {"objoid": found.oid, "classoid": PG_NAMESPACE, "description": found.comment}
         return
+    if isinstance(found, EnumType | Function | Trigger) and found.comment:
+        yield {"objoid": found.oid, "classoid": MEMBER_TABLES[type(found)], "description": found.comment}
     if not isinstance(found, Table | View | Index | Sequence):
         return
     place: Record = {"objoid": found.oid, "classoid": PG_CLASS}
@@ -117,6 +126,8 @@ def descriptions(seen: Seen) -> Iterator[Record]:
     yield from comment_rows(seen)
     for found in (*seen.catalog.schemas(seen.database.oid), *seen.catalog.everything(seen.database.oid)):
         yield from _comments(found)
+    for member in seen.catalog.members(seen.database.oid):
+        yield from _comments(member)
 
 
 @TABLES.found_by("pg_description", "objoid")

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import cache, partial
 
 from query.catalog.catalog import PG_CATALOG, PG_TEMP
-from query.catalog.definitions import Role, Sequence, Table, View
+from query.catalog.definitions import MaterializedView, Role, Sequence, Table, View
 from query.context.settings import Moment
 from query.errors import SqlError, unsupported
 from query.functions.library import Library
@@ -146,7 +146,9 @@ def constraint_for_people(moment: Moment, number: int, is_pretty: int) -> str | 
 def view(moment: Moment, number: int, is_pretty: int = 0) -> str | None:
     seen = seen_at(moment)
     found = seen.catalog.find(number)
-    return written.query(seen, found, is_pretty=bool(is_pretty)) if isinstance(found, View) else None
+    if not isinstance(found, View | MaterializedView):
+        return None
+    return written.query(seen, found.as_view(), is_pretty=bool(is_pretty))
 
 
 @LIBRARY.scalar("pg_get_viewdef_wrap", momentary=True)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 
 from query import types
 from query.catalog.catalog import PG_CATALOG
-from query.catalog.definitions import Column, Role, Sequence, Table, View, ViewColumn
+from query.catalog.definitions import Column, MaterializedView, Role, Sequence, Table, View, ViewColumn
 from query.catalog.privileges import is_member
 from query.defining.expressions import columns_in
 from query.parse.simple_views import is_simple
@@ -54,6 +54,8 @@ def relations_seen(seen: Seen) -> Iterator[tuple[str, Table | View]]:
     """The tables and views that the one who asks may do something with, each with its schema."""
     for schema in seen.catalog.schemas(seen.database.oid):
         for relation in seen.catalog.relations(schema.oid):
+            if isinstance(relation, MaterializedView):  # the standard has none
+                continue
             if isinstance(relation, Table | View) and may_see(seen, relation, OF_RELATIONS):
                 yield schema.name, relation
 

@@ -106,6 +106,22 @@ class Backup(TypedDict):
     rows: int  # total number of rows
 
 
+class ImportedColumn(TypedDict):
+    """A column that was filled from a CSV file."""
+
+    name: str  # its name in the table
+    type: str  # its SQL type
+
+
+class Imported(TypedDict):
+    """A CSV file that was loaded into a table."""
+
+    table: str  # name of the table, as SQL writes it
+    created: bool  # whether the table is new
+    rows: int  # number of rows that were added
+    columns: list[ImportedColumn]  # in the order of the file
+
+
 class MigrationStep(TypedDict):
     """One migration file."""
 
@@ -219,6 +235,7 @@ PRINTED: dict[str, Any] = {
     "db migrate": MigrationStep,
     "db backup": Backup,
     "db restore": Backup,
+    "db import": Imported,
     "db shell": database.QueryResult,
     "db attach": db_instances.InstanceAttached,
     "db detach": db_instances.InstanceDetached,

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 QUERY_EXAMPLE = "freecloud db query 'SELECT * FROM guests WHERE id = $1' 7"
 URL_EXAMPLE = 'psql "$(freecloud db url)"'
 
+IMPORT_EXAMPLE = "freecloud db import guests.csv"
 MIGRATE_EXAMPLE = "freecloud db migrate ./migrations"
 
 OWN_PASSWORD = """\
@@ -55,7 +56,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     common_to_sql(steps)
     for name, what, run in (
         ("backup", "back up a database to a SQL file or a folder of CSV files", _backup),
-        ("restore", "restore a backup into an empty database", _restore),
+        ("restore", "restore a backup, or run a SQL file, in one transaction", _restore),
     ):
         file = verb(place, name, what, run, f"freecloud db {name} guests.sql")
         file.add_argument(
@@ -66,9 +67,25 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
                 "--csv", action="store_true", help="write a new folder with schema.sql and a CSV file per table"
             )
         common_to_sql(file)
+    _configure_import(verb(place, "import", "create or fill a table from a CSV file", _import, IMPORT_EXAMPLE))
     common_to_sql(verb(place, "shell", "open an interactive SQL shell", shell, "freecloud db shell"))
     attach.configure(place)
     shards.configure(place)
+
+
+def _configure_import(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("file", metavar="FILE", help='CSV file, or "-" for stdin')
+    add("--table", help="table to create or fill (default: the name of the file)")
+    add("--delimiter", metavar="CHAR", help="character between values, or tab (default: detected)")
+    add("--encoding", metavar="NAME", help="encoding of the file (default: detected)")
+    add("--decimal", choices=(".", ","), metavar="CHAR", help="decimal separator: . or , (default: detected)")
+    add("--dates", choices=("dmy", "mdy"), help="whether the day or the month comes first (default: detected)")
+    add("--text", action="append", default=[], metavar="COLUMN", help="create this column as text (repeatable)")
+    header = parser.add_mutually_exclusive_group()
+    header.add_argument("--header-line", type=int, metavar="N", help="line of the header (default: detected)")
+    header.add_argument("--no-header", action="store_true", help="the file has no header")
+    common_to_sql(parser)
 
 
 def query(options: argparse.Namespace) -> int:
@@ -176,6 +193,12 @@ def _restore(options: argparse.Namespace) -> int:
     from cli.db.backup import restore
 
     return restore(options)
+
+
+def _import(options: argparse.Namespace) -> int:
+    from cli.db.importing.command import run
+
+    return run(options)
 
 
 def shell(options: argparse.Namespace) -> int:

@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 ENDS = {END, "-- PostgreSQL database dump complete"}
 """Behind the last statement, also of what `pg_dump` writes: a file without it was cut short."""
 
+IS_DUMP = re.compile(r"\ASET search_path = '';|^-- PostgreSQL database dump\r?$", re.M)
+"""Matches the first statement of a file that must have such an end. A hand-written script has none."""
+
 FROM_FILE = re.compile(rf"(?:^-- (\d+) bytes\s+)?^\\copy (.*) FROM '([\w.-]+)' {re.escape(AS_CSV)};\Z", re.S | re.M)
 OWNS = re.compile(r'^-- (app_[a-z0-9_]+) owns ("(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*")\r?$', re.M)
 NAME = r'(?:"(?:[^"]|"")*"|[^\s".(]+)'
@@ -56,12 +59,16 @@ def restore_from(file: IO[bytes], session: SqlSession, folder: Path | None = Non
 
 
 def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple[int, int]:
-    counts, last = [], ""
+    tables, counts, last, is_dump = 0, [], "", None
     script.carry_out("BEGIN")
     for statement in statements_in(script.lines()):
         last, words = statement.text, statement.words
-        if not words or not last.endswith(";") or (statement.begins and not statement.modes) or statement.commits:
+        if words and is_dump is None:
+            is_dump = folder is not None or bool(IS_DUMP.search(last)) or "SET search_path = ''".startswith(last)
+        is_cut_off = is_dump and not last.endswith(";")
+        if not words or is_cut_off or (statement.begins and not statement.modes) or statement.commits:
             continue
+        tables += words[:2] == ("create", "table")
         if statement.rolls_back:
             raise DamagedError("the file is not a valid backup", why="it contains ROLLBACK", hint=UNCHANGED)
         if words[:2] == ("\\", "copy"):
@@ -71,16 +78,16 @@ def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple
             counts.append(script.copy(last, plain[1] if plain else "", script.rows(), is_csv=False))
         elif words[:2] == ("create", "table") and not script.is_ours:
             script.carry_out(without_sharding(last))
-        else:
-            script.carry_out(last)
-    if statement.words or ENDS.isdisjoint(last.splitlines()):
+        elif (count := script.carry_out(last)) and not is_dump:
+            counts.append(count)
+    if is_dump is not False and (statement.words or ENDS.isdisjoint(last.splitlines())):
         raise _cut_short()
     if script.is_ours:
         _give_back(OWNS.findall(last), script, session)
     else:
         _note_app_schemas(OWNS.findall(last))
     script.carry_out("COMMIT")
-    return len(counts), sum(counts)
+    return len(counts) if is_dump else tables, sum(counts)
 
 
 def _give_back(owned: list[tuple[str, str]], script: _Script, session: SqlSession) -> None:
@@ -199,7 +206,7 @@ class _Script:
         self.carry_out("BEGIN")
 
     def carry_out(self, text: str, rows: Iterable[bytes] | None = None) -> int:
-        """The statement that was read last; how many rows it has copied."""
+        """Run the statement that was read last, and return the number of rows that it copied or inserted."""
         lines_before, tag = self._line - text.count("\n") - 1, ""
         for said in self._session.ask(text, rows):
             if isinstance(said, FreecloudError):
@@ -211,4 +218,4 @@ class _Script:
                     said.hint = f"{UNCHANGED}; {ELSEWHERE}"
                 raise said
             tag = getattr(said, "tag", tag)
-        return int(tag.removeprefix("COPY ")) if tag.startswith("COPY ") else 0
+        return int(tag.split()[-1]) if tag.startswith(("COPY ", "INSERT ")) else 0

@@ -139,6 +139,7 @@ COMMANDS = (
     "db backup {backup}",
     "db restore {backup}",
     "db migrate {migrations}",
+    "db import {sheet}",
     "db shell",
     "db attach engine --database",
     "db shards pin eu --on n1,n2",
@@ -610,6 +611,8 @@ def test_every_command_prints_what_its_page_says(
     run, typed = set(), {"db attach": engine.url(), "telemetry add": hook.url, "storage cdn": cloudflare.TOKEN}
     typed |= dict.fromkeys(("storage remote add", "storage remote rotate"), remote.credential["secret_access_key"])
     paths = {"manifest": tmp_path / "app.yaml", "migrations": migrations, "backup": tmp_path / "all.sql"}
+    paths["sheet"] = tmp_path / "prices.csv"
+    paths["sheet"].write_text("item;price\npen;1,5\n")
     for line in COMMANDS:
         name = max((each for each in PRINTED if set(each.split()) <= set(line.split())), key=len)
         run.add(name)

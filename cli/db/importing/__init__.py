@@ -1,0 +1,1 @@
+"""`freecloud db import`: load a CSV file as a spreadsheet saved it."""

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import replace
 from math import isfinite
 from sys import float_info
+from typing import TYPE_CHECKING
 
 from query.bind.blanks import PAD, as_written, evened, fitting, width_of
 from query.bind.coercions import common_typmod, located
@@ -66,6 +67,9 @@ from query.types import (
 from query.values.calendar import DAY_US
 from query.values.intervals import unpack
 
+if TYPE_CHECKING:
+    from query.bind.routine_calls import RoutineCall
+
 MOMENTS = {
     "current_date": DATE,
     "current_time": TIMETZ,
@@ -93,6 +97,8 @@ class Calls(Expressions):
         *schema, name = call.name
         if schema == [INFORMATION_SCHEMA]:
             return self._function(".".join(call.name), call, scope)
+        if schema and self.context.find_functions(call.name):
+            return self._function(name, call, scope)
         if schema and schema != ["pg_catalog"] and not is_of_extension(self.context, call.name):
             raise SqlError("42883", f"function {'.'.join(call.name)} does not exist", position=call.at + 1)
         if name.startswith("sql "):
@@ -141,6 +147,9 @@ class Calls(Expressions):
         rows_before = 0 if scope.rows is None else len(scope.rows)
         arguments = [self.bind(each, scope) for each in call.arguments]
         direct = [self.bind(key.expression, scope) for key in call.order] if call.within_group else []
+        if (routine := self.routine(call, scope, arguments)) is not None:
+            self._refuse_clauses(name, call)
+            return routine.in_expression(scope, call.at)
         function, arguments = self._resolved(call, arguments, direct, scope)
         if function.kind == "c":
             cast = self.cast(arguments[0], function.result, Occasion.EXPLICIT)
@@ -166,6 +175,14 @@ class Calls(Expressions):
         width = width_of(function.result, given)
         called = fitting(function.function, function.result, width) + VARIADIC * function.spread
         return folded(collated(Apply(function.result, called, given, width), call, self.context), self.context)
+
+    def routine(self, call: tree.Call, scope: Scope, arguments: Sequence[Bound] | None = None) -> RoutineCall | None:
+        """Resolve a call of a user-defined function; return None for any other call."""
+        if not (functions := self.context.find_functions(call.name)):
+            return None
+        from query.bind.routine_calls import resolve_call
+
+        return resolve_call(self, call, functions, arguments or [self.bind(it, scope) for it in call.arguments], scope)
 
     def _resolved(
         self, call: tree.Call, arguments: list[Bound], direct: Sequence[Bound], scope: Scope

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from query.bound.bound import Constant, Input
 from query.catalog.catalog import PG_CATALOG, Catalog
-from query.catalog.definitions import Relation, Role, Schema, Table, View
+from query.catalog.definitions import Function, Relation, Role, Schema, Table, View
 from query.catalog.privileges import Need, may_look_into, usable_path
 from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError, unsupported
@@ -17,7 +17,13 @@ from query.parse.tree import TypeName
 from query.resolution.user_types import written_type
 from query.types import UNKNOWN
 
+if TYPE_CHECKING:
+    from query.bind.variables import VariableBinder
+
 T = TypeVar("T")
+
+STORED_CLAUSES = ("DEFAULT", "check constraints", "generation expressions", "index expressions")
+"""The clauses of a table's own expressions, whose names were resolved when they were defined."""
 
 PARAMETERS_MAX = 65535
 """As many as the protocol can number."""
@@ -56,6 +62,9 @@ class Context:
     """Whose rights count within a view: its owner's. 0: those of who asks."""
     seen: dict[int, int] = field(default_factory=dict)
     """Within a view: so many columns of these relations were there when it was made, and it knows no others."""
+
+    variables: VariableBinder | None = None
+    """Those of the function or DO block that executes the statement."""
 
     lenient: bool = False
     """Whether the alias of a function in FROM is always a record, and names each of its unnamed columns."""
@@ -125,6 +134,16 @@ class Context:
             raise SqlError("42501", f"permission denied for schema {schema.name}", position=name.at + 1)
         return found
 
+    def find_functions(self, parts: Sequence[str]) -> list[Function]:
+        """List the user-defined functions that a name may mean."""
+        if len(parts) == 1:
+            if not self.catalog.search_functions(self.database, self.search_path, parts[0]):
+                return []
+            path = usable_path(self.catalog, self.role, self.database, self.search_path)
+            return self.catalog.search_functions(self.database, path, parts[0])
+        schema = self.schema(parts)
+        return [] if schema is None else self.catalog.functions(schema.oid, parts[-1])
+
     # --- relations --------------------------------------------------------------------------------------------
 
     def find_relation(self, parts: Sequence[str]) -> Relation | None:
@@ -180,6 +199,7 @@ def with_fallback(context: Context, bind: Callable[[Context], T]) -> tuple[T, Co
         second = Context(
             context.catalog, context.database, context.role, context.search_path, context.settings, parameters,
             lenient=True, only_describes=context.only_describes, may_fail=context.may_fail,
+            variables=context.variables,
         )  # fmt: skip
         try:
             return bind(second), second

@@ -16,6 +16,7 @@ from query.bind.equalities import Equalities
 from query.bind.extension_calls import operator_called
 from query.bind.folding import folded
 from query.bind.guesses import missing_column, missing_relation
+from query.bind.records import fields_of, taken_apart
 from query.bind.rows_compared import rows_compared
 from query.bind.scope import Relation, Scope
 from query.bound.bound import (
@@ -74,7 +75,8 @@ class Expressions(Equalities):
             case tree.Literal():
                 value = self._literal(found)
             case tree.Parameter():
-                value = self.context.parameter(found.number, found.at)
+                known = self.context.variables
+                value = self.context.parameter(found.number, found.at) if known is None else known.parameter(found)
             case tree.Operation():
                 value = self._operation(found, scope)
             case tree.Logic():
@@ -130,6 +132,8 @@ class Expressions(Equalities):
     # --- names and literals -----------------------------------------------------------------------------------
 
     def _name(self, found: tree.Name, scope: Scope) -> Bound:
+        if self.context.variables is not None and (value := self.context.variables.name(found, scope)) is not None:
+            return value
         *qualifiers, name = found.parts
         if not qualifiers:
             column = scope.column(name, found.at)
@@ -175,7 +179,7 @@ class Expressions(Equalities):
 
     def _field(self, found: tree.Field, scope: Scope) -> Bound:
         operand = self.as_record(found.operand, scope) or self.bind(found.operand, scope)
-        known = fields_of(operand) if isinstance(operand, RowOf) else self._fields(found.operand, scope)
+        known = fields_of(operand) or self._fields(found.operand, scope)
         if operand.type != RECORD:
             what = f"column notation .{found.name} applied to type {format_type(operand.type)}"
             raise SqlError("42809", f"{what}, which is not a composite type", position=found.operand.at + 1)
@@ -185,11 +189,7 @@ class Expressions(Equalities):
         if place is None:
             what = f'could not identify column "{found.name}" in record data type'
             raise SqlError("42703", what, position=found.at + 1)
-        if isinstance(operand, RowOf):
-            return operand.items[place]
-        _, type_, typmod = known[place]
-        function = "record_field_whole" if type_ in PADDED and typmod < 0 else "record_field"
-        return Apply(type_, function, (operand, Constant(INT4, place)), typmod)
+        return (operand if isinstance(operand, RowOf) else taken_apart(operand, known)).items[place]
 
     def _fields(self, found: tree.Expression, scope: Scope) -> tuple[tuple[str, int, int], ...]:
         """Of the records that a query in FROM has in one of its columns."""
@@ -463,9 +463,3 @@ class Expressions(Equalities):
                 raise SqlError("42804", what, position=each.lower.at + 1)
             steps.append(found)
         return Apply(JSONB, "jsonb_extract_path", (document, ArrayOfItems(ARRAY_OF[TEXT], tuple(steps), nested=False)))
-
-
-def fields_of(row: RowOf) -> tuple[tuple[str, int, int], ...]:
-    """Names, types and modifiers."""
-    names = row.names or tuple(f"f{place}" for place in range(1, len(row.items) + 1))
-    return tuple((name, item.type, item.typmod) for name, item in zip(names, row.items, strict=True))

@@ -111,7 +111,8 @@ class FunctionSources(Calls):
             found, is_scalar = scan, len(outputs) == 1
         if written.ordinality:
             outputs = [*outputs, ORDINALITY]
-        if any(call.function in VOLATILE for call in within(found, Apply)) and not within(found, ColumnOf):
+        called = {call.function for call in (*within(found, Apply), *within(found, FunctionScan))}
+        if called & VOLATILE and not within(found, ColumnOf):
             found = self._called_once(found, tuple(outputs))
         namespace = self.named(source, outputs, alias, name, "", at)
         if strict and is_scalar and not is_defined and not written.ordinality:
@@ -127,7 +128,7 @@ class FunctionSources(Calls):
         if len(calls) == 1 and self._value(calls[0], scope) is not None:
             return  # the list only renames
         declared = [self.type_named(type_)[0] for type_ in alias.types]
-        for call in calls:
+        for call in (each for each in calls if self.routine(each, scope) is None):
             function = self._found(call, scope)[0]
             if function.result == RECORD and not function.columns:
                 continue
@@ -154,6 +155,8 @@ class FunctionSources(Calls):
         """The one value of what gives no rows; None: it does."""
         is_plain = call.name[-1].startswith("sql ") or call.name[-1] in ("coalesce", "greatest", "least", "nullif")
         if not is_plain:
+            if self.routine(call, scope) is not None:
+                return None
             function, _ = self._found(call, scope)
             if function.returns_set or function.columns or function.result == RECORD:
                 return None
@@ -173,6 +176,10 @@ class FunctionSources(Calls):
     def _scan(
         self, call: tree.Call, source: int, alias: tree.Alias | None, scope: Scope, *, ordinality: bool = False
     ) -> tuple[FunctionScan, list[Output]]:
+        if (routine := self.routine(call, scope)) is not None:
+            from query.bind.routine_calls import as_scan
+
+            return as_scan(self, routine, call, source, alias, ordinality=ordinality)
         function, arguments = self._found(call, scope)
         given = self._given(function, arguments, scope, call.at, [each.at for each in call.arguments])
         check_collated(function.function, given, call, self.context)

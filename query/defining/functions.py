@@ -19,7 +19,6 @@ from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.functions import needs_engine
 from query.parse.routine_tree import CreateFunction, FunctionOption, FunctionSetting, ParameterClause
-from query.parse.statement import parse, split
 from query.parse.written import quoted
 from query.resolution.casts import Context as Occasion
 from query.resolution.casts import find_cast
@@ -75,12 +74,9 @@ def _check_body(draft: Draft, function: Function) -> None:
 
         validate(function, binder(draft).context, check_body=draft.context.checks_bodies)
     elif draft.context.checks_bodies:
-        try:
-            for text in split(function.body):
-                parse(text)
-        except SqlError as error:
-            error.position = 0  # it would count from the start of the body
-            raise
+        from query.routines.sql_functions import validate_sql_function
+
+        validate_sql_function(function, binder(draft).context)
 
 
 def with_options(draft: Draft, function: Function, options: Iterable[FunctionOption | FunctionSetting]) -> Function:

@@ -35,13 +35,14 @@ from query.bound.bound import (
     Windowed,
 )
 from query.bound.bound_parts import all_parts, within
+from query.bound.routine_calls import CALLS
 from query.bound.volatile import VOLATILE, is_volatile, once
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Column, ShardedTable, Table
 from query.emit import columns, late_errors
 from query.emit.elements import each_element, make_array, reread
 from query.emit.failing import is_harmless, may_be_repeated, may_fail
-from query.emit.functions import Functions, Needed, sql_name
+from query.emit.functions import ROUTINE, Functions, Needed, sql_name
 from query.emit.literals import literal
 from query.errors import SqlError, too_deep, unsupported
 from query.functions.all import find
@@ -306,6 +307,8 @@ class Expressions:
     def _apply(self, value: Apply) -> str:
         if value.function in (late_errors.OR_NULL, late_errors.ERROR_OF, late_errors.RAISED):
             return self._late(value)
+        if value.function in CALLS:
+            return self.named(value.function, ROUTINE, *map(self.text, value.arguments))
         if (comparison := self._compared_as_stored(value)) is not None:
             return comparison
         if value.function in CARELESS:

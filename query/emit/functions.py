@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from mesh.dataclass import dataclass
+from query.bound.routine_calls import ROWS_CALL
 from query.bound.volatile import VOLATILE
+from query.errors import unsupported
 from query.functions.library import Aggregate, Rows, Scalar
 from query.types import Value
 
@@ -42,6 +44,14 @@ Functions = dict[str, Needed]
 """By name."""
 
 
+def _without_session(*_: Value) -> Value:
+    raise unsupported("calling a user-defined function here")
+
+
+ROUTINE = Scalar(_without_session, strict=False, constant=False)
+"""Stands for any user-defined function. A session's connection calls its host instead."""
+
+
 def sql_name(function: str, types: tuple[int, ...] = ()) -> str:
     """What a function of the library is called in SQLite: `sum(int4)` has letters that a name cannot have."""
     plain = "".join(letter if letter.isalnum() else "_" for letter in function)
@@ -50,7 +60,7 @@ def sql_name(function: str, types: tuple[int, ...] = ()) -> str:
 
 def calls_volatile(text: str) -> bool:
     """Whether this text for SQLite may give other rows each time."""
-    return any(f"{sql_name(function)}(" in text for function in VOLATILE)
+    return sql_name(ROWS_CALL) in text or any(f"{sql_name(function)}(" in text for function in VOLATILE)
 
 
 Plain = Callable[..., Value]

@@ -6,14 +6,16 @@ becomes a statement of its own, with a parameter for each column that it speaks 
 
 from __future__ import annotations
 
+from dataclasses import replace
 from hashlib import sha256
 
 from query.bound.bound import ColumnOf, Derived, FunctionScan, RowOf, Zipped
+from query.bound.routine_calls import ROWS_CALL
 from query.emit.aggregates import PACKED, Aggregates
-from query.emit.functions import InnerQuery, Needed, Together, calls_volatile, sql_name
+from query.emit.functions import ROUTINE, InnerQuery, Needed, Together, calls_volatile, sql_name
 from query.emit.literals import literal
 from query.errors import unsupported
-from query.functions.library import Inline, Rows, Scalar
+from query.functions.library import Implementation, Inline, Rows, Scalar
 from query.types import Value
 
 MARK = "\0"
@@ -111,7 +113,10 @@ class RowsBeside(Aggregates):
         return f"{called}({', '.join(arguments)}) AS r{source.source}"
 
     def _rows_of(self, source: FunctionScan) -> Needed:
-        found = self.implementation(source.function)
+        if source.function == ROWS_CALL:
+            found: Implementation = replace(_one_row(ROUTINE), columns=("",) * (source.columns - source.ordinality))
+        else:
+            found = self.implementation(source.function)
         if isinstance(found, Inline):
             found = found.otherwise or _evaluated(found)
         if isinstance(found, Scalar):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Any
@@ -11,11 +12,13 @@ from typing import TYPE_CHECKING, Any
 import apsw
 import msgpack
 
+from query.bound.routine_calls import DEFERRED_CALL, IN_SQLITE
+from query.bound.volatile import VOLATILE
 from query.catalog.definitions import Column
 from query.context.settings import Moment
 from query.emit.functions import Functions, InnerQuery, Needed, Together, sql_name
 from query.emit.queries import Written
-from query.errors import SqlError
+from query.errors import SqlError, unsupported
 from query.execution.overlay import Overlay, tables_of
 from query.execution.row_functions import RowFunction
 from query.execution.system_tables import SystemTable, add_system_table
@@ -28,10 +31,12 @@ from query.types import Value
 if TYPE_CHECKING:
     from query.access import Access
     from query.execution.runner import Runner
+    from query.routines.host import SessionHost
     from query.shards.reading.tables import ShardedReads
 
 Row = tuple[Value, ...]
 
+VOLATILE_NAMES = frozenset(map(sql_name, VOLATILE))
 
 Defined = tuple[tuple[str, int, int], ...]
 
@@ -53,6 +58,11 @@ class Connection:
         """Is told of each statement on rows before it is executed: it is to see what its transaction has changed."""
         self.has_to_stop: Callable[[], bool] = lambda: False
         """Whether the statement is over before its end."""
+        self.make_host: Callable[[], SessionHost] | None = None
+        self.routines: SessionHost | None = None
+        """The session's host of user-defined code, once it has run any."""
+        self.is_calling = False
+        """A user-defined function is running inside a statement."""
         self._known: set[str] = set()
         self._session: tuple[Access, Overlay, Runner] | None = None
 
@@ -60,6 +70,14 @@ class Connection:
         """Become a session's connection. On any other, a sharded table shows only its buffer."""
         self._session = access, overlay, runner
         self.show, self.has_to_stop = overlay.see, runner.has_to_stop
+
+    def host(self) -> SessionHost:
+        """Return the session's host of user-defined code."""
+        if self.routines is None:
+            if self.make_host is None:
+                raise unsupported("calling a user-defined function here")
+            self.routines = self.make_host()
+        return self.routines
 
     @property
     def shards(self) -> ShardedReads:
@@ -93,6 +111,16 @@ class Connection:
         """Another statement is executed from now on; few have functions that want to be told of it."""
         self._moment, self._make_moment = None, moment
 
+    @contextmanager
+    def other_moment(self, moment: Callable[[], Moment]) -> Iterator[None]:
+        """Execute a nested statement, and return to the surrounding one."""
+        before = self._moment, self._make_moment
+        self.begin(moment)
+        try:
+            yield
+        finally:
+            self._moment, self._make_moment = before
+
     @property
     def moment(self) -> Moment:
         """What functions are told of the statement that is executed now."""
@@ -107,10 +135,19 @@ class Connection:
 
     def execute(self, text: str, inputs: Sequence[Value] = ()) -> apsw.Cursor:
         """Have SQLite execute a statement on rows."""
+        if IN_SQLITE in text and not self.is_calling:
+            self._show_all()
         self.show(text)
         if (sharded := self._sharded()) and (named := sharded & tables_of(text)):
             self.shards.declare(named)
         return self.sqlite.execute(text, inputs)
+
+    def _show_all(self) -> None:
+        """Prepare every table for a function to read: SQLite aborts a running statement if the schema changes."""
+        if self._session is not None:
+            self.show(" ".join(f"t{table.oid}" for table in self._session[1].tables))
+        if sharded := self._sharded():
+            self.shards.declare(sharded)
 
     def changed_by(self, table: int) -> int:
         """The last entry that has changed rows of this table; 0: none."""
@@ -136,7 +173,7 @@ class Connection:
     def _register(self, needed: Needed) -> None:
         match needed.does:
             case Scalar():
-                call = self._called(needed.does, needed.types)
+                call = self._scalar(needed, needed.does)
                 self.sqlite.create_scalar_function(needed.name, call, -1, deterministic=False)
             case Aggregate():
                 self._register_aggregate(needed, needed.does)
@@ -144,6 +181,17 @@ class Connection:
                 self._row_function(needed).register(self.sqlite, needed.name)
             case InnerQuery():
                 RowFunction(self._inner_rows, 2, needed.does.width).register(self.sqlite, needed.name)
+
+    def _scalar(self, needed: Needed, does: Scalar) -> Callable[..., Any]:
+        if needed.name.startswith(IN_SQLITE):
+            return _pack if needed.name == sql_name(DEFERRED_CALL) else self._call_routine
+        call, name = self._called(does, needed.types), needed.name
+        if name not in VOLATILE_NAMES:
+            return call
+        return lambda *given: call(*given) if self.routines is None else self.routines.call_volatile(name, call, given)
+
+    def _call_routine(self, *arguments: Value) -> Any:
+        return self.host().call(*arguments)
 
     def _inner_rows(self, text: Value, packed: Value) -> Iterator[Row]:
         """The rows of a statement within the one that is executed: it sees the same tables."""
@@ -198,6 +246,8 @@ class Connection:
             parts = [(*self._rows_of(part), part.arity) for part in needed.does.parts]
             return partial(_side_by_side, parts), sum(width for _, width, _ in parts)
         assert isinstance(needed.does, Rows), "nothing else gives rows"
+        if needed.name.startswith(IN_SQLITE):
+            return self._call_routine, len(needed.does.columns)
         call = self._called(needed.does, needed.types, needed.defined)
         return (lambda *arguments: call(*arguments) or ()), len(needed.defined or needed.does.columns)
 
@@ -218,7 +268,13 @@ class Connection:
 
     def close(self) -> None:
         """Nobody needs it any more."""
+        self.routines = None
         self.sqlite.close()
+
+
+def _pack(*arguments: Value) -> bytes:
+    packed: bytes = msgpack.packb(arguments)
+    return packed
 
 
 def _side_by_side(parts: Sequence[tuple[Callable[..., Iterable[Row]], int, int]], *arguments: Value) -> Iterator[Row]:

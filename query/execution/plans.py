@@ -22,6 +22,7 @@ from query.bind.simplifying import simplified
 from query.bind.together import StatementBinder
 from query.bound.bound import BoundQuery, Output
 from query.bound.bound_changes import BoundChange
+from query.bound.routine_calls import IN_SQLITE
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Role, ShardedTable, Table
 from query.catalog.distribution import groups_of
@@ -47,6 +48,7 @@ from query.resolution.user_types import naming
 from query.types import INT2, INT4, INT8, TEXT, UNKNOWN, VARCHAR, Value
 
 if TYPE_CHECKING:
+    from query.bind.variables import VariableBinder
     from query.shards.pushdown.statements import ShardPlan
 
 T = TypeVar("T")
@@ -96,6 +98,8 @@ class Plan:
     groups: frozenset[int] = frozenset()  # that have the rows of its tables
     retracing: Retracing | None = None  # of a query that can fail
     shards: ShardPlan | None = None  # if it names a sharded table
+    calls_routines: bool = False  # user-defined functions
+    deferred: tuple[Plan, tuple[int, ...]] | None = None  # see `execution.deferred_calls`
 
     def rows(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> Iterator[Row]:
         """Of a query without steps, as they are found; the catalog is the one that it was made for."""
@@ -173,6 +177,7 @@ class PreparedStatement:
         self.reads_away = False  # and it changes nothing
         self.relations_away: tuple[int, ...] = ()
         self.stays = False  # the worker cannot execute it
+        self.is_fixed = False  # its maker plans it again if the catalog changes
         self.is_unsure = False  # of its types: see `session.told_types`
 
     @property
@@ -270,21 +275,36 @@ async def understand(text: str, job: Callable[[], T], runner: Runner) -> T:
 
 
 def make_plan(
-    statement: Statement | None, types: Sequence[int], catalog: Catalog, place: Place, *, into: Table | None = None
+    statement: Statement | None,
+    types: Sequence[int],
+    catalog: Catalog,
+    place: Place,
+    *,
+    into: Table | None = None,
+    variables: VariableBinder | None = None,
 ) -> Plan:
     """The plan of a statement that was read; for `into` see `bind.changes.ChangeBinder`."""
     with naming(catalog, place.database, place.search_path):
-        return _make_plan(statement, types, catalog, place, into)
+        if not isinstance(statement, Query | Insert | Update | Delete):
+            return Plan(statement)
+        parameters = [type_ or UNKNOWN for type_ in types]
+        context = Context(catalog, place.database, place.role, place.search_path, place.settings, parameters)
+        context.may_fail, context.variables = isinstance(statement, Query), variables
+        plan, bound = _make_plan(statement, context, place, into)
+        if not any(name.startswith(IN_SQLITE) for part in plan.parts for name in part.does.functions):
+            return plan
+        from query.execution.deferred_calls import with_deferred_calls
+
+        plan = replace(plan, calls_routines=True, retracing=None)
+        if isinstance(bound, BoundQuery) and not plan.steps and (found := with_deferred_calls(bound)) is not None:
+            return replace(plan, deferred=(replace(plan, read=_written_query(found[0], catalog)), found[1]))
+        return plan
 
 
 def _make_plan(
-    statement: Statement | None, types: Sequence[int], catalog: Catalog, place: Place, into: Table | None
-) -> Plan:
-    if not isinstance(statement, Query | Insert | Update | Delete):
-        return Plan(statement)
-    parameters = [type_ or UNKNOWN for type_ in types]
-    context = Context(catalog, place.database, place.role, place.search_path, place.settings, parameters)
-    context.may_fail = isinstance(statement, Query)
+    statement: Query | Insert | Update | Delete, context: Context, place: Place, into: Table | None
+) -> tuple[Plan, BoundQuery | BoundChange]:
+    catalog = context.catalog
 
     def bind(context: Context) -> tuple[StatementBinder, BoundQuery | BoundChange]:
         binder = StatementBinder(context)
@@ -293,7 +313,7 @@ def _make_plan(
 
     (binder, bound), context = with_fallback(context, bind)
     context.refuse_undecided()
-    known = tuple(context.parameters)
+    known = tuple(context.parameters if context.variables is None else context.variables.types)
     privileges = by_columns(context.privileges, [bound, *(step.statement for step in binder.steps)], catalog)
     groups = groups_of(catalog, {oid for oid, _, _ in context.privileges})  # no table is used without one
     steps = tuple(Part(step.number, _written(step.statement, catalog, len(known))) for step in binder.steps)
@@ -310,22 +330,26 @@ def _make_plan(
         may_fail = plan.only_reads and not plan.is_simple_read and len(written.text) <= PLAN_TEXT_MAX
         assert isinstance(bound, BoundQuery), "nothing else is read"
         if shards is not None:
-            return replace(plan, shards=shards)
+            return replace(plan, shards=shards), bound
         if may_fail and not written.system:
-            return replace(plan, retracing=Retracing(bound, written, catalog, place.context))
-        return plan
+            return replace(plan, retracing=Retracing(bound, written, catalog, place.context)), bound
+        return plan, bound
     returned = result_columns(bound.outputs) if bound.outputs else None
-    return Plan(statement, known, returned, None, written, privileges, steps, groups=groups, shards=shards)
+    return Plan(statement, known, returned, None, written, privileges, steps, groups=groups, shards=shards), bound
 
 
 def _written(bound: BoundQuery | BoundChange, catalog: Catalog, parameters: int) -> Written | WrittenChange:
     if isinstance(bound, BoundQuery):
-        emitter = Emitter(catalog)
-        emitter.has_key_columns = True
-        return write_query(emitter, bound)
+        return _written_query(bound, catalog)
     changes = ChangeEmitter(catalog, parameters)
     changes.has_key_columns = True
     return planned_change(changes, bound, catalog, parameters)
+
+
+def _written_query(query: BoundQuery, catalog: Catalog) -> Written:
+    emitter = Emitter(catalog)
+    emitter.has_key_columns = True
+    return write_query(emitter, query)
 
 
 def result_columns(outputs: Sequence[Output]) -> tuple[ResultColumn, ...]:

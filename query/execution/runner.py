@@ -72,8 +72,10 @@ class Runner:
         self._threads = threads
         self.turn_s = ON_THE_LOOP_S
         """For a job on the loop."""
-        self.limit_s = NEVER
-        """For one job: `statement_timeout`."""
+        self.timeout_s = NEVER
+        """`statement_timeout`."""
+        self.deadline: float | None = None
+        """The end of a statement that executes others, on the clock of `time.monotonic`."""
         self.lock_limit_s = NEVER
         """For one wait: `lock_timeout`."""
         self._ends = NEVER  # the time of the job at work
@@ -97,6 +99,20 @@ class Runner:
         """
         self._statement = statement
         self._is_cancelled, self.may_leave = False, None
+
+    @property
+    def limit_s(self) -> float:
+        """The time for the next job or wait."""
+        return self.timeout_s if self.deadline is None else max(0.0, self.deadline - time.monotonic())
+
+    def begin_nesting(self) -> None:
+        """Let the jobs that follow share one `statement_timeout`, until `deadline` is cleared, and keep them here."""
+        self.deadline, self._statement, self.may_leave = time.monotonic() + self.timeout_s, 0, None
+
+    def refuse_late(self) -> None:
+        """Raise 57014 if the statement was cancelled or is past its `deadline`."""
+        if self._is_cancelled or not self.limit_s:
+            raise self._ended()
 
     def cancel(self) -> None:
         """What runs ends soon; for any task."""
@@ -270,12 +286,12 @@ class Runner:
 
     async def run_between(self, job: Callable[[], T], *, is_long: bool) -> T:
         """`run` what is no part of the statement that follows: neither its time, nor a reason for it to leave."""
-        before = self.limit_s, self.may_leave, self._statement
-        self.limit_s, self.may_leave, self._statement = NEVER, None, 0
+        before = self.timeout_s, self.deadline, self.may_leave, self._statement
+        self.timeout_s, self.deadline, self.may_leave, self._statement = NEVER, None, None, 0
         try:
             return await self.run(job, is_long=is_long)
         finally:
-            self.limit_s, self.may_leave, self._statement = before
+            self.timeout_s, self.deadline, self.may_leave, self._statement = before
 
     async def _in_thread(self, job: Callable[[], T]) -> T:
         self._aside.begin()

@@ -215,6 +215,8 @@ class Transaction:
 
     def give_back(self) -> int:
         """The statement begins anew, and takes the same values again; returns how many."""
+        if (routines := self.tools.connection.routines) is not None:
+            routines.restart()
         taken, self.taken = self.taken, []
         for _, value, values in reversed(taken):
             values.appendleft(value)

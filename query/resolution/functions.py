@@ -95,6 +95,16 @@ def find_function(
     raise SqlError(found.value, f"function {name}({', '.join(told)}) {problem}", hint=HINTS[found])
 
 
+def builtin_signatures(
+    name: str, count: int, names: tuple[str, ...], *, variadic: bool, extensions: tuple[str, ...], built_in: bool
+) -> list[tuple[int, ...]]:
+    """List the argument types with which the functions of this name, extensions' included, would take such a call."""
+    added = [fields for each, fields in signatures.functions().get(name, ()) if each in extensions]
+    lines = (*(table("functions").lines(name) if built_in else ()), *added)
+    calls = (_as_called(fields, count, names, variadic) for fields in lines)
+    return [call.takes for call in calls if call]
+
+
 @lru_cache(maxsize=512)
 def _resolved(
     name: str,

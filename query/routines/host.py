@@ -6,7 +6,7 @@ called from a running query is driven without an event loop, and is abandoned wi
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Protocol
 
@@ -95,3 +95,19 @@ class Host(Protocol):
 
         It bounds recursion (54001), and applies SECURITY DEFINER, the SET clauses and the volatility.
         """
+
+
+class SessionHost(Host, Protocol):
+    """A session's host, with the calls that its SQLite connection makes."""
+
+    def call(self, shape: Value, *arguments: Value) -> Value | list[Row]:
+        """Call a user-defined function; see `query.bound.routine_calls`."""
+
+    def call_volatile(self, name: str, call: Callable[..., Value], arguments: Sequence[Value]) -> Value:
+        """Call a volatile built-in function."""
+
+    def restart(self) -> None:
+        """Note that the running statement begins again."""
+
+    def reset(self) -> None:
+        """Forget a failed statement, which may have been interrupted anywhere."""

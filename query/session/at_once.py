@@ -83,6 +83,8 @@ def done_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
         return _ended_now(state, prepared, plan.statement, tell)
     if plan.steps or plan.failure is not None or state.tools.temporary or is_involved(plan, prepared.catalog):
         return None
+    if plan.calls_routines:
+        return None
     if state.standing is Standing.IDLE:
         return _alone_now(state, prepared, plan.change, tuple(parameters), tell)
     transaction = _begun_now(state, prepared, prepared.catalog, prepared.place)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import TYPE_CHECKING, cast
 
 from query.errors import unsupported
 from query.execution.portals import Said
 from query.parse import command_tree as commands
 from query.parse import tree
 from query.parse.definition_tree import Definition
+from query.parse.routine_tree import Do
 from query.parse.statement import Statement
 from query.parse.written_queries import written
 from query.prepared import Execution, ResultColumn
@@ -18,6 +20,7 @@ from query.session.definitions import define
 from query.session.maintaining import maintain
 
 if TYPE_CHECKING:
+    from query.session.routine_host import RoutineHost
     from query.session.session import SqlSession
     from query.session.state import Arguments, SessionState
 
@@ -33,6 +36,20 @@ CHANGE_NOTHING = (
     commands.SetTransaction,
 )
 """Of what statements see."""
+
+
+def new_host(session: Callable[[], SqlSession | None]) -> RoutineHost:
+    """Make the host of a session's user-defined code, whose modules are imported on first use."""
+    from query.session.routine_host import RoutineHost
+
+    found = session()
+    assert found is not None, "it is executing a statement"
+    return RoutineHost(found)
+
+
+def host_of(state: SessionState) -> RoutineHost:
+    """Return the host that `new_host` has made."""
+    return cast("RoutineHost", state.connection.host())
 
 
 def needs_rows(statement: Statement | None) -> bool:
@@ -67,6 +84,8 @@ async def carry_out(session: SqlSession, statement: Statement | None, given: Arg
             return await tables.set_constraints(state, statement)
         case commands.Lock():
             return await tables.lock(state, statement)
+        case Do():
+            return await host_of(state).do(statement, is_alone=given.is_alone)
         case commands.Explain():
             return await explaining.explain(session, statement, given)
     return _others(state, statement)

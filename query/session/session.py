@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping, MutableMapping, Sequen
 from functools import partial
 from itertools import count
 from math import inf
+from weakref import ref
 
 import trio
 
@@ -24,6 +25,7 @@ from query.execution.sequence_calls import ASKING
 from query.execution.transaction import Transaction
 from query.parse.command_tree import AboutTables, Copy, Fetch
 from query.parse.definition_tree import Definition
+from query.parse.routine_tree import Do
 from query.parse.statement import is_one, parse, split
 from query.prepared import Execution, Prepared, Row
 from query.session import at_once, away, commands, cursors, setting, transactions
@@ -51,6 +53,7 @@ class SqlSession:
         self.state = state
         self._reported: Mapping[str, str] = {}
         self._end: Callable[[], None] | None = None
+        state.connection.make_host = partial(commands.new_host, ref(self))
 
     @property
     def standing(self) -> Standing:
@@ -164,12 +167,17 @@ class SqlSession:
                 prepared.parameter_types = inner.parameter_types
         return prepared
 
+    async def current_plan(self, prepared: PreparedStatement) -> Plan:
+        return await self._plan(prepared, self.state.catalog)
+
     async def _plan(self, prepared: PreparedStatement, catalog: Catalog) -> Plan:
         """The plan for the catalog as it is by now."""
         state = self.state
         place = state.place(catalog)
         if catalog is prepared.catalog and prepared.place is place:
             return prepared.plan
+        if prepared.is_fixed:
+            raise OldPlan
         plan = await state.shared.planner.anew(prepared, catalog, place, state.tools.runner)
         prepared.plan, prepared.catalog, prepared.place = plan, catalog, place
         return plan
@@ -205,6 +213,8 @@ class SqlSession:
     async def execute(self, prepared: Prepared, parameters: Sequence[Value], *, is_last: bool = False) -> Execution:
         assert isinstance(prepared, PreparedStatement), "this session has made it"
         state = self.state
+        if state.is_nested:  # as for EXPLAIN ANALYZE in a function
+            return await self._execute_any(prepared, parameters, is_last=False)
         if state.untold is not None:  # it has been carried out
             error, state.untold = state.untold, None
             if isinstance(error, SqlError):
@@ -215,6 +225,8 @@ class SqlSession:
         try:
             return await self._execute_somewhere(prepared, parameters, is_last=is_last)
         except SqlError as error:
+            if state.connection.routines is not None:
+                state.connection.routines.reset()
             state.fit_for_client(error, state.catalog)
             raise
         finally:
@@ -245,7 +257,7 @@ class SqlSession:
         plan = prepared.plan  # which kind of statement it is, it stays
         if state.reading is not None and not isinstance(plan.statement, Fetch):
             await state.reading.keep(state.shared.access.spill)
-        state.statement_us = now_us()
+        state.statement_us = state.statement_us if state.is_nested else now_us()
         if state.standing is Standing.FAILED and not isinstance(plan.statement, commands.ENDS):
             raise aborted()
         if plan.failure is not None:
@@ -256,16 +268,16 @@ class SqlSession:
                 return given
             plan = prepared.plan
         if plan.read is None and plan.change is None:
-            return await self._command(prepared, Arguments(prepared.parameter_types, parameters, is_alone))
+            return await self.command(prepared, Arguments(prepared.parameter_types, parameters, is_alone))
         state.tools.runner.may_leave = partial(away.may_go, state, prepared, is_alone=is_alone)
         if is_last and state.transaction is None and plan.is_simple_read:
             return await self._read(prepared, parameters)
         return await self._execute_within(prepared, parameters, state.own_transaction(), is_alone=is_alone)
 
-    async def _command(self, prepared: PreparedStatement, given: Arguments) -> Execution:
+    async def command(self, prepared: PreparedStatement, given: Arguments) -> Execution:
         state, statement = self.state, prepared.plan.statement
         asks = state.bearings.read_level in NEWEST and isinstance(statement, AboutTables | Copy)
-        if asks or isinstance(statement, Definition) or (isinstance(statement, Copy) and statement.is_from):
+        if asks or isinstance(statement, Definition | Do) or (isinstance(statement, Copy) and statement.is_from):
             await self._see_newest()
         if state.held is not None and commands.needs_rows(statement):
             await away.fetch_held(state)
@@ -320,7 +332,7 @@ class SqlSession:
         state.has_own |= not prepared.plan.only_reads
         for attempt in count(1):
             try:
-                return await self._execute(prepared, parameters, transaction, is_last=is_alone)
+                return await self.execute_once(prepared, parameters, transaction, is_last=is_alone)
             except OldPlan:
                 if attempt == TRIES_MAX:
                     raise
@@ -335,7 +347,7 @@ class SqlSession:
                 transaction = state.transaction = state.new_transaction()
         raise AssertionError("the last attempt raises")
 
-    async def _execute(
+    async def execute_once(
         self, prepared: PreparedStatement, parameters: Sequence[Value], transaction: Transaction, *, is_last: bool
     ) -> Execution:
         state = self.state
@@ -345,6 +357,8 @@ class SqlSession:
             await away.mind_catalog(state)
         transaction.begin_statement(state.known_catalog())
         plan = await self._plan(prepared, transaction.catalog)
+        if plan.calls_routines and not prepared.is_fixed:
+            return await commands.host_of(state).execute_calling(prepared, parameters, is_last=is_last)
         state.connection.begin(partial(state.moment, state.statement_us))
         state.require(transaction, plan.privileges)
         transaction.note_read(plan)
@@ -352,6 +366,7 @@ class SqlSession:
         if state.held is not None and (given := await away.beside_held(state, prepared, parameters)) is not None:
             return given
         is_asking = plan.read is not None and any(name.startswith(ASKING) for name in plan.read.functions)
+        is_asking |= plan.calls_routines
         if (is_asking or not plan.only_reads) and is_involved(plan, transaction.catalog):
             transaction.registration.begin()  # a plain query registers only while its rows are read
             state.connection.shards.wants_whole_rows = True

@@ -121,6 +121,10 @@ class SessionState:
         """The transaction sees more than others do."""
         self.statement, self.statement_us = "", 0
         self.is_active = False
+        self.is_nested = False
+        """The running statement belongs to a function, a trigger or a DO block."""
+        self.definers = 0
+        """The number of SECURITY DEFINER functions that are running."""
         self.reading: Reading | None = None
         """The last query, whose rows may still be found."""
         self.away: Statement | None = None
@@ -168,7 +172,7 @@ class SessionState:
         self.settings = self.bearings.settings
         self._place_in = None
         runner = self.tools.runner
-        runner.limit_s, runner.lock_limit_s = self.bearings.limit_s, self.bearings.lock_limit_s
+        runner.timeout_s, runner.lock_limit_s = self.bearings.limit_s, self.bearings.lock_limit_s
 
     # --- what a statement is understood in --------------------------------------------------------------------
 

@@ -47,20 +47,31 @@ class Calls(Expressions):
         types = [term.type for term in terms]
         types += (self.meanings.value(key.expression).type for key in found.order if found.within_group)
         parts = found.name[1:] if found.name[0] == "pg_catalog" else found.name
-        function = function_called(self.meanings.context, found, types)
+        function, shown = self._function(found, types, parts)
         if function.kind == "c":
             return self.cast(terms[0], function.result)
         taken = dict(zip(function.parameters, function.arguments, strict=True))
         types = [taken[place] for place in range(len(types))]
         text = self._in_words(name, terms, types) if parts != found.name and not found.names else ""
-        text = text or qualified(function_name(self.meanings.context, function, parts)) + self._arguments(
-            found, function, terms, types
-        )
+        text = text or qualified(shown) + self._arguments(found, function, terms, types)
         if found.filter is not None:
             text += f" FILTER (WHERE {self.condition(found.filter)})"
         if found.over is not None:
             text += f" OVER {quoted(found.over) if isinstance(found.over, str) else self.window(found.over)}"
         return Term(text, function.result, Kind.CALL)
+
+    def _function(
+        self, found: tree.Call, types: Sequence[int], parts: tuple[str, ...]
+    ) -> tuple[Function, tuple[str, ...]]:
+        """Return the function that a call means, and the name to show for it."""
+        context = self.meanings.context
+        if context.find_functions(found.name):
+            from query.spelling.routine_calls import routine_called
+
+            if (routine := routine_called(context, found, types)) is not None:
+                return routine
+        function = function_called(context, found, types)
+        return function, tuple(function_name(context, function, parts))
 
     def _special(self, found: tree.Call, type_: int) -> str:
         name = found.name[-1]

@@ -28,7 +28,7 @@ def may_leave(plan: Plan, catalog: Catalog) -> bool:
     """Whether it asks for nothing that only its own session has, and involves no sharded table."""
     if (plan.read or plan.change) is None or plan.failure is not None or is_involved(plan, catalog):
         return False
-    if plan.fires_triggers:
+    if plan.fires_triggers or plan.calls_routines:
         return False
     staying = OF_THE_SESSION | NEXTVAL if plan.only_reads else OF_THE_SESSION
     parts = (part.does for part in plan.parts)

@@ -1,0 +1,32 @@
+"""Finds the function calls of a query that can be made after its rows are known."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from query.bound.bound import Apply, Bound, BoundQuery, BoundSelect, FunctionScan
+from query.bound.bound_parts import within
+from query.bound.routine_calls import DEFERRED_CALL, VOLATILE_CALL, shape_of
+from query.types import BYTEA
+
+
+def with_deferred_calls(query: BoundQuery) -> tuple[BoundQuery, tuple[int, ...]] | None:
+    """Make a query return the arguments of its volatile calls in place of their results.
+
+    Returns:
+        The query and the places of those columns; None unless each volatile call is a whole column of the result.
+    """
+    body = query.body
+    if not isinstance(body, BoundSelect) or body.distinct or body.distinct_on:
+        return None
+    targets: list[Bound] = list(body.targets)
+    outputs, places = list(query.outputs), []
+    for place, target in enumerate(body.targets):
+        if isinstance(target, Apply) and target.function == VOLATILE_CALL:
+            targets[place] = Apply(BYTEA, DEFERRED_CALL, target.arguments)
+            outputs[place] = replace(outputs[place], type=BYTEA)
+            places.append(place)
+    shapes = (shape_of(call) for call in (*within(query, Apply), *within(query, FunctionScan)))
+    if not places or sum(shape is not None and shape.is_volatile for shape in shapes) != len(places):
+        return None
+    return replace(query, body=replace(body, targets=tuple(targets)), outputs=tuple(outputs)), tuple(places)

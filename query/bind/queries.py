@@ -11,12 +11,12 @@ from dataclasses import replace
 from query.bind.blanks import PADDED, with_blanks
 from query.bind.calls import nulls_first
 from query.bind.coercions import common_typmod, located
-from query.bind.expressions import fields_of
 from query.bind.folding import refuse_failing
 from query.bind.grouping import Grouping
 from query.bind.guesses import missing_relation
 from query.bind.listed_rows import ListedRows
 from query.bind.locking import with_locks
+from query.bind.records import fields_of, taken_apart
 from query.bind.recursion import explained, in_order, no_aggregates, speaks_of
 from query.bind.result_names import name_of
 from query.bind.scope import Clause, Common, Scope, Visible
@@ -303,6 +303,10 @@ class Binder(Sources, Grouping):
                 continue
             if isinstance(each.expression, tree.Field) and each.expression.name == "*":
                 row = self.as_record(each.expression.operand, scope) or self.bind(each.expression.operand, scope)
+                if not isinstance(row, RowOf) and (
+                    known := fields_of(row) or self._fields(each.expression.operand, scope)
+                ):
+                    row = taken_apart(row, known)
                 if not isinstance(row, RowOf):
                     raise unsupported("expanding this expression with .*", position=each.at + 1)
                 targets += row.items
@@ -321,7 +325,8 @@ class Binder(Sources, Grouping):
             if not scope.namespace.relations:
                 raise SqlError("42601", "SELECT * with no tables specified is not valid", position=name.at + 1)
             return scope.namespace.columns
-        relation = scope.relation(qualifiers[-1], "".join(qualifiers[-2:-1]))
+        relation = self.context.variables and self.context.variables.relation(name, scope)
+        relation = relation or scope.relation(qualifiers[-1], "".join(qualifiers[-2:-1]))
         if relation is None:
             raise missing_relation(qualifiers[-1], name.at, scope, self.context)
         return relation.columns
@@ -333,8 +338,7 @@ class Binder(Sources, Grouping):
             found = scope.column_of(qualifiers[-1], last, 0) if qualifiers else scope.column(last, 0)
             if found is not None:
                 return replace(found.output, name=name)
-        fields = fields_of(value) if isinstance(value, RowOf) else ()
-        return Output(name, value.type, value.typmod, fields=fields)
+        return Output(name, value.type, value.typmod, fields=fields_of(value))
 
     def _order(
         self,

@@ -17,6 +17,7 @@ from query.bind.extension_calls import stored_call
 from query.bind.queries import Binder
 from query.bind.scope import Clause, Scope
 from query.bound.bound import Bound, Output, Reread
+from query.bound.routine_calls import shape_of
 from query.catalog.catalog import PG_TEMP, Catalog
 from query.catalog.definitions import Table
 from query.defining.draft import Draft
@@ -222,6 +223,8 @@ def is_immutable(found: object) -> bool:
             waiting.extend(node)
         elif type(node).__module__.startswith("query.bound.bound"):
             if getattr(node, "function", "") in _changeable():
+                return False
+            if (call := shape_of(node)) is not None and call.volatility != "i":
                 return False
             if isinstance(node, Reread) and ({node.type} | {node.operand.type} - {TIME, TIMETZ}) & WRITTEN_BY_SETTINGS:
                 return False

@@ -9,11 +9,13 @@ from query.backend import Notice, Standing
 from query.context.parameter_values import parameter_named
 from query.context.parameters import OF_A_TRANSACTION, values_of
 from query.defining.shard_values import check_setting
+from query.errors import SqlError, unsupported
 from query.execution.portals import Given, Said
 from query.parse import command_tree as commands
 from query.parse import tokens
 from query.prepared import Execution, ResultColumn
 from query.session.modes import change_modes
+from query.session.notice_levels import is_heard
 from query.session.roles import ROLE, SESSION, acting_role, check_role, is_superuser, told_who
 from query.types import TEXT
 
@@ -27,15 +29,14 @@ ESCAPES = {
 }
 """By what follows a backslash: how PostgreSQL warns of it."""
 
-LEVELS = ("debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error")
-"""Of `client_min_messages`."""
-
 
 def change(state: SessionState, name: str, values: Sequence[str] | None, *, local: bool = False) -> None:
     """SET, or RESET if there are no values."""
     if state.standing is Standing.IDLE and state.before_alone is None:
         state.before_alone = state.parameters
     key, catalog = name.lower(), state.catalog
+    if state.definers and key in (ROLE, SESSION):
+        raise SqlError("42501", f'cannot set parameter "{key}" within security-definer function')
     if key == SESSION and values is None:
         values = [state.user]
     if key in (ROLE, SESSION):
@@ -69,6 +70,8 @@ def set_parameter(state: SessionState, statement: commands.SetParameter) -> Exec
 def reset(state: SessionState, statement: commands.Reset) -> Execution:
     if statement.name:
         change(state, statement.name, None)
+    elif state.definers:  # it would drop the function's role
+        raise unsupported("RESET ALL in a SECURITY DEFINER function")
     else:
         state.set(state.parameters.reset())
     return Said("RESET")
@@ -105,5 +108,4 @@ def take_notices(state: SessionState) -> Sequence[Notice]:
     if not state.notices:
         return ()
     found, state.notices = state.notices, []
-    least = LEVELS.index(state.parameters.value("client_min_messages") or "notice")
-    return [notice for notice in found if LEVELS.index(notice.severity.lower()) >= least]
+    return [notice for notice in found if is_heard(state.parameters, notice)]

@@ -13,7 +13,7 @@ from query.parse import tree
 from query.resolution.casts import Context as Occasion
 from query.resolution.casts import cast_refusal
 from query.resolution.types import type_of
-from query.types import UNKNOWN
+from query.types import UNKNOWN, enum_of
 
 
 def with_cast_items(cast: tree.Cast) -> tree.Expression:
@@ -36,7 +36,7 @@ def with_cast_items(cast: tree.Cast) -> tree.Expression:
 def each_cast(coercions: Coercions, items: list[Bound], array: int) -> list[Bound]:
     """Those other items, once they are bound: if their types differ, the way through a common one would change them."""
     types = {item.type for item in items if item != Constant(UNKNOWN, None)}
-    if len(types) < 2:
+    if len(types) < 2 and not enum_of(array):  # labels are constants of the enum, and follow RENAME VALUE
         return items
     target = array if any(type_of(type_).element for type_ in types) else type_of(array).element
     found = []

@@ -112,3 +112,6 @@ class ObjectNames(Protocol):
 
     def enum(self, type_: int, *, newest: bool = False) -> EnumType | None:
         """Find an enum of the session's database; `newest` looks past the transaction's snapshot."""
+
+    def is_new_label(self, type_: int, key: bytes) -> bool:
+        """Return whether the session's transaction has added this label to an enum that existed before it."""

@@ -13,7 +13,7 @@ from query.defining.names import has_type
 from query.errors import SqlError
 from query.parse.routine_tree import AddValue, CreateEnum, RenameValue
 from query.parse.tokens import IDENTIFIER_BYTES_MAX
-from query.types import ARRAY_OF, ENUMS
+from query.types import ARRAY_OF, ENUM_ARRAYS, ENUMS
 from query.values.enum_labels import new_labels, with_label
 
 LABELS_MAX = 4000
@@ -31,7 +31,7 @@ def create_enum(draft: Draft, statement: CreateEnum) -> str:
         if label in seen:
             raise SqlError("23505", f'enum label "{label}" is used more than once')
         seen.add(label)
-    oid = ENUMS + draft.context.new_number()
+    oid = ENUMS + draft.context.new_number() % (ENUM_ARRAYS - ENUMS)  # a trial plan has numbers from 2**31 on
     labels = new_labels(statement.labels, draft.context.new_number)
     draft.put(EnumType(oid, schema.oid, name, draft.context.role.oid, ARRAY_OF[oid], labels))
     return "CREATE TYPE"

@@ -48,6 +48,9 @@ class DraftedNames:
     def enum(self, type_: int, *, newest: bool = False) -> EnumType | None:
         return self._known.enum(type_, newest=newest)
 
+    def is_new_label(self, type_: int, key: bytes) -> bool:
+        return self._known.is_new_label(type_, key)
+
 
 def create_schema(draft: Draft, statement: CreateSchema) -> str:
     owner = draft.context.role if statement.owner is None else draft.role(statement.owner)

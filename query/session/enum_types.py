@@ -31,7 +31,7 @@ class SessionEnums:
         self._known: dict[tuple[int, int], tuple[int, EnumType]] = {}
         """Committed ones by database and oid, with the version of their catalog. The worker changes databases."""
 
-    def find(self, type_: int, newest: bool) -> EnumType | None:
+    def find(self, type_: int, *, newest: bool) -> EnumType | None:
         """See `query.context.function_context.ObjectNames.enum`."""
         state = self._state()
         if state is None:
@@ -54,6 +54,15 @@ class SessionEnums:
             self._known.clear()
         self._known[state.database, type_] = catalog.version, found
         return found
+
+    def is_new_label(self, type_: int, key: bytes) -> bool:
+        """See `query.context.function_context.ObjectNames.is_new_label`."""
+        state = self._state()
+        transaction = None if state is None else state.transaction
+        if transaction is None or transaction.catalog.entry_of(type_):
+            return False
+        committed = transaction.stored.enum(type_)
+        return committed is not None and all(label.key != key for label in committed.labels)
 
 
 def with_labels(detail: str, settings: Settings) -> str:

@@ -147,7 +147,7 @@ class SessionState:
         """Those before what was set outside of a transaction block, until that series of statements ends."""
         self.last_begun: tuple[Parameters, Modes, Parameters] | None = None
         """How the last transaction block began, and what came of that: most begin like the one before."""
-        self._objects = SessionObjects(WeakMethod(self._present), SessionEnums(self).find)
+        self._objects = SessionObjects(WeakMethod(self._present), SessionEnums(self))
         self.bearings = self._other_bearings = bearings(
             parameters, self._objects, self.shared.limits.idle_transaction_s
         )

@@ -18,7 +18,7 @@ from query.parse.dotted_names import parts_of
 from query.parse.written import quoted
 from query.resolution.system_rows import system_relation_with
 from query.resolution.system_tables import INFORMATION_SCHEMA, YIELDING_VIEWS, system_table_named
-from query.resolution.types import LAST_BUILT_IN, array_of, format_type, read_type
+from query.resolution.types import DIMENSIONS, LAST_BUILT_IN, array_of, format_type, read_type
 from query.resolution.user_types import find_user_type, shown_user_type
 from query.system.library import Seen
 
@@ -124,8 +124,9 @@ def find_type(seen: Seen, text: str) -> int | None:
     if found is not None:
         return found[0]
     name = text.rstrip()
-    own = find_user_type(seen.catalog, seen.database.oid, type_path(seen), parts_of(name.removesuffix("[]")))
+    element = DIMENSIONS.sub("", name)
+    own = find_user_type(seen.catalog, seen.database.oid, type_path(seen), parts_of(element))
     if own is not None:
-        return array_of(own) if name.endswith("[]") else own
+        return own if element == name else array_of(own)
     relation = find_relation(seen, parts_of(name.removesuffix("[]")))
     return None if relation is None else relation + (ROW_ARRAY if name.endswith("[]") else ROW_TYPE)

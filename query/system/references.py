@@ -6,6 +6,7 @@ Source: PostgreSQL 15, section 8.19; `regproc.c`.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Protocol
 
 from mesh.dataclass import dataclass
 from query import types
@@ -30,7 +31,14 @@ from query.values.array_form import unpack
 
 Write = Callable[[Seen, int], str]
 Find = Callable[[Seen, str], int | None]
-FindEnum = Callable[[int, bool], EnumType | None]
+
+
+class Enums(Protocol):
+    """See `query.session.enum_types.SessionEnums`."""
+
+    def find(self, type_: int, *, newest: bool) -> EnumType | None: ...
+
+    def is_new_label(self, type_: int, key: bytes) -> bool: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,12 +231,15 @@ class SessionObjects:
         enums: Finds the session's enum types.
     """
 
-    def __init__(self, moment: Callable[[], Callable[[], Moment] | None], enums: FindEnum | None = None) -> None:
+    def __init__(self, moment: Callable[[], Callable[[], Moment] | None], enums: Enums) -> None:
         self._moment = moment
         self._enums = enums
 
     def enum(self, type_: int, *, newest: bool = False) -> EnumType | None:
-        return None if self._enums is None else self._enums(type_, newest)
+        return self._enums.find(type_, newest=newest)
+
+    def is_new_label(self, type_: int, key: bytes) -> bool:
+        return self._enums.is_new_label(type_, key)
 
     def _seen(self) -> Seen:
         present = self._moment()

@@ -15,7 +15,7 @@ from query.system import wanted
 from query.system.library import seen_at
 from query.system.names import relation_name
 from query.system.session_facts import session_of
-from query.types import BYTEA, TEXT, Value
+from query.types import BYTEA, TEXT, Value, is_enum
 from query.values.codecs import codec_of
 
 LIBRARY = Library()
@@ -118,5 +118,7 @@ def tablespace_size(moment: Moment, which: int | str) -> int | None:
 @LIBRARY.scalar("pg_column_size", typed=True)
 def value_size(types: tuple[int, ...], value: Value) -> int:
     """The bytes of its binary form, with a header for those whose length differs."""
+    if is_enum(types[0]):
+        return 4
     payload = codec_of(types[0]).write_binary(value, -1)
     return len(payload) + (types[0] in (TEXT, BYTEA))

@@ -68,6 +68,9 @@ def enum_codec(type_: int, session: Settings) -> Codec:
         key = labels_of(type_, settings).keys.get(text) or labels_of(type_, settings, newest=True).keys.get(text)
         if key is None:
             raise SqlError("22P02", f'invalid input value for enum {_type_name(type_, settings)}: "{text}"')
+        if settings.objects is not None and settings.objects.is_new_label(type_, key):
+            what = f'unsafe use of new value "{text}" of enum type {_type_name(type_, settings)}'
+            raise SqlError("55P04", what, hint="New enum values must be committed before they can be used.")
         return key
 
     def write_text(value: Value, _typmod: int, settings: Settings) -> str:

@@ -105,8 +105,8 @@ def update_columns(seen: Seen) -> Iterator[Record]:
             yield _place(seen, trigger) | {"event_object_column": table.columns[number - 1].name}
 
 
-@LIBRARY.scalar("pg_trigger_depth")
-def depth() -> int:
+@LIBRARY.scalar("pg_trigger_depth", momentary=True)
+def depth(moment: Moment) -> int:
     return DEPTH.get()
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from query.bound.bound import Apply, Bound, Choice, ColumnOf, Constant, Input
+from query.bound.bound import Apply, Bound, Choice, ColumnOf, Constant, Input, Joined
 from query.bound.bound_changes import BoundChange
 from query.bound.bound_parts import relations_of, with_columns, within
 from query.catalog.catalog import Catalog
@@ -52,7 +52,8 @@ def _in_two_halves(
     change: BoundChange, table: Table, given: frozenset[int], catalog: Catalog, parameters: int
 ) -> Firing:
     """Split a change into a query for the proposed rows, and one for RETURNING of each row that the triggers keep."""
-    joined = {each.source for each in relations_of(change.rows)} - {change.source}
+    joined = {each.source for each in relations_of(change.rows) if not isinstance(each, Joined)}
+    joined.discard(change.source)
     passed = {(each.source, each.column): each for each in within(change.returning, ColumnOf) if each.source in joined}
     conflict = change.conflict
     if conflict is not None and conflict.values is not None:

@@ -109,7 +109,12 @@ class Steps:
 
     async def check(self, job: Callable[[Settling], None], *like: Changed) -> None:
         """Run a step that only checks constraints."""
-        await self.lock(lambda settling: ([], job(settling)), *like)
+
+        def checked(settling: Settling) -> tuple[list[Changed], None]:
+            job(settling)
+            return [], None
+
+        await self.lock(checked, *like)
 
     def row(self, query: Written, inputs: Sequence[Value]) -> Row:
         """Return the only row of a query of `row_queries`."""

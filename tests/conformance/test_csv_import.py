@@ -107,3 +107,11 @@ def test_restore_runs_a_hand_written_script_in_one_transaction(postgres, databas
             restore_from(io.BytesIO(broken.encode()), other)
     assert restore_from(io.BytesIO(script.encode()), database) == (1, 2)
     assert list(database.rows("SELECT * FROM notes")) == [("a;",), ("b",)]
+
+
+def test_surprising_decisions_are_reported(database, load):
+    status, _, said = load("Report\nname,price,weight\n,,kg\npen,(1.5),2\nink,NaN,3\nTotal,-1.5,5\n")
+    assert status == 0
+    for note in ("skipped line 1", "weight is text, because line 3", "'NaN' in column price", "row of totals"):
+        assert note in said
+    assert list(database.rows("SELECT price FROM my_guests")) == [(None,), ("-1.5",), (None,), ("-1.5",)]

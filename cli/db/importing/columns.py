@@ -12,7 +12,7 @@ from mesh.errors import UsageError
 
 NAME_BYTES_MAX = 63
 BIGINT_DIGITS = 18
-NULLS = frozenset(("na", "n/a", "#n/a", "null", "-", "\\n"))
+NULLS = frozenset(("na", "n/a", "#n/a", "null", "nan", "-", "\\n"))
 """Spellings of a missing value. They count only in a column of numbers, dates or booleans."""
 
 SPECIAL = frozenset(("nan", "infinity", "-infinity"))
@@ -47,6 +47,7 @@ class Column:
             self._readers |= {each: partial(read_moment, order=each) for each in ([order] if order else ORDERS)}
         self.is_empty = True
         self.notes: list[str] = []
+        self._first_note = ""
         self._count = 0  # of values that were read
         self._null = self._short_year = ""  # an example of each
         self._ambiguous: tuple[int, str] | None = None
@@ -57,6 +58,9 @@ class Column:
         """Drop the readings that this value rules out. Raises UsageError if it does not fit the table's column."""
         text = cell.strip()
         self.is_empty = self.is_empty and not text
+        if text and self._first_note:  # the first value was text; that is worth a note if the second is not
+            self.notes += [self._first_note] * (read_number(text, ".") is not None or bool(read_moment(text, "dmy")))
+            self._first_note = ""
         if not text or not self._readers or (self._known_type and text.lower() in SPECIAL):
             return
         if text.lower() in NULLS:
@@ -84,8 +88,11 @@ class Column:
         if self._known_type:
             why = f"{text[:80]!r} is not a valid {self._known_type}, or is spelt unlike the values above it"
             raise UsageError(f"cannot read column {self.name} in line {line}", why=why, hint="nothing was imported")
+        note = f"column {self.name} is text, because line {line} has {text[:80]!r}"
         if self._count:
-            self.notes.append(f"column {self.name} is text, because line {line} has {text[:80]!r}")
+            self.notes.append(note)
+        else:
+            self._first_note = note
         self._readers = {}
 
     def evidence(self) -> str | None:
@@ -126,7 +133,9 @@ class Column:
         """Return a value in PostgreSQL's spelling, or None for NULL."""
         for read in self._readers.values():
             text = cell.strip()
-            return None if not text or text.lower() in NULLS else read(text) or text
+            if self._known_type and text.lower() in SPECIAL:
+                return text
+            return None if not text or text.lower() in NULLS else read(text)
         return cell or None
 
     def new_type(self) -> str:

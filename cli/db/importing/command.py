@@ -30,6 +30,7 @@ COLUMNS = """\
 SELECT attname, format_type(atttypid, NULL) FROM pg_catalog.pg_attribute
 WHERE attrelid = to_regclass({}) AND attnum > 0 AND NOT attisdropped ORDER BY attnum"""
 
+TOTAL = re.compile(r"(grand |sub)?totals?:?|sum:?|summe:?|gesamt:?", re.IGNORECASE)
 ROWS_AT_ONCE = 1000
 PROGRESS_S = 2.0
 ESCAPES = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
@@ -145,11 +146,13 @@ def _match(sheet: Sheet, known: dict[str, str], table: str) -> list[str]:
 
 
 def _examine(sheet: Sheet, columns: Sequence[Column], progress: output.Progress) -> int:
-    total = 0
+    total, line, cells = 0, 0, [""]
     for line, cells in _with_progress(sheet.rows(), progress, "checked {} rows"):
         total += 1
         for column, cell in zip(columns, cells, strict=True):
             column.take(line, cell)
+    if TOTAL.fullmatch(cells[0].strip()):
+        output.warn(f"line {line} looks like a row of totals, and is imported like any other")
     evidence = {column.evidence() for column in columns}
     for column in columns:
         column.decide(evidence, sheet.delimiter)

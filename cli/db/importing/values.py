@@ -40,6 +40,10 @@ def read_number(text: str, point: str, *, is_known: bool = False) -> str | None:
     sign = ""
     if text[0] in "-\u2212":
         sign, text = "-", text[1:]
+    elif text[0] == "(" and text[-1] == ")" and point in text:  # as accountants write it
+        sign, text = "-", text[1:-1]
+    elif text[-1] == "-" and point in text:
+        sign, text = "-", text[:-1]
     elif is_known and text[0] == "+":
         text = text[1:]
     if (found := NUMBERS[point].fullmatch(text)) is None:

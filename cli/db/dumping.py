@@ -7,15 +7,18 @@ with their table, whatever speaks of other tables after all rows.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Generator, Iterator, Mapping
 from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 
+from cli.db import dumped_objects
+from cli.db.dumped_objects import Ask, Definition, Row, comment
+from cli.db.dumped_objects import literal as literal
 from mesh.errors import FreecloudError
 
-Row = tuple[str | None, ...]
-Ask = Callable[[str], Iterator[Row]]
-"""The rows of a statement, as texts."""
+Functions = dict[str | None, Definition]
+Needs = dict[str | None, list[str | None]]
+"""Both are keyed by oid."""
 
 SETTINGS = """\
 SET search_path = '';
@@ -42,7 +45,7 @@ WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' ORDER BY 1"""
 RELATIONS = """\
 SELECT c.oid, c.relkind, quote_ident(n.nspname) || '.' || quote_ident(c.relname)
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-WHERE n.nspname !~ '^pg_' AND n.nspname <> 'information_schema' AND c.relkind IN ('r', 'v', 'S')
+WHERE n.nspname !~ '^pg_' AND n.nspname <> 'information_schema' AND c.relkind IN ('r', 'v', 'm', 'S')
 ORDER BY n.nspname, c.relname"""
 
 SHARDING = """\
@@ -85,12 +88,15 @@ SELECT d.description, quote_ident(a.attname) FROM pg_catalog.pg_description d
 LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = d.objoid AND a.attnum = d.objsubid AND d.objsubid > 0
 WHERE d.objoid = {} AND d.classoid = 'pg_catalog.pg_class'::regclass ORDER BY d.objsubid"""
 
+UNPOPULATED = "SELECT oid FROM pg_catalog.pg_class WHERE relkind = 'm' AND NOT relispopulated"
+
 OF_APPS = """\
 SELECT n.nspname, c.relkind, c.oid FROM pg_catalog.pg_namespace n
-LEFT JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid AND c.relowner = n.nspowner AND c.relkind IN ('r', 'v', 'S')
+LEFT JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid AND c.relowner = n.nspowner
+    AND c.relkind IN ('r', 'v', 'm', 'S')
 WHERE n.nspname ~ '^app_[a-z0-9_]+$' AND n.nspname = pg_get_userbyid(n.nspowner) ORDER BY n.nspname, c.relname"""
 
-KINDS = {"r": "TABLE", "v": "VIEW", "S": "SEQUENCE"}
+KINDS = {"r": "TABLE", "v": "VIEW", "m": "MATERIALIZED VIEW", "S": "SEQUENCE"}
 
 ESCAPED = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r", "\b": "\\b", "\f": "\\f", "\v": "\\v"})
 
@@ -134,16 +140,16 @@ class Dump:
         self._progress = progress
         self._names: dict[str | None, str] = {}
         self._columns: dict[str | None, list[Row]] = {}
+        self._order: dict[str, list[str]] = {}  # the views in the order of creation, and what each needs
         self.tables = self.rows = 0
 
     def lines(self, filled: Callable[[Contents], Iterator[str]] = between_statements) -> Iterator[str]:
         """The statements, and between them what `filled` makes of each table's rows."""
         yield SETTINGS
-        for schema, comment in self._ask(SCHEMAS):
-            if schema != "public":
-                yield f"CREATE SCHEMA {schema};"
-            if (schema, comment) != ("public", "standard public schema"):
-                yield from _comment(f"SCHEMA {schema}", comment)
+        yield from self._schemas()
+        yield from dumped_objects.extensions(self._ask)
+        enums, functions = list(dumped_objects.enums(self._ask)), dumped_objects.functions(self._ask)
+        yield from (line for enum in enums for line in enum.statements)
         relations = [each for each in self._ask(RELATIONS) if each[0] not in self._skipped]
         names = self._names = {oid: str(name) for oid, _, name in relations}
         self._columns = {oid: list(self._ask(COLUMNS.format(oid))) for oid, kind, _ in relations if kind != "S"}
@@ -151,6 +157,8 @@ class Dump:
         for each in sequences:
             if each[7] != "i":
                 yield f"CREATE SEQUENCE {names[each[0]]} AS {each[1]} {_counting(each, each[1])};"
+        needs = dumped_objects.needs(self._ask)
+        waiting = yield from self._first_functions(functions, needs)
         identities = {each[8:]: each for each in sequences if each[7] == "i"}
         later: list[str] = []
         tables = [str(oid) for oid, kind, _ in relations if kind == "r"]
@@ -168,23 +176,58 @@ class Dump:
             for sequence, *_, kind, table, column in sequences
             if kind == "a"
         )
-        yield from self._views({names[oid]: oid for oid, kind, _ in relations if kind == "v"})
+        materialized = {name: oid for oid, kind, name in relations if kind == "m"}
+        views = {names[oid]: oid for oid, kind, _ in relations if kind in ("v", "m")}
+        yield from self._views(views, materialized, waiting, needs)
+        yield from ["SET search_path = public;"] if functions else []  # for the bodies that checks and views call
         for oid in tables:
             if oid in sharding:  # a later unique index on an expression would rewrite all rows in one transaction
                 yield from self._indexes(oid)
             yield from self._contents(oid, filled)
-        for sequence, *_ in sequences:
-            ((value, is_called),) = self._ask(f"SELECT last_value, is_called FROM {names[sequence]}")
-            was_called = "true" if is_called == "t" else "false"
-            yield f"SELECT pg_catalog.setval({literal(names[sequence])}, {value}, {was_called});"
+        yield from (self._position(names[sequence]) for sequence, *_ in sequences)
         for oid in tables:
             if oid not in sharding:
                 yield from self._indexes(oid)
         yield from later
+        yield from dumped_objects.triggers(self._ask, names) if functions else ()
+        yield from self._refreshed(materialized)
+        yield from self._comments(relations)
+        yield from self._of_apps({each[0] for each in sequences if each[7]}, [*enums, *functions.values()])
+
+    def _schemas(self) -> Iterator[str]:
+        for schema, remark in self._ask(SCHEMAS):
+            if schema != "public":
+                yield f"CREATE SCHEMA {schema};"
+            if (schema, remark) != ("public", "standard public schema"):
+                yield from comment(f"SCHEMA {schema}", remark)
+
+    def _first_functions(self, functions: Functions, needs: Needs) -> Generator[str, None, Functions]:
+        """Create the functions that need no table, view or other function, and return the rest."""
+        if functions:
+            yield "SET check_function_bodies = off;"
+        unmade = {*self._columns, *functions}
+        waiting = {oid: each for oid, each in functions.items() if not unmade.isdisjoint(needs.get(oid, ()))}
+        yield from (line for oid, each in functions.items() if oid not in waiting for line in each.statements)
+        return waiting
+
+    def _position(self, sequence: str) -> str:
+        ((value, is_called),) = self._ask(f"SELECT last_value, is_called FROM {sequence}")
+        return f"SELECT pg_catalog.setval({literal(sequence)}, {value}, {'true' if is_called == 't' else 'false'});"
+
+    def _refreshed(self, materialized: Mapping[str | None, str | None]) -> Iterator[str]:
+        """Index the materialized views, and compute the populated ones, each after those that it reads."""
+        empty = {self._names.get(oid) for (oid,) in self._ask(UNPOPULATED)}
+        for name, needed in self._order.items():
+            if not empty.isdisjoint(needed):  # REFRESH would fail
+                empty.add(name)
+            if name in materialized:
+                yield from self._indexes(str(materialized[name]))
+                yield from [] if name in empty else [f"REFRESH MATERIALIZED VIEW {name};"]
+
+    def _comments(self, relations: list[Row]) -> Iterator[str]:
         for number, letter, name in relations:
             for text, column in self._ask(COMMENTS.format(number)):
-                yield from _comment(f"COLUMN {name}.{column}" if column else f"{KINDS[str(letter)]} {name}", text)
-        yield from self._of_apps({each[0] for each in sequences if each[7]})
+                yield from comment(f"COLUMN {name}.{column}" if column else f"{KINDS[str(letter)]} {name}", text)
 
     def _sharding(self) -> dict[str | None, str]:
         """Return the WITH clause of each sharded table."""
@@ -195,11 +238,11 @@ class Dump:
         return {oid: f" WITH ({', '.join(listed)})" for oid, listed in options.items()}
 
     def _indexes(self, table: str) -> Iterator[str]:
-        for definition, index, comment in self._ask(INDEXES.format(table)):
+        for definition, index, remark in self._ask(INDEXES.format(table)):
             yield f"{definition};"
-            yield from _comment(f"INDEX {index}", comment)
+            yield from comment(f"INDEX {index}", remark)
 
-    def _of_apps(self, with_a_table: set[str | None]) -> Iterator[str]:
+    def _of_apps(self, with_a_table: set[str | None], others: list[Definition]) -> Iterator[str]:
         """What apps own in their schemas. As comments, for `psql` may find no such role; JSON keeps each in a line."""
         owned = list(self._ask(OF_APPS))
         for role in dict.fromkeys(each[0] for each in owned):
@@ -207,6 +250,7 @@ class Dump:
         for role, letter, oid in owned:
             if letter and oid not in with_a_table:
                 yield f"-- {role} owns {json.dumps(f'{KINDS[letter]} {self._names[oid]}')}"
+        yield from (f"-- {each.app} owns {json.dumps(each.name)}" for each in others if each.app)
 
     def _column(self, table: str, column: Row, sequence: Row | None, later: list[str]) -> str:
         """Its definition; what has to wait for all tables and rows goes to `later`."""
@@ -226,7 +270,7 @@ class Dump:
     def _constraints(self, oid: str, later: list[str]) -> Iterator[str]:
         """Those that come with the table; the others go to `later`."""
         table = self._names[oid]
-        for name, kind, definition, comment, check in list(self._ask(CONSTRAINTS.format(oid))):
+        for name, kind, definition, remark, check in list(self._ask(CONSTRAINTS.format(oid))):
             text = f"CONSTRAINT {name} {definition}"
             if kind == "c" and not text.endswith(" NOT VALID") and self._is_broken_by(f"{table} WHERE NOT ({check})"):
                 text += " NOT VALID"
@@ -234,7 +278,7 @@ class Dump:
                 later.append(f"ALTER TABLE {table} ADD {text};")
             else:
                 yield text
-            later += _comment(f"CONSTRAINT {name} ON {table}", comment)
+            later += comment(f"CONSTRAINT {name} ON {table}", remark)
 
     def _is_broken_by(self, rows: str) -> bool:
         """The rows are asked, for the catalog does not remember that a check was added NOT VALID."""
@@ -246,7 +290,9 @@ class Dump:
         list(self._ask("ROLLBACK TO asked; RELEASE asked"))
         return True
 
-    def _views(self, views: dict[str, str | None]) -> Iterator[str]:
+    def _views(
+        self, views: dict[str, str | None], materialized: Container[str], functions: Functions, by_oid: Needs
+    ) -> Iterator[str]:
         """Each behind those that it needs. Of some that need each other, one is first made of its columns alone."""
         queries = {name: str(text) for name in views for (text,) in self._ask(f"SELECT pg_get_viewdef({views[name]})")}
         needs = {
@@ -256,19 +302,30 @@ class Dump:
         for view, used in self._ask(USED_BY_VIEWS):
             if view in views and used in views:
                 needs[view].append(used)
+        statements = {each.name: each.statements for each in functions.values()}
+        known = {oid: name for name, oid in views.items()} | {oid: each.name for oid, each in functions.items()}
+        for oid, name in known.items():
+            needs.setdefault(name, []).extend(sorted(known[each] for each in by_oid.get(oid, ()) if each in known))
         begun, order = set(), None
         while order is None:
             try:
                 order = list(TopologicalSorter(needs).static_order())
             except CycleError as error:
-                begun.add(first := error.args[1][0])
+                begun.add(first := next(each for each in error.args[1] if each in views and each not in materialized))
                 needs = {name: [each for each in others if each != first] for name, others in needs.items()}
                 nothing = ", ".join(f"NULL::{kind} AS {name}" for name, kind, *_ in self._columns[views[first]])
                 yield f"CREATE VIEW {first} AS SELECT {nothing};"
+        self._order = {name: needs[name] for name in order}
         for name in order:
+            if name in statements:
+                yield from statements[name]
+                continue
             columns = ", ".join(str(column[0]) for column in self._columns[views[name]])
             named = f"{name} ({columns})" if columns else name
-            yield f"CREATE {'OR REPLACE ' * (name in begun)}VIEW {named} AS\n{queries[name]}"
+            if name in materialized:
+                yield f"CREATE MATERIALIZED VIEW {named} AS\n{queries[name].removesuffix(';')}\n  WITH NO DATA;"
+            else:
+                yield f"CREATE {'OR REPLACE ' * (name in begun)}VIEW {named} AS\n{queries[name]}"
 
     def _contents(self, oid: str, filled: Callable[[Contents], Iterator[str]]) -> Iterator[str]:
         self.tables += 1
@@ -292,12 +349,3 @@ def _counting(sequence: Row, kind: str | None) -> str:
     greatest = GREATEST.get(str(kind), GREATEST["bigint"])
     first, low, high = (max(-greatest - 1, min(int(str(each)), greatest)) for each in (start, least, most))
     return f"START WITH {first} INCREMENT BY {increment} MINVALUE {low} MAXVALUE {high}{' CYCLE' * (cycles == 't')}"
-
-
-def _comment(about: str, text: str | None) -> list[str]:
-    return [] if text is None else [f"COMMENT ON {about} IS {literal(text)};"]
-
-
-def literal(text: str) -> str:
-    quoted = "'" + text.replace("'", "''") + "'"
-    return quoted if "\\" not in text else "E" + quoted.replace("\\", "\\\\")

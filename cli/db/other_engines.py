@@ -5,18 +5,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
 
 from cli import output
+from cli.db.dumped_objects import (
+    KEPT_EXTENSIONS,
+    KEPT_FUNCTIONS,
+    KEPT_TRIGGERS,
+    KEPT_TYPES,
+    OF_EXTENSIONS,
+    OWN_SCHEMAS,
+    Ask,
+)
 from mesh.errors import FreecloudError, UsageError
-
-Ask = Callable[[str], Iterator[tuple[str | None, ...]]]
-
-OF_EXTENSIONS = """\
-SELECT objid FROM pg_catalog.pg_depend WHERE deptype = 'e' AND classid = 'pg_catalog.{}'::regclass"""
-
-OWN_SCHEMAS = """\
-SELECT oid FROM pg_catalog.pg_namespace WHERE nspname !~ '^pg_' AND nspname <> 'information_schema'"""
 
 OWN_RELATIONS = f"""\
 SELECT oid FROM pg_catalog.pg_class WHERE relnamespace IN ({OWN_SCHEMAS})
@@ -31,15 +31,16 @@ SELECT 'table ' || c.oid::regclass || ' has a column of the user-defined type ' 
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND NOT a.attisdropped
 JOIN pg_catalog.pg_type t ON t.oid = a.atttypid
 WHERE c.oid IN ({OWN_RELATIONS}) AND c.relkind = 'r' AND t.typnamespace IN ({OWN_SCHEMAS})
+    AND t.oid NOT IN ({KEPT_TYPES})
 ORDER BY 1 LIMIT 1"""
 
 LEFT_OUT = {
-    "extension": "pg_extension WHERE extname <> 'plpgsql'",
-    "function": f"pg_proc WHERE pronamespace IN ({OWN_SCHEMAS}) AND oid NOT IN ({OF_EXTENSIONS.format('pg_proc')})",
-    "trigger": f"pg_trigger WHERE NOT tgisinternal AND tgrelid IN ({OWN_RELATIONS})",
+    "extension": f"pg_extension WHERE extname <> 'plpgsql' AND extname NOT IN {KEPT_EXTENSIONS}",
+    "function": f"""pg_proc WHERE pronamespace IN ({OWN_SCHEMAS}) AND oid NOT IN ({OF_EXTENSIONS.format("pg_proc")})
+        AND oid NOT IN ({KEPT_FUNCTIONS})""",
+    "trigger": f"pg_trigger WHERE NOT tgisinternal AND tgrelid IN ({OWN_RELATIONS}) AND oid NOT IN ({KEPT_TRIGGERS})",
     "rule": f"pg_rewrite WHERE rulename <> '_RETURN' AND ev_class IN ({OWN_RELATIONS})",
     "row security rule": f"pg_policy WHERE polrelid IN ({OWN_RELATIONS})",
-    "materialized view": f"pg_class WHERE relkind = 'm' AND oid IN ({OWN_RELATIONS})",
     "foreign table": f"pg_class WHERE relkind = 'f' AND oid IN ({OWN_RELATIONS})",
     "view option": f"pg_class, unnest(reloptions) WHERE relkind = 'v' AND oid IN ({OWN_RELATIONS})",
     "exclusion constraint": f"pg_constraint WHERE contype = 'x' AND conrelid IN ({OWN_RELATIONS})",

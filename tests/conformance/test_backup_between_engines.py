@@ -147,11 +147,11 @@ def test_a_database_moves_to_postgres(ours: tuple[Connect, Connect], theirs: Con
 def test_a_database_moves_from_postgres(
     ours: tuple[Connect, Connect], theirs: Connect, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    run(theirs, WHOLE + "CREATE MATERIALIZED VIEW m AS SELECT 1; CREATE FUNCTION f() RETURNS int RETURN 1")
+    run(theirs, WHOLE + "CREATE PROCEDURE p() LANGUAGE sql AS ''; CREATE RULE r AS ON DELETE TO visits DO NOTHING")
     with closing(theirs()) as other:
         list(other.rows("CREATE TEMP TABLE scratch (id serial)"))
         path = back_up(theirs, tmp_path / "theirs.sql")
-    assert "omits 1 function, 1 materialized view;" in capsys.readouterr().err
+    assert "omits 1 function, 1 rule;" in capsys.readouterr().err
     run(ours[0], "ALTER ROLE freecloud SET freecloud.default_sharding = hash")
     assert restore(ours[0], path) == (3, 92)
     assert len(run(ours[0], SHARDING)) == 2
@@ -163,7 +163,7 @@ def test_a_database_moves_from_postgres(
     [
         ("CREATE TABLE t (a int) PARTITION BY HASH (a)", "partitioned"),
         ("CREATE TABLE p (a int); CREATE TABLE t () INHERITS (p)", "inherits"),
-        ("CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (a mood[])", "user-defined type public.mood"),
+        ("CREATE DOMAIN mood AS text; CREATE TABLE t (a mood[])", "user-defined type public.mood"),
     ],
 )
 def test_a_table_that_would_not_come_back_stops_the_backup(

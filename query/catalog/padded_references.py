@@ -20,6 +20,12 @@ def may_be_padded(table: Table, key: ForeignKey, target: Table) -> list[Column]:
     return [column for column in own if column.type != BPCHAR]
 
 
+def padded_column(table: Table, key: ForeignKey, target: Table, values: Sequence[Value]) -> Column | None:
+    """Find the first such column whose value ends in a space."""
+    columns = may_be_padded(table, key, target)
+    return next((each for each in columns if str(values[key.columns.index(each.number)]).endswith(" ")), None)
+
+
 def padding_refusal(column: Column, key: ForeignKey) -> SqlError:
     what = f'trailing spaces in column "{column.name}", which references a char(n) column, are not supported'
     hint = "Remove the spaces with rtrim(), or give both columns the same type."
@@ -28,6 +34,5 @@ def padding_refusal(column: Column, key: ForeignKey) -> SqlError:
 
 def refuse_padded(table: Table, key: ForeignKey, target: Table, values: Sequence[Value]) -> None:
     """Raise 0A000 if trailing spaces may be the reason that these values match no row."""
-    for column in may_be_padded(table, key, target):
-        if str(values[key.columns.index(column.number)]).endswith(" "):
-            raise padding_refusal(column, key)
+    if (column := padded_column(table, key, target, values)) is not None:
+        raise padding_refusal(column, key)

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from consensus.fsm.sqlite_state import SqliteState
 from query.catalog.definitions import ForeignKey, Table
+from query.catalog.padded_references import padded_column, padding_refusal
 from query.store import shown
 from query.store.catalog import Catalog
 from query.store.columns import compared, named
@@ -207,6 +208,8 @@ def _violated(table: Table, foreign: ForeignKey) -> str:
 
 
 def _not_present(table: Table, foreign: ForeignKey, target: Table, key: tuple[Value, ...]) -> NotApplied:
+    if (column := padded_column(table, foreign, target, key)) is not None:
+        return NotApplied("0A000", padding_refusal(column, foreign).what)
     detail = f'{shown.key_of(table, foreign.columns, key)} is not present in table "{target.name}".'
     return NotApplied("23503", _violated(table, foreign), detail)
 

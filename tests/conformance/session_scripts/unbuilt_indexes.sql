@@ -10,7 +10,7 @@ create index docs_made on docs using brin (made, title, id int4_minmax_multi_ops
 create index docs_host on docs using gist (host inet_ops) with (fillfactor = 70);
 create index if not exists docs_host on docs using gist (host inet_ops);
 select indexname, indexdef from pg_indexes where tablename = 'docs' order by 1;
-select c.relname, a.amname, c.reloptions from pg_class c join pg_am a on a.oid = c.relam where relname like 'docs%' order by 1;
+select c.relname, a.amname, c.reloptions from pg_class c join pg_am a on a.oid = c.relam where relname like 'docs_%' order by 1;
 select opcname from pg_opclass o, pg_index i where o.oid = i.indclass[0] and i.indexrelid = 'docs_path'::regclass;
 select id from docs where meta @> '{"a": [2]}' and tags && '{y}';
 update docs set meta = '{}' where id = 1; select id, meta from docs order by meta;

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from functools import cache
 
-from query.errors import SqlError, SqlUnavailable, Unsupported
+from query.errors import SqlError, SqlUnavailable
 
 OTHERS = "others"
 
@@ -134,5 +134,6 @@ def catches(condition: str, error: SqlError) -> bool:
     give a wrong result.
     """
     if condition == OTHERS:
-        return error.sqlstate not in _NOT_AMONG_OTHERS and not isinstance(error, Unsupported)
+        is_refusal = error.sqlstate == "0A000" and "not supported" in error.what and not isinstance(error, RaisedError)
+        return error.sqlstate not in _NOT_AMONG_OTHERS and not is_refusal
     return error.sqlstate == condition or (condition.endswith("000") and error.sqlstate[:2] == condition[:2])

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from query.catalog.catalog import Catalog
     from query.catalog.definitions import Function
     from query.context.settings import Settings
+    from query.errors import SqlError
     from query.prepared import ResultColumn, Row
 
 
@@ -80,6 +81,9 @@ class Host(Protocol):
 
     def subtransaction(self) -> AbstractContextManager[None]:
         """Return a block whose changes, locks and settings are rolled back if it raises."""
+
+    def fit_for_handler(self, error: SqlError) -> None:
+        """Complete a caught error as for a client, and remove the values that the current role may not read."""
 
     def notice(self, notice: Notice) -> None:
         """Send a notice to the client."""

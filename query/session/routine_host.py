@@ -94,6 +94,9 @@ class RoutineHost:
         catalog = self.state.catalog
         return self.state.place(catalog).context(catalog)
 
+    def fit_for_handler(self, error: SqlError) -> None:
+        self.state.fit_for_client(error, self.state.catalog)
+
     def notice(self, notice: Notice) -> None:
         notices = self.state.notices
         if not is_heard(self.state.parameters, notice) or len(notices) > NOTICES_MAX:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import lru_cache, partial
 
 from mesh.dataclass import dataclass
@@ -14,6 +15,7 @@ from query.plpgsql import tree
 from query.plpgsql.datums import (
     NULL_ROW,
     Declared,
+    Fields,
     converted,
     fields_of,
     filled,
@@ -147,10 +149,21 @@ async def run_trigger(host: Host, function: Function, call: TriggerCall) -> Row 
         fields = fields_of(frame.returned)
         if fields is None:
             return None
+        if frame.returned.fields is None:
+            fields = await _with_modifiers(host, fields, shape)
         check_structure(fields, shape, "returned row structure does not match the structure of the triggering table")
     except SqlError as error:
         raise frame.located(error) from None
     return values_of(fields, shape)
+
+
+async def _with_modifiers(host: Host, fields: Fields, shape: Fields) -> Fields:
+    """Restore the type modifiers that a row loses in an expression such as `COALESCE(NEW, OLD)`."""
+    found = list(fields)
+    for place, ((name, given), (_, wanted)) in enumerate(zip(fields, shape, strict=False)):
+        if given.type == wanted.type and wanted.typmod != -1:
+            found[place] = name, replace(wanted, value=await host.convert(given, wanted.type, wanted.typmod))
+    return tuple(found)
 
 
 def _trigger_values(schema: Schema, call: TriggerCall) -> tuple[Datum, ...]:

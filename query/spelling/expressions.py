@@ -117,7 +117,9 @@ class Expressions(Terms):
 
     def _distinct(self, found: tree.Distinct) -> Term:
         for one, other in ((found.left, found.right), (found.right, found.left)):
-            if self.meanings.value(one).type == RECORD:
+            if self.meanings.value(one).type == RECORD and not (
+                isinstance(one, tree.Name) and isinstance(other, tree.Name)
+            ):
                 raise unsupported("the spelling of IS DISTINCT FROM between rows")
             if isinstance(other, tree.Literal) and other.kind == "null":
                 return self._test(one, "null", negated=not found.negated)

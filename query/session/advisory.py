@@ -1,0 +1,77 @@
+"""Connects a session to the lock manager, for advisory locks, `pg_locks` and transaction ids."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from query.errors import unsupported
+from query.execution.table_locks import WRITING
+from query.execution.transaction import Transaction
+from query.locking.advisory.messages import Listed, Lock
+from query.locking.advisory.session import SessionLocks, on_the_loop
+
+if TYPE_CHECKING:
+    from query.session.state import SessionState
+
+
+def _locks(state: SessionState) -> SessionLocks:
+    if state.advisory is None:
+        known, number = state.shared.known, state.process_number
+        if number not in known:
+            raise unsupported("an advisory lock, pg_locks or a transaction id in this position")
+        state.advisory = SessionLocks(state.tools, number, known[number].end, lambda each: state.notices.append(each))
+    return state.advisory
+
+
+def _transaction(state: SessionState) -> Transaction:
+    if state.transaction is None:
+        raise unsupported("an advisory lock or a transaction id in a cursor that outlives its transaction")
+    return state.transaction
+
+
+def take(state: SessionState, lock: Lock, *, is_session: bool, waits: bool) -> bool:
+    """See `Surroundings.advisory_lock`."""
+    return on_the_loop(lambda: _locks(state).lock(lock, _transaction(state), is_session=is_session, waits=waits))
+
+
+def unlock(state: SessionState, lock: Lock) -> bool:
+    """See `Surroundings.advisory_unlock`."""
+    return on_the_loop(lambda: _locks(state).unlock(lock))
+
+
+def unlock_all(state: SessionState) -> None:
+    """See `Surroundings.advisory_unlock_all`."""
+    on_the_loop(lambda: _locks(state).unlock_all())
+
+
+def transaction_id(state: SessionState, *, assign: bool) -> int | None:
+    """See `Surroundings.transaction_id`."""
+    transaction = _transaction(state)
+    has_written = state.has_own and (bool(state.tools.overlay.tables) or transaction.catalog is not transaction.stored)
+    if transaction.holder.transaction_id or not (assign or has_written):
+        return transaction.holder.transaction_id or None
+    return on_the_loop(lambda: _locks(state).transaction_id(transaction.holder))
+
+
+def all_locks(state: SessionState) -> Sequence[Listed]:
+    """See `Surroundings.all_locks`."""
+
+    async def listed() -> Sequence[Listed]:
+        states = [session.state for session in state.shared.known.values()]
+        pids = {each.transaction.holder: each.process_number for each in states if each.transaction is not None}
+        rows = await _locks(state).all_locks(pids)
+        # An insert takes no table lock unless another transaction has locked a table.
+        writers = (each for each in states if each.transaction is not None)
+        written = [(each.process_number, table.oid) for each in writers for table in each.tools.overlay.tables]
+        implied = (Listed(pid, 0, True, None, table, WRITING) for pid, table in written)
+        return list(dict.fromkeys((*rows, *implied)))
+
+    return on_the_loop(listed)
+
+
+def fence(state: SessionState) -> None:
+    """Make the commit that follows depend on the session's advisory locks. Raises 57P01 if they are lost."""
+    if state.advisory and state.transaction is not None:
+        for lease, unchanged in state.advisory.fence().items():
+            state.transaction.reads[lease] = unchanged

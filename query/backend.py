@@ -12,6 +12,7 @@ from typing import Protocol
 
 from mesh.dataclass import dataclass
 from query.context.settings import Settings
+from query.errors import SqlError
 from query.prepared import Execution, Prepared, Row
 from query.types import Value
 
@@ -127,7 +128,7 @@ class Session(Protocol):
     def cancel(self) -> None:
         """Whatever is under way ends soon with 57014; from any task."""
 
-    def end_by(self, end: Callable[[], None]) -> None:
+    def end_by(self, end: Callable[[SqlError | None], None]) -> None:
         """What closes the connection, for `pg_terminate_backend`."""
 
     async def close(self) -> None:

@@ -50,6 +50,7 @@ OID = 26
 TID = 27
 """Where a row lies: `ctid`. Here it stays when the row is changed."""
 XID = 28
+XID8 = 5069
 OIDVECTOR = 30
 JSON = 114
 ANYARRAY = 2277

@@ -23,8 +23,18 @@ from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
 from mesh.versioned import Codec, Limits
-from query.channel.messages import AboutLocks, Closed, Decoder, KeeperAt, Passed, TenuresKnown, encode
+from query.channel.messages import (
+    AboutLocks,
+    AdvisoryLocksKnown,
+    Closed,
+    Decoder,
+    KeeperAt,
+    Passed,
+    TenuresKnown,
+    encode,
+)
 from query.store.entries import TENURES_LEVEL
+from query.store.lock_leases import ADVISORY_LEVEL
 
 logger = logging.getLogger(__name__)
 
@@ -88,7 +98,7 @@ class LockTunnels:
         self._ends: dict[int, _End] = {}
         self._say: Callable[[AboutLocks], None] | None = None
         self._started = trio.Event()
-        self._has_told_level = False
+        self._told_level = 0
         self.wanted = trio.Event()
         """Another node asks for a lock, and there is no process."""
         server.register_tunnel(LOCKS_KIND, Role.TRUSTED, self._serve)
@@ -104,7 +114,7 @@ class LockTunnels:
 
     async def run(self, say: Callable[[AboutLocks], None]) -> None:
         """For one life of the process: tell it where the locks are kept, whenever that changes."""
-        self._say, self._has_told_level = say, False
+        self._say, self._told_level = say, 0
         self._tell_level()
         self._started.set()
         try:
@@ -112,7 +122,7 @@ class LockTunnels:
                 leader = self._ledger.leader
                 async with trio.open_nursery() as nursery:
                     if leader is None or leader == self._me:
-                        say(KeeperAt(0))
+                        say(KeeperAt(0, is_leader=leader is not None))
                     else:
                         nursery.start_soon(self._reach, leader, say)
                     await self._wait_replaced(leader)
@@ -131,11 +141,13 @@ class LockTunnels:
                 await changes.receive()
 
     def _tell_level(self) -> None:
-        if self._has_told_level or self._say is None:
+        if self._say is None or (mesh := self._ledger.state.mesh) is None:
             return
-        if (mesh := self._ledger.state.mesh) is not None and mesh.feature_level >= TENURES_LEVEL:
-            self._has_told_level = True
+        if self._told_level < TENURES_LEVEL <= mesh.feature_level:
             self._say(TenuresKnown())
+        if self._told_level < ADVISORY_LEVEL <= mesh.feature_level:
+            self._say(AdvisoryLocksKnown())
+        self._told_level = mesh.feature_level
 
     async def _reach(self, leader: NodeId, say: Callable[[AboutLocks], None]) -> None:
         """Have a tunnel to the leader. While it gives none, as an older program does, the process keeps its own locks,

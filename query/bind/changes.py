@@ -13,6 +13,7 @@ from query.bind.arbiters import arbiters
 from query.bind.blanks import PADDED, storable
 from query.bind.coercions import located
 from query.bind.inserted_parameters import with_typed_parameters
+from query.bind.row_versions import with_xmax
 from query.bind.scope import Clause, Common, Namespace, Scope
 from query.bind.sources import refuse_lateral
 from query.bind.through_views import Changed, ThroughViews, refuse_computed, with_defaults_of_view
@@ -113,7 +114,7 @@ class ChangeBinder(ThroughViews):
         conflict = (
             None if written.conflict is None else self._conflict(written.conflict, table, source, namespace, scope)
         )
-        returning, outputs = self._returning(written.returning, namespace, scope)
+        returning, outputs = self._returning(written.returning, with_xmax(namespace, source, written.returning), scope)
         checks = self._checks(table, source)
         return BoundChange(
             "insert", table.oid, source, rows, tuple(new.items()), outputs, returning, None, checks, (), conflict,

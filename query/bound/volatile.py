@@ -26,7 +26,20 @@ from query.bound.bound import (
 from query.bound.bound_parts import all_parts, refuse_swollen, relations_of, rewritten
 from query.types import BOOL, INT4
 
-VOLATILE = frozenset(
+ADVISORY = frozenset(
+    f"pg_{verb}{mode}_{key}"
+    for verb in (
+        "advisory_lock",
+        "advisory_xact_lock",
+        "try_advisory_lock",
+        "try_advisory_xact_lock",
+        "advisory_unlock",
+    )
+    for mode in ("", "_shared")
+    for key in ("int4", "int8")
+) | {"pg_advisory_unlock_all"}
+
+VOLATILE = ADVISORY | frozenset(
     (
         *("drandom", "setseed", "gen_random_uuid", "clock_timestamp", "timeofday"),
         *("nextval_oid", "nextval_identity", "setval_oid", "setval3_oid", "set_config_by_name"),

@@ -155,12 +155,19 @@ class KeeperAt:
     """From now on locks are asked for through this tunnel, and those of the one before have lapsed."""
 
     tunnel: int  # 0: the process keeps them itself
+    is_leader: bool = False  # with 0: it keeps them for the whole mesh, and not for want of a tunnel
 
 
 @CHANNEL.message("tenures-known")
 @dataclass(frozen=True, slots=True)
 class TenuresKnown:
     """The mesh is at `TENURES_LEVEL`: from now on keepers tell their tenures, and commits name them."""
+
+
+@CHANNEL.message("advisory-locks-known")
+@dataclass(frozen=True, slots=True)
+class AdvisoryLocksKnown:
+    """The mesh is at `ADVISORY_LEVEL`."""
 
 
 @CHANNEL.message("passed")
@@ -203,7 +210,7 @@ class HolderAnswer:
     response: bytes
 
 
-AboutLocks = KeeperAt | TenuresKnown | Passed | Closed
+AboutLocks = KeeperAt | TenuresKnown | AdvisoryLocksKnown | Passed | Closed
 Call = Propose | ReadBarrier | Age
 AboutTraces = SetTracing | SpanBatch
 AboutHolders = AskHolder | HolderAnswer

@@ -30,8 +30,36 @@ class Activity:
     waits_for: str  # as `wait_event` calls it; "": nothing
 
 
+class AdvisoryKey(Protocol):
+    """An advisory lock in one mode."""
+
+    @property
+    def database(self) -> int: ...
+    @property
+    def key(self) -> int: ...
+    @property
+    def is_pair(self) -> bool: ...
+    @property
+    def is_shared(self) -> bool: ...
+
+
+class LockRow(Protocol):
+    """A row of `pg_locks`; see `locking.advisory.messages.Listed`."""
+
+    @property
+    def pid(self) -> int: ...
+    @property
+    def is_granted(self) -> bool: ...
+    @property
+    def advisory(self) -> AdvisoryKey | None: ...
+    @property
+    def table(self) -> int: ...
+    @property
+    def mode(self) -> str: ...
+
+
 class Surroundings(Protocol):
-    """A session, seen from a function. Nothing here waits, but for `pause`.
+    """A session, seen from a function. Nothing here waits, but for `pause` and calls to the lock manager.
 
     Whatever asks for more than the catalog and parameters has to be known to `worker.leaving`.
     """
@@ -96,6 +124,21 @@ class Surroundings(Protocol):
 
     def end_other(self, process_number: int) -> bool:
         """`pg_terminate_backend`, the same for the whole session."""
+
+    def advisory_lock(self, key: int, is_pair: bool, *, is_shared: bool, is_session: bool, waits: bool) -> bool:
+        """Take an advisory lock; False if the call does not wait, and another session has it."""
+
+    def advisory_unlock(self, key: int, is_pair: bool, *, is_shared: bool) -> bool:
+        """Release a session lock once; False if the session does not hold it."""
+
+    def advisory_unlock_all(self) -> None:
+        """Release all session locks."""
+
+    def all_locks(self) -> Iterable[LockRow]:
+        """List the locks that are held or awaited in the mesh."""
+
+    def transaction_id(self, *, assign: bool) -> int | None:
+        """Return the transaction's id. Without `assign` only a transaction that has written gets a new one."""
 
     def pause(self, seconds: float) -> None:
         """`pg_sleep`: the statement goes on after this time, or ends if it is cancelled."""

@@ -49,6 +49,7 @@ OTHERS = (
     ("is_superuser", "internal", "bool", "off", "Shows whether the current user is a superuser."),
     ("role", "user", "string", "none", "Sets the current role."),
     ("session_authorization", "user", "string", "", "Sets the session user name."),
+    ("default_with_oids", "user", "bool", "off", "Dumps of PostgreSQL 11 and older set it."),
     ("seed", "user", "real", "0", "Sets the seed for random-number generation."),
 )
 """Those that the file doesn't have."""
@@ -86,10 +87,28 @@ OWN = (
 )  # fmt: skip
 """Those that PostgreSQL doesn't have."""
 
+OF_OTHER_VERSIONS = (
+    Parameter("transaction_timeout", "user", "integer", "ms", "0", "0", "2147483647", (), "Newer dumps set it."),
+    Parameter("ssl_renegotiation_limit", "user", "integer", "", "0", "0", "0", (), "Old drivers set it."),
+)  # fmt: skip
+
+UNLISTED = frozenset(
+    (
+        "is_superuser",
+        "role",
+        "session_authorization",
+        "seed",
+        "default_with_oids",
+        *(each.name for each in OF_OTHER_VERSIONS),
+    )
+)
+"""SHOW ALL leaves these out."""
+
 ALWAYS = {
     "array_nulls": "on",
     "client_encoding": "UTF8",
-    "session_replication_role": "origin",
+    "default_with_oids": "off",
+    "transaction_timeout": "0",
     "transform_null_equals": "off",
 }
 """What would change the meaning of statements, and is not built: it can be set to this value alone."""
@@ -133,7 +152,8 @@ def parameters() -> dict[str, Parameter]:
         bounds = ("-1", "1") if type_ == "real" else ("", "")
         found.append(Parameter(name, context, type_, "", default, *bounds, (), text))
     return {
-        parameter.name.lower(): parameter for parameter in sorted([*found, *OWN], key=lambda each: each.name.lower())
+        parameter.name.lower(): parameter
+        for parameter in sorted([*found, *OWN, *OF_OTHER_VERSIONS], key=lambda each: each.name.lower())
     }
 
 
@@ -166,7 +186,7 @@ def checked(parameter: Parameter, name: str, text: str) -> str:
             special = {"TimeZone": _zone, "DateStyle": date_style, "client_encoding": _encoding}.get(parameter.name)
             value = text if special is None else special(name, text)
     only = ALWAYS.get(parameter.name, value)
-    if value != only:
+    if value != only and (parameter.name, value) != ("client_encoding", "SQL_ASCII"):  # which converts nothing
         raise unsupported(f"{parameter.name} = {value}")
     return value
 
@@ -290,4 +310,4 @@ def _encoding(name: str, text: str) -> str:
         return "UTF8"
     if plain not in ENCODINGS:
         raise _invalid(name, text)
-    return text.upper()
+    return "SQL_ASCII" if plain == "sqlascii" else text.upper()

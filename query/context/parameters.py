@@ -11,7 +11,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
-from query.context.parameter_values import Parameter, checked, date_style, parameter_named, parameters, shown, unknown
+from query.context.parameter_values import (
+    UNLISTED,
+    Parameter,
+    checked,
+    date_style,
+    parameter_named,
+    parameters,
+    shown,
+    unknown,
+)
 from query.context.settings import Settings
 from query.errors import SqlError
 from query.parse.command_tree import Modes
@@ -91,7 +100,7 @@ class Parameters:
     def all_shown(self) -> Iterator[tuple[str, str, str]]:
         """SHOW ALL: names, values, and what they are about."""
         for parameter in parameters().values():
-            if parameter.name not in ("is_superuser", "role", "session_authorization", "seed"):
+            if parameter.name not in UNLISTED:
                 yield parameter.name, self.shown(parameter.name), parameter.text
 
     def reported(self) -> dict[str, str]:

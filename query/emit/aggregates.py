@@ -42,6 +42,7 @@ from query.errors import SqlError, unsupported
 from query.functions.aggregates import HIGH, LOW
 from query.functions.all import find
 from query.functions.library import Aggregate, Inline, Rows, Scalar
+from query.resolution.refusals import RefusedFunction
 from query.resolution.types import type_of
 from query.store.numerics import scaled
 from query.types import Value
@@ -126,7 +127,7 @@ class Aggregates(Expressions):
     def _aggregate(self, value: Aggregated, over: str) -> str:
         found = find(value.function)
         if not isinstance(found, Aggregate):
-            raise unsupported(f"aggregate {value.function}")
+            raise RefusedFunction(value.function)
         filtered = "" if value.filter is None else f" FILTER (WHERE {self.condition(value.filter)})"
         if is_volatile(value):  # SQLite computes those once that look the same
             number = self._drawing.setdefault(id(value), (len(self._drawing) + 1, value))[0]
@@ -236,7 +237,7 @@ class Aggregates(Expressions):
             return self._aggregate(value.call, over)
         function = WINDOW_FUNCTIONS.get(value.call.function)
         if function is None:
-            raise unsupported(f"window function {value.call.function}")
+            raise RefusedFunction(value.call.function)
         return self._window_function(function, value.call.arguments, over)
 
     def _window_function(self, function: str, arguments: Sequence[Bound], over: str) -> str:

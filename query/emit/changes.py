@@ -89,6 +89,7 @@ class ChangeEmitter(Emitter):
         super().__init__(catalog)
         self._parameters = parameters
         self._excluded = 0  # the number of the row that was to be inserted
+        self._last_column = 0
         self._own = 0  # whose new rows are spoken of
         self._others: set[int] = set()  # relations beside it
         self._passing: dict[tuple[int, int], None] = {}  # columns of those that are wanted behind the new row
@@ -97,6 +98,7 @@ class ChangeEmitter(Emitter):
         """The whole statement."""
         table = self._catalog.table(change.table)
         live = [column for column in (change.into or table).columns if not column.dropped]
+        self._last_column = max((column.number for column in live), default=0)
         common = self._common(change.common, common_uses(change)) if change.common else ""
         of_common = self.inputs
         late = change.returning if _returns_late(change) else ()
@@ -192,7 +194,7 @@ class ChangeEmitter(Emitter):
 
     def raw(self, value: ColumnOf) -> str:
         if value.source and value.source == self._excluded:
-            return self._new_value(value.column)
+            return self._new_value(value.column or self._last_column + 1)  # 0: the row's number, which comes last
         if self._own and value.source in self._others:
             self._passing[value.source, value.column] = None
             return f"r{self._own}.x{value.source}_{value.column}"

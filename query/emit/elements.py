@@ -11,6 +11,7 @@ from query.context.settings import Moment
 from query.errors import SqlError, unsupported
 from query.functions.all import find
 from query.functions.library import Inline, Scalar
+from query.resolution.refusals import RefusedFunction
 from query.types import Value
 from query.values.codecs import codec_of
 
@@ -62,7 +63,7 @@ def _applied(value: Apply) -> Cast:
     found = find(value.function)
     scalar = found.in_python if isinstance(found, Inline) else found
     if not isinstance(scalar, Scalar):
-        raise unsupported(f"applying function {value.function} to array elements")
+        raise RefusedFunction(value.function, " on array elements")
     arguments = [_cast_of(argument) for argument in value.arguments]
 
     def apply(moment: Moment, element: Value) -> Value:

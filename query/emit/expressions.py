@@ -44,9 +44,10 @@ from query.emit.elements import each_element, make_array, reread
 from query.emit.failing import is_harmless, may_be_repeated, may_fail
 from query.emit.functions import ROUTINE, Functions, Needed, sql_name
 from query.emit.literals import literal
-from query.errors import SqlError, too_deep, unsupported
+from query.errors import SqlError, too_deep
 from query.functions.all import find
 from query.functions.library import Aggregate, Inline, Rows, Scalar
+from query.resolution.refusals import RefusedFunction
 from query.resolution.types import type_of
 from query.store.columns import compared
 from query.store.numerics import SCALE_SIGNS
@@ -284,7 +285,7 @@ class Expressions:
         """What the library has of this name; 0A000 if it has nothing."""
         found = find(function)
         if found is None:
-            raise unsupported(f"function {function}")
+            raise RefusedFunction(function)
         return found
 
     @contextmanager
@@ -317,7 +318,7 @@ class Expressions:
         if isinstance(found, Scalar):
             return self.call(value.function, found, value.arguments)
         if not isinstance(found, Inline):
-            raise unsupported(f"function {value.function} in this position")
+            raise RefusedFunction(value.function, " in this position")
         if found.otherwise is None:
             if found.text.count("{") <= len(value.arguments):
                 return found.text.format(*map(self.text, value.arguments))

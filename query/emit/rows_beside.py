@@ -16,6 +16,7 @@ from query.emit.functions import ROUTINE, InnerQuery, Needed, Together, calls_vo
 from query.emit.literals import literal
 from query.errors import unsupported
 from query.functions.library import Implementation, Inline, Rows, Scalar
+from query.resolution.refusals import RefusedFunction
 from query.types import Value
 
 MARK = "\0"
@@ -118,11 +119,11 @@ class RowsBeside(Aggregates):
         else:
             found = self.implementation(source.function)
         if isinstance(found, Inline):
-            found = found.otherwise or _evaluated(found)
+            found = found.otherwise or found
         if isinstance(found, Scalar):
             found = _one_row(found)
         if not isinstance(found, Rows):
-            raise unsupported(f"function {source.function} in FROM")
+            raise RefusedFunction(source.function, " in FROM")
         types = tuple(argument.type for argument in source.arguments) if found.typed else ()
         ordinal = " ordinal" if source.ordinality else ""
         called = sql_name(f"{source.function}{ordinal} {len(source.arguments)} {source.columns}", types)
@@ -139,7 +140,3 @@ def _one_row(found: Scalar) -> Rows:
         return [(found.call(*arguments),)]
 
     return Rows(rows, ("c1",), found.strict, found.momentary, found.typed)
-
-
-def _evaluated(found: Inline) -> Scalar:
-    raise unsupported(f"calling the inlined function {found.text} in FROM")

@@ -186,11 +186,11 @@ def affected_twice() -> SqlError:
 
 
 def _with_columns(written: WrittenChange, inputs: Sequence[Value], row: Row) -> Row:
-    """The statement's parameters, and behind them the columns of a row, by their numbers."""
+    """The statement's parameters, and behind them the columns of a row, by their numbers, and its own number."""
     columns: list[Value] = [None] * max(written.columns, default=0)
     for number, value in zip(written.columns, row[2:], strict=False):
         columns[number - 1] = value
-    return (*inputs, *columns)
+    return (*inputs, *columns, row[0])
 
 
 def found_once(found: Iterator[Row]) -> Iterator[Row]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from query.execution.plans import Plan
+    from query.locking.advisory.session import SessionLocks
 
 PLANS_MAX = 16
 """Of a transaction with so many statements nobody knows any more what it went by."""
@@ -35,6 +36,10 @@ class Holder:
     """Of its first statements; looked at only then (`execution.lapses`)."""
     tables_said: frozenset[int] = frozenset()
     """In LOCK TABLE."""
+    session: SessionLocks | None = None
+    """Set if its session has advisory locks, or has requested one during this transaction."""
+    transaction_id = 0
+    """Assigned only when a statement asks for it."""
 
     def __init__(self) -> None:
         self.layers: list[dict[tuple[int, int], AbstractSet[int]]] = [{}]
@@ -71,7 +76,7 @@ class Holder:
 
     def save(self) -> int:
         """What `RowLocks.release` is to keep, to come back to this moment."""
-        if self.layers[-1]:
+        if self.layers[-1] or self.session is not None:
             self._add_layer()
         return len(self.layers) - 1
 
@@ -89,6 +94,8 @@ class Holder:
                 else:
                     into[key] = numbers
         del self.layers[kept + 1 :], self.marks[kept + 1 :]
+        if self.session is not None:
+            self.session.merge(kept)
         self.merged = kept if self.merged is None else min(self.merged, kept)
 
     def follow(self, merged: int, layer: int) -> None:

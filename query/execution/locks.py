@@ -26,6 +26,7 @@ from query.execution.table_locks import AGAINST_WRITING, TableLocks, has_rows_of
 from query.store.entries import NO_TENURE
 
 if TYPE_CHECKING:
+    from query.locking.advisory.node import AdvisoryNode
     from query.locking.asking import KeeperElsewhere
 
 Rows = Mapping[int, AbstractSet[int]]
@@ -84,6 +85,15 @@ class RowLocks:
         """Other nodes ask here, and get rows as they are let go: who only woke up then would never find them free."""
         self.writers: Callable[[int], Iterable[Holder]] = lambda table: ()
         """The sessions' transactions that have changed a table; see `TableLocks.closing`."""
+        self.advisory: AdvisoryNode | None = None
+        self.remote_holders: Callable[[], Iterable[Holder]] = tuple
+        """The transactions of other nodes that have requested locks here."""
+        self._blocked: set[Holder] = set()
+
+    def all_holders(self) -> set[Holder]:
+        """Return the transactions that hold a lock here, and the local ones that wait for one."""
+        with self._lock:
+            return self._blocked.union(self.tables.holders(), self._large, *self._holders.values())
 
     def go_by(self, keeper: KeeperElsewhere | None) -> None:
         """The locks are kept there from now on, and those that anybody has have lapsed."""
@@ -272,6 +282,13 @@ class RowLocks:
         Raises:
             SqlError: 40P01, the other one waits for this one.
         """
+        self._blocked.add(holder)
+        try:
+            await self._wait(holder, other)
+        finally:
+            self._blocked.discard(holder)
+
+    async def _wait(self, holder: Holder, other: Holder) -> None:
         if other.times_let_go != holder.refused_at:
             return  # the thread that was refused, and this loop, do not see it at one moment
         if self.are_handed_on and holder.refused is not None:
@@ -313,6 +330,8 @@ class RowLocks:
         """Its transaction has ended, or has gone back to where `Holder.save` gave this number."""
         if self.keeper is not None:
             self.keeper.release(holder, kept)
+        if holder.session is not None:
+            holder.session.roll_back(kept or 0)
         has_ended, kept = kept is None, kept or 0
         with self._lock:
             holder.times_let_go += 1

@@ -44,6 +44,7 @@ from query.parse.statement import Statement, parse
 from query.parse.tokens import cut_names
 from query.parse.tree import Delete, Insert, Query, Update
 from query.prepared import ResultColumn
+from query.resolution.refusals import RefusedFunction
 from query.resolution.user_types import naming
 from query.types import INT2, INT4, INT8, TEXT, UNKNOWN, VARCHAR, Value
 
@@ -290,7 +291,10 @@ def make_plan(
         parameters = [type_ or UNKNOWN for type_ in types]
         context = Context(catalog, place.database, place.role, place.search_path, place.settings, parameters)
         context.may_fail, context.variables = isinstance(statement, Query), variables
-        plan, bound = _make_plan(statement, context, place, into)
+        try:
+            plan, bound = _make_plan(statement, context, place, into)
+        except RefusedFunction as error:
+            raise error.as_written(statement) from None
         if not any(name.startswith(IN_SQLITE) for part in plan.parts for name in part.does.functions):
             return plan
         from query.execution.deferred_calls import with_deferred_calls

@@ -148,7 +148,7 @@ class PromptTransaction(Transaction):
         overlay = self.tools.overlay
         if self._objects or self.has_snapshot or self.holder.has_lapsed or not overlay.has_few_rows:
             return None
-        if self.registration.since is not None:
+        if self.registration.since is not None or self.holder.session:  # see `session.advisory.fence`
             return None
         if self.timing.referring and not self._takes_parents():
             return None

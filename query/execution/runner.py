@@ -17,6 +17,7 @@ import trio
 from outcome import acapture
 
 from query.errors import SqlError
+from query.execution.replay import Replay
 from query.execution.sequences import NoValueLeft
 from query.execution.sqlite_errors import translated
 from query.execution.turns import Aside, Turns
@@ -68,6 +69,7 @@ class Runner:
         self._sqlite = connection
         self._turns = turns
         self._aside = Aside()
+        self.replay = Replay()
         self._cancelled = trio.Event()
         self._threads = threads
         self.turn_s = ON_THE_LOOP_S
@@ -165,13 +167,13 @@ class Runner:
         finally:
             self.waits_for = ""
 
-    async def wait_lock(self, wait: Callable[[], Awaitable[object]]) -> None:
+    async def wait_lock(self, wait: Callable[[], Awaitable[object]], event: str = "transactionid") -> None:
         """Have a statement wait for another transaction.
 
         Raises:
             SqlError: 57014, as `run`; 55P03, it has waited for too long.
         """
-        with self.waiting("transactionid"):
+        with self.waiting(event):
             is_over = await self._is_in_time(wait, min(self.limit_s, self.lock_limit_s))
         if is_over:
             return
@@ -256,7 +258,9 @@ class Runner:
         if may_leave is not None and (not is_long or not self._turns.gives(self._statement)) and may_leave():
             raise TakesLong
         try:
-            return await (self._run_aside(job, ends) if is_resumed else self._run_until_current(job, again, ends))
+            if is_resumed:
+                return await self._run_aside(job, ends)
+            return await self.replay.run(partial(self._run_until_current, job, again, ends), again)
         finally:
             if may_leave is not None and self._aside.used_s > self.turn_s:
                 self._turns.was_long(self._statement)

@@ -23,7 +23,7 @@ from query.types import Value
 
 Row = tuple[Value, ...]
 
-ASKING = ("pg_nextval", "pg_setval", "pg_lock_row")
+ASKING = ("pg_nextval", "pg_setval", "pg_lock_row", "pg_pg_advisory", "pg_pg_try_advisory")
 """What the functions that may end a statement are called in SQLite."""
 
 
@@ -95,7 +95,7 @@ class SequenceCalls:
         """All rows of a query that calls such functions, however often it has to begin."""
         done: list[SetSequence] = []
         kept: list[Taken] = []
-        give_back = transaction.give_back
+        give_back, begin = transaction.give_back, self._runner.replay.restartable(begin)
         transaction.locked.skip_none()
 
         def all_rows() -> list[Row]:

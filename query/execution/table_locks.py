@@ -64,6 +64,16 @@ class TableLocks:
         """Whether it has locked the table so."""
         return mode in self._modes.get(holder, {}).get(table, ())
 
+    def holders(self) -> list[Holder]:
+        """Return the transactions that have locked a table."""
+        return list(self._modes)
+
+    def held_by(self, holder: Holder) -> set[tuple[int, str]]:
+        """Return a transaction's tables and modes, including those that its row locks imply."""
+        held = {(table, mode) for table, modes in list(self._modes.get(holder, {}).items()) for mode in list(modes)}
+        written = {table for layer in holder.layers for table, strength in list(layer) if table > 0 and strength > 0}
+        return held | {(table, WRITING) for table in written}
+
     def is_open(self, table: int) -> bool:
         """Whether anybody may begin to change it."""
         modes = (self._modes[each].get(table, ()) for each in self.lockers)

@@ -265,6 +265,7 @@ class Transaction:
                 self._direct = found if found.outcome.rows else None
                 return found.outcome
             self.give_back()
+            self.tools.runner.replay.position = 0
         *_, found = await self._changed([written], lambda each: each.change(written, inputs), is_last=is_last)
         return found.outcome
 
@@ -299,6 +300,7 @@ class Transaction:
                 raise SqlError("25006", f"cannot execute {written.kind.upper()} in a read-only transaction")
         version, races = self.tools.overlay.version, Races(self.tools, (each.table for each in changes))
         self.locked.skip_none()
+        job = self.tools.runner.replay.restartable(job)
         while True:
             for written in changes if self.tools.locks.tables and self.tools.locks.keeper is None else ():
                 await take_table(self, written.table, WRITING)

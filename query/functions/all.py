@@ -63,6 +63,8 @@ FAMILIES = (
     "query.system.sequences",
     "query.system.sizes",
     "query.system.triggers",
+    "query.system.locks",
+    "query.functions.hashes",
 )
 """The modules that have a `LIBRARY`."""
 

@@ -15,6 +15,7 @@ from query.errors import SqlError
 from query.execution.holders import Holder
 from query.execution.locks import UPDATE, RowLocks, deadlock
 from query.execution.runner import Runner
+from query.locking.advisory.messages import InSession
 from query.locking.messages import ASKED_BYTES_MAX, LAYERS_MAX, Ask, Granted, LetGo, ToKeeper, Want
 from query.locking.permits import PermitsHeld
 from query.store.entries import NO_TENURE
@@ -44,13 +45,13 @@ class KeeperElsewhere:
         say: To the keeper.
     """
 
-    def __init__(self, locks: RowLocks, say: Callable[[ToKeeper], None]) -> None:
+    def __init__(self, locks: RowLocks, say: Callable[[ToKeeper | InSession], None]) -> None:
         self._locks, self._say = locks, say
         self.permits = PermitsHeld(say)
         self.tenure = NO_TENURE
         """The last one that it has told."""
         self._numbers = count(1)
-        self._holders: dict[Holder, int] = {}
+        self.holders: dict[Holder, int] = {}
         self._asked: dict[int, Waiting[Granted | None]] = {}
 
     async def obtain(self, holder: Holder, wants: Sequence[Want], runner: Runner, *, is_last: bool = False) -> Obtained:
@@ -70,7 +71,7 @@ class KeeperElsewhere:
         while left:
             fit = sum(size <= ASKED_BYTES_MAX for size in accumulate(want.size for want in left))
             number, layer = next(self._numbers), min(len(holder.layers) - 1, LAYERS_MAX)
-            name = self._holders.setdefault(holder, number)
+            name = self.name_of(holder)
             ask = Ask(number, name, _merged(holder), layer, tuple(left[:fit]), waits, is_last)
             granted = await self._answer(ask, runner.wait_lock if waits else runner.wait)
             if holder.times_let_go != times_let_go:  # by another task, while the answer was on its way
@@ -89,6 +90,14 @@ class KeeperElsewhere:
                 return Obtained(is_anew=True, refused=left[0], taken=granted.taken)
             waits |= granted.count < fit
         return Obtained(waits, new)
+
+    def name_of(self, holder: Holder) -> int:
+        """Return the number by which the keeper knows a transaction until it ends."""
+        if holder not in self.holders:
+            self.holders[holder] = next(self._numbers)
+            if holder.session:
+                self._say(InSession(holder.session.number, self.holders[holder]))
+        return self.holders[holder]
 
     async def _answer(
         self, ask: Ask, wait: Callable[[Callable[[], Awaitable[object]]], Awaitable[None]]
@@ -119,7 +128,7 @@ class KeeperElsewhere:
     def release(self, holder: Holder, kept: int | None) -> None:
         """See `RowLocks.release`."""
         self.permits.release(holder)
-        name = self._holders.pop(holder, None) if kept is None else self._holders.get(holder)
+        name = self.holders.pop(holder, None) if kept is None else self.holders.get(holder)
         if name is not None:
             self._say(LetGo(name, _merged(holder), kept and min(kept, LAYERS_MAX), holder.has_committed))
 

@@ -9,10 +9,12 @@ from functools import partial
 
 from mesh.errors import ProtocolError, UpgradeNeeded
 from query.access import Access
-from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed, TenuresKnown
+from query.channel.messages import AboutLocks, AdvisoryLocksKnown, Closed, KeeperAt, Passed, TenuresKnown
 from query.execution.locks import RowLocks
+from query.locking.advisory.messages import Reply, ToManager
+from query.locking.advisory.node import AdvisoryNode, Link
 from query.locking.asking import KeeperElsewhere
-from query.locking.keeper import Keeper
+from query.locking.keeper import HOLDERS_MAX, Keeper
 from query.locking.messages import LOCKS, FromKeeper, Granted, Permitted, Tenure, ToKeeper, WantsPermit
 
 logger = logging.getLogger(__name__)
@@ -31,13 +33,15 @@ class TunnelEnds:
         self._locks, self._access, self._say = locks, access, say
         self._to_keeper = 0
         self._keepers: dict[int, Keeper] = {}
+        self._advisory = locks.advisory = AdvisoryNode(locks, access)
+        locks.remote_holders = lambda: (each for keeper in self._keepers.values() for each in keeper.holders.values())
         self.heard = 0
         """How often other nodes have wanted something."""
 
     @property
     def keeps_any(self) -> bool:
         """Whether another node's transaction has locks here, or this one a permit: to end would be a lapse."""
-        if self._locks.keeper is not None and self._locks.keeper.permits:
+        if self._advisory.manages_any or (self._locks.keeper is not None and self._locks.keeper.permits):
             return True
         return any(keeper.holders or keeper.permits for keeper in self._keepers.values())
 
@@ -50,17 +54,24 @@ class TunnelEnds:
         """What the daemon says."""
         locks = self._locks
         match message:
-            case KeeperAt(tunnel):
+            case KeeperAt(tunnel, is_leader):
                 if locks.keeper is not None:
                     locks.keeper.end()
                 self._to_keeper = tunnel
                 locks.go_by(KeeperElsewhere(locks, partial(self._pass, tunnel)) if tunnel else None)
+                if is_leader:
+                    self._advisory.lead()
+                else:
+                    self._advisory.follow(locks.keeper and Link(partial(self._pass, tunnel), locks.keeper.name_of))
+            case AdvisoryLocksKnown():
+                self._advisory.is_supported = True
             case TenuresKnown():
                 self._begin_tenure()
             case Closed(tunnel):
                 if (keeper := self._keepers.pop(tunnel, None)) is not None:
                     if locks.tenure is not None and (keeper.holders or keeper.permits):
                         self._begin_tenure()  # before anybody gets what they had: their commits may be under way
+                    self._advisory.disconnect(tunnel)
                     keeper.end()
             case Passed(tunnel, payload):
                 try:
@@ -84,10 +95,12 @@ class TunnelEnds:
                 self._locks.keeper.permits.take(said)
             elif isinstance(said, Tenure):
                 self._locks.keeper.tenure = said.number
+            elif isinstance(said, Reply) and self._advisory.link is not None:
+                self._advisory.link.take(said)
             else:
                 raise ProtocolError("unexpected request from the lock manager")
             return
-        if not isinstance(said, ToKeeper):
+        if not isinstance(said, ToKeeper | ToManager):
             raise ProtocolError("unexpected reply sent to the lock manager")
         if tunnel not in self._keepers:
             self._keepers[tunnel] = Keeper(self._locks, self._access, partial(self._pass, tunnel))
@@ -96,8 +109,12 @@ class TunnelEnds:
         self.heard += 1
         if isinstance(said, WantsPermit):
             self._keepers[tunnel].permits.take(said)
+        elif isinstance(said, ToManager):
+            if len(holders := self._keepers[tunnel].holders) > HOLDERS_MAX:
+                raise ProtocolError("too many transactions hold locks")
+            self._advisory.serve(tunnel, partial(self._pass, tunnel), holders, said)
         else:
             self._keepers[tunnel].take(said)
 
-    def _pass(self, tunnel: int, said: ToKeeper | FromKeeper) -> None:
+    def _pass(self, tunnel: int, said: ToKeeper | FromKeeper | ToManager | Reply) -> None:
         self._say(Passed(tunnel, LOCKS.encode(said)))

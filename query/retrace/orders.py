@@ -12,6 +12,7 @@ from decimal import Decimal
 from itertools import pairwise
 
 from query import types
+from query.functions.hashes import hash_bytes, rotated
 from query.types import Value
 
 WORD = 2**32 - 1
@@ -98,7 +99,7 @@ def hash_of(key: Iterable[tuple[int, Value]]) -> int:
     """Of values with their types. It is PostgreSQL's for whole numbers, numerics, texts, bytes, dates and times."""
     found = 0
     for type_, value in key:
-        found = _rotated(found, 1) ^ _hash_of_one(type_, value)
+        found = rotated(found, 1) ^ _hash_of_one(type_, value)
     return found
 
 
@@ -125,18 +126,4 @@ def _hash_of_numeric(text: str) -> int:
 
 
 def _hash_of_bytes(data: bytes) -> int:
-    a = b = c = 0x9E3779B9 + len(data) + 3923095
-    whole = len(data) - len(data) % 12
-    for x, y, z in struct.iter_unpack("<3I", data[:whole]):
-        a, b, c = a + x, b + y, c + z
-        for bits in (4, 6, 8, 16, 19, 4):
-            a, b, c = b, c + b & WORD, (a - c ^ _rotated(c, bits)) & WORD
-    x, y, z = struct.unpack("<3I", data[whole:].ljust(12, b"\0"))
-    a, b, c = a + x, b + y, c + (z << 8)
-    for bits in (14, 11, 25, 16, 4, 14, 24):
-        a, b, c = b, (c ^ b) - _rotated(b, bits) & WORD, a
-    return int(b)
-
-
-def _rotated(word: int, bits: int) -> int:
-    return (word << bits | (word & WORD) >> 32 - bits) & WORD
+    return hash_bytes(data) & WORD

@@ -10,10 +10,11 @@ from trio.lowlevel import in_trio_run
 
 from query.backend import Standing
 from query.context.cursor import Cursor
-from query.context.function_context import Activity
+from query.context.function_context import Activity, LockRow
 from query.errors import SqlError
+from query.locking.advisory.messages import Lock
 from query.prepared import Prepared, Row
-from query.session import setting, sizes
+from query.session import advisory, setting, sizes
 from query.store.entries import SetSequence
 
 if TYPE_CHECKING:
@@ -125,6 +126,24 @@ class Asked:
 
     def pause(self, seconds: float) -> None:
         self._state.tools.runner.pause(seconds)
+
+    # --- the lock manager -------------------------------------------------------------------------------------
+
+    def advisory_lock(self, key: int, is_pair: bool, *, is_shared: bool, is_session: bool, waits: bool) -> bool:
+        lock = Lock(self._state.database, key, is_pair, is_shared)
+        return advisory.take(self._state, lock, is_session=is_session, waits=waits)
+
+    def advisory_unlock(self, key: int, is_pair: bool, *, is_shared: bool) -> bool:
+        return advisory.unlock(self._state, Lock(self._state.database, key, is_pair, is_shared))
+
+    def advisory_unlock_all(self) -> None:
+        advisory.unlock_all(self._state)
+
+    def all_locks(self) -> Iterable[LockRow]:
+        return advisory.all_locks(self._state)
+
+    def transaction_id(self, *, assign: bool) -> int | None:
+        return advisory.transaction_id(self._state, assign=assign)
 
     # --- other sessions ---------------------------------------------------------------------------------------
 

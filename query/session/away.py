@@ -36,7 +36,8 @@ FETCHED_ROWS = 1000
 
 def _has_nothing(state: SessionState) -> bool:
     """Whether there is a worker, and this session has nothing for itself that a statement could ask for."""
-    return state.shared.worker is not None and not (state.tools.temporary or state.random.is_set or state.is_nested)
+    has_own = state.tools.temporary or state.random.is_set or state.is_nested or state.advisory
+    return state.shared.worker is not None and not has_own
 
 
 def _reads_as_others(state: SessionState) -> bool:

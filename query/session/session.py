@@ -52,7 +52,7 @@ class SqlSession:
     def __init__(self, state: SessionState) -> None:
         self.state = state
         self._reported: Mapping[str, str] = {}
-        self._end: Callable[[], None] | None = None
+        self._end: Callable[[SqlError | None], None] | None = None
         state.connection.make_host = partial(commands.new_host, ref(self))
 
     @property
@@ -231,6 +231,8 @@ class SqlSession:
             raise
         finally:
             state.is_active = False
+            if state.advisory is not None:
+                state.advisory.end_statement()
 
     async def as_one(self, insert: Callable[[], Awaitable[int]]) -> int:
         """Execute INSERTs that a COPY has made; returns how many rows they have."""
@@ -330,7 +332,9 @@ class SqlSession:
         """Execute a statement of a transaction, anew if somebody else was quicker and nobody is the wiser."""
         state = self.state
         state.has_own |= not prepared.plan.only_reads
+        mark = state.tools.runner.replay.position
         for attempt in count(1):
+            state.tools.runner.replay.position = mark
             try:
                 return await self.execute_once(prepared, parameters, transaction, is_last=is_alone)
             except OldPlan:
@@ -431,19 +435,21 @@ class SqlSession:
         if self.state.held is not None:
             self.state.held.cancel()
 
-    def end_by(self, end: Callable[[], None]) -> None:
+    def end_by(self, end: Callable[[SqlError | None], None]) -> None:
         self._end = end
 
-    def end(self) -> None:
+    def end(self, why: SqlError | None = None) -> None:
         """Whatever it does; its client is told so."""
         self.cancel()
         if self._end is not None:
-            self._end()
+            self._end(why)
 
     async def close(self) -> None:
         state = self.state
         transactions.abandon(state)
         cursors.end(state, all_of_them=True)
         at_once.forget(state)
+        if state.advisory is not None:
+            state.advisory.discard()
         state.shared.known.pop(state.process_number, None)
         state.connection.close()

@@ -44,6 +44,7 @@ from query.system.references import SessionObjects
 from query.types import Value
 
 if TYPE_CHECKING:
+    from query.locking.advisory.session import SessionLocks
     from query.session.sessions import Sessions
     from query.worker.asking import Statement
     from query.worker.holding import HeldRows
@@ -99,6 +100,7 @@ class SessionState:
         self.statements: dict[str, Prepared] = {}
         self.cursors: dict[str, Cursor] = {}
         self.random = Chance()
+        self.advisory: SessionLocks | None = None
         runner = Runner(connection.sqlite, shared.threads, shared.turns)
         overlay = Overlay(connection.sqlite, runner.has_to_stop)
         connection.serve(shared.access, overlay, runner)
@@ -261,7 +263,10 @@ class SessionState:
         """One that begins with the statement that is executed."""
         self.began_us, self.has_own = self.statement_us, False
         catalog = known or self.shared.catalogs.newest or self.stored_catalog()
-        return PromptTransaction(self.tools, catalog, self.bearings.isolation, self.bearings.is_read_only)
+        made = PromptTransaction(self.tools, catalog, self.bearings.isolation, self.bearings.is_read_only)
+        if self.advisory:
+            self.advisory.join(made.holder)
+        return made
 
     def begun(self) -> Transaction:
         """The transaction that a command belongs to, which begins in it as a statement does."""

@@ -127,6 +127,8 @@ async def discard(session: SqlSession, statement: commands.Discard) -> Execution
             raise SqlError("25001", "DISCARD ALL cannot run inside a transaction block")
         cursors.end(state, all_of_them=True)
         state.statements.clear()
+        if state.advisory is not None:
+            state.advisory.discard()
         state.set(state.parameters.reset(""))
     if statement.what in ("all", "temp", "temporary"):
         await _drop_temporary(session)

@@ -9,7 +9,7 @@ from query.errors import SqlError
 from query.execution.portals import Said
 from query.parse import command_tree as commands
 from query.prepared import Execution
-from query.session import away, cursors
+from query.session import advisory, away, cursors
 from query.session.modes import change_modes, check_modes, take_modes
 
 if TYPE_CHECKING:
@@ -146,6 +146,7 @@ async def finish(state: SessionState) -> None:
     if state.transaction is not None:
         await cursors.keep(state)
         cursors.end(state)
+        advisory.fence(state)
         transaction, state.transaction = state.transaction, None
         if state.reading is not None:
             await state.reading.keep(state.shared.access.spill)

@@ -51,6 +51,7 @@ from query.store.equal_values import provide
 from query.store.filling import Filling
 from query.store.last_changes import LastChanges
 from query.store.leaving import Leaving
+from query.store.lock_leases import SetLeases, check_lease, set_leases
 from query.store.references import ROWS_AT_ONCE, References
 from query.store.refusals import NOT_SHARDED_COMMIT, NotApplied, stale
 from query.store.rows import RowTables
@@ -293,6 +294,8 @@ class StoreTables:
                 return self._sequences.reserve(entry)
             case SetSequence():
                 self._sequences.set(entry)
+            case SetLeases():
+                return set_leases(self._state, entry)
             case Together():
                 raise ProtocolError("entries within entries within an entry")
             case _ if payload.startswith(SHARD_MAP_KINDS, 2):
@@ -391,6 +394,9 @@ class StoreTables:
         return table
 
     def _check_unchanged(self, read: TableRead) -> None:
+        if read.table < 0:
+            check_lease(self._state, -read.table)
+            return
         is_catalog = read.table == 0  # `entries.CATALOG`
         changed = self._catalog.version if is_catalog else self._last_changes.of(read.table)
         if changed != read.changed:

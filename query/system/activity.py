@@ -13,7 +13,7 @@ from query.values.array_form import listed
 
 TABLES = SystemTables()
 
-WAITS = {"ClientRead": "Client", "PgSleep": "Timeout", "transactionid": "Lock"}
+WAITS = {"ClientRead": "Client", "PgSleep": "Timeout", "transactionid": "Lock", "advisory": "Lock"}
 """Of each `wait_event` its type."""
 
 

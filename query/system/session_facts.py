@@ -162,12 +162,6 @@ def temporary_schema(moment: Moment) -> int:
 LIBRARY.inline("''", "pg_tablespace_location")
 
 
-@LIBRARY.scalar("pg_advisory_unlock_all")
-def unlock_all() -> str:
-    """Nothing to do, for such locks are refused. Pools of connections call it before they lend one anew."""
-    return ""
-
-
 @LIBRARY.scalar("pg_sleep", momentary=True, constant=False)
 def sleep(moment: Moment, seconds: float) -> str:
     session_of(moment).pause(seconds)

@@ -68,6 +68,7 @@ FAMILIES: dict[str, tuple[int, ...]] = {
     "query.values.system": (
         types.TID,
         types.XID,
+        types.XID8,
         types.INT2VECTOR,
         types.OIDVECTOR,
         types.NODE_TREE,

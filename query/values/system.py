@@ -78,6 +78,7 @@ CODECS = {
     types.ANYARRAY: Codec(_no_array, _no_array, _no_array, _no_array),
     types.TID: Codec(_read_tid, _write_tid, _read_binary_tid, _write_binary_tid),
     types.XID: codec_of(types.OID),
+    types.XID8: codec_of(types.INT8),
     types.INT2VECTOR: _vector(types.INT2),
     types.OIDVECTOR: _vector(types.OID),
     types.NODE_TREE: Codec(_read_nothing, TEXT.write_text, _read_nothing, TEXT.write_binary),

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from query.bound.volatile import ADVISORY
 from query.catalog.catalog import Catalog
+from query.emit.functions import sql_name
 from query.execution.plans import Plan
 from query.shards.writing.involvement import is_involved
 
@@ -12,6 +14,8 @@ OF_THE_SESSION = frozenset(
         *("pg_lock_row", "pg_setseed", "pg_set_config_by_name", "pg_pg_sleep", "pg_pg_sleep_for_interval_"),
         *("pg_pg_cancel_backend", "pg_pg_terminate_backend", "pg_current_of"),
         *("pg_trgm_set_limit", "pg_pgcrypto_crypt"),
+        *("pg_pg_current_xact_id", "pg_pg_current_xact_id_if_assigned", "pg_xid_age"),
+        *map(sql_name, ADVISORY),
     )
 )
 """Functions, as SQLite knows them, that change the session which calls them, or have others wait for it."""
@@ -20,7 +24,7 @@ NEXTVAL = frozenset(("pg_nextval_oid", "pg_nextval_identity"))
 """A change may call these there (`worker.lending`)."""
 
 TABLES_OF_THE_SESSION = frozenset(
-    ("pg_catalog.pg_stat_activity", "pg_catalog.pg_prepared_statements", "pg_catalog.pg_cursors")
+    ("pg_catalog.pg_stat_activity", "pg_catalog.pg_prepared_statements", "pg_catalog.pg_cursors", "pg_catalog.pg_locks")
 )
 
 

@@ -37,7 +37,7 @@ async def test_a_question_wakes_the_keeper_whose_answer_comes_behind_its_entries
         asking.take(Passed(1, b"may I"))
         await keeping.wanted.wait()
         keeper = process_at(keeping, nursery)
-        assert [await keeper.receive(), await keeper.receive()] == [KeeperAt(0), Passed(1, b"may I")]
+        assert [await keeper.receive(), await keeper.receive()] == [KeeperAt(0, is_leader=True), Passed(1, b"may I")]
         await propose(leader.ledger, "before")
         applied = leader.ledger.state.applied
         keeping.take(Passed(1, b"yes"))
@@ -45,7 +45,7 @@ async def test_a_question_wakes_the_keeper_whose_answer_comes_behind_its_entries
         assert follower.ledger.state.applied >= applied
         await leader.ledger.transfer_leadership(deadline=soon())
         assert Closed(1) in [await keeper.receive(), await keeper.receive()]
-        assert await asker.receive() in (KeeperAt(0), KeeperAt(2))
+        assert await asker.receive() in (KeeperAt(0, is_leader=True), KeeperAt(2))
         nursery.cancel_scope.cancel()
 
 
@@ -80,7 +80,7 @@ async def test_each_process_is_told_when_all_nodes_know_of_tenures(tmp_path: Pat
         tunnels = tunnels_of(leader := await mesh.wait_leader())
         async with trio.open_nursery() as nursery:
             told = process_at(tunnels, nursery)
-            assert await told.receive() == KeeperAt(0)
+            assert await told.receive() == KeeperAt(0, is_leader=True)
             newer = ChangeMember(leader.node.id, None, None, None, None, None, None, None, feature_level=TENURES_LEVEL)
             for entry in (newer, RaiseFeatureLevel(TENURES_LEVEL)):
                 await leader.ledger.propose(entry, deadline=soon())

@@ -117,7 +117,7 @@ class FewWords:
     def take_reports(self) -> Sequence[tuple[str, str]]:
         return ()
 
-    def end_by(self, end: Callable[[], None]) -> None:
+    def end_by(self, end: Callable[[SqlError | None], None]) -> None:
         """Nobody ends it."""
 
     def is_old(self, prepared: Prepared) -> bool:

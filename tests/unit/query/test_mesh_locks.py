@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from query.channel.messages import Closed, KeeperAt, Passed, TenuresKnown
+from query.channel.messages import AdvisoryLocksKnown, Closed, KeeperAt, Passed, TenuresKnown
 from query.errors import SqlError
 from query.execution.holders import Holder
 from query.execution.locks import UPDATE, RowLocks
@@ -51,6 +51,7 @@ class Nodes:
         ]
         self.leader, self._numbers = 0, count(1)
         self._tunnels: dict[int, int] = {}  # who asks through each
+        self.ends[0].take(KeeperAt(0, is_leader=True))
         for node in (1, 2):
             self.link(node)
 
@@ -84,6 +85,7 @@ class Nodes:
             self.cut_off(node)
         self.leader = leader
         self._replicas[leader].catch_up(len(self.log.entries))
+        self.ends[leader].take(KeeperAt(0, is_leader=True))
         for node in sorted({0, 1, 2} - {leader}):
             self.link(node)
 
@@ -92,6 +94,7 @@ async def three(folder: Path, *, is_behind: bool = False) -> Nodes:
     made = Nodes(folder)
     for end in () if is_behind else made.ends:
         end.take(TenuresKnown())
+        end.take(AdvisoryLocksKnown())
     trio.lowlevel.spawn_system_task(made.carry)
     table = "CREATE TABLE t (id int PRIMARY KEY, n int)"
     await do(await made.at(0), table, "INSERT INTO t VALUES (1, 10), (2, 20), (3, 30)")

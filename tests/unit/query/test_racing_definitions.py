@@ -173,7 +173,7 @@ async def test_a_database_in_use_is_only_dropped_by_force(tmp_path: Path, monkey
     (owner,), ended = await sessions_at(tmp_path, 1), trio.Event()
     await say(owner, "CREATE DATABASE d")
     guest = await owner.state.shared.begin("freecloud", "d", {})
-    guest.end_by(ended.set)
+    guest.end_by(lambda why: ended.set())
     assert await refusal(owner, "DROP DATABASE d") == "55006"
     await say(owner, "DROP DATABASE d WITH (FORCE)")
     assert ended.is_set()

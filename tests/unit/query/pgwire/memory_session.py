@@ -160,7 +160,7 @@ class MemorySession:
     async def checkpoint(self) -> None:
         """A real session waits for its node now and then."""
 
-    def end_by(self, end: Callable[[], None]) -> None:
+    def end_by(self, end: Callable[[SqlError | None], None]) -> None:
         """Nobody ends it."""
 
     def is_old(self, prepared: Prepared) -> bool:

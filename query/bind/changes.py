@@ -12,6 +12,7 @@ from functools import partial
 from query.bind.arbiters import arbiters
 from query.bind.blanks import PADDED, storable
 from query.bind.coercions import located
+from query.bind.expanded_values import expanded_values
 from query.bind.inserted_parameters import with_typed_parameters
 from query.bind.row_versions import with_xmax
 from query.bind.scope import Clause, Common, Namespace, Scope
@@ -93,7 +94,9 @@ class ChangeBinder(ThroughViews):
         rows: BoundSource | None = None
         given: dict[int, Bound] = {}
         if written.source is not None and isinstance(written.source.body, tree.Values) and not written.source.order:
-            rows, given = self._values_to_insert(written.source.body, written, table, columns, scope)
+            body = expanded_values(written.source.body, self.bind, scope)
+            written = replace(written, source=replace(written.source, body=body))
+            rows, given = self._values_to_insert(body, written, table, columns, scope)
         elif written.source is not None:
             self.resolves_unknown = False
             query = self.query(written.source, scope)

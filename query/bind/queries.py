@@ -11,6 +11,7 @@ from dataclasses import replace
 from query.bind.blanks import PADDED, with_blanks
 from query.bind.calls import nulls_first
 from query.bind.coercions import common_typmod, located
+from query.bind.expanded_values import expanded_values
 from query.bind.folding import refuse_failing
 from query.bind.grouping import Grouping
 from query.bind.guesses import missing_relation
@@ -159,7 +160,7 @@ class Binder(Sources, Grouping):
 
     def _values(self, written: tree.Values, scope: Scope) -> BoundQuery:
         scope.clause = Clause("VALUES")
-        rows = [[self.bind(item, scope) for item in row] for row in written.rows]
+        rows = [[self.bind(item, scope) for item in row] for row in expanded_values(written, self.bind, scope).rows]
         if len({len(row) for row in rows}) > 1:
             raise SqlError("42601", "VALUES lists must all be the same length", position=written.at + 1)
         columns, outputs = [], []

@@ -8,7 +8,7 @@ from functools import lru_cache, partial
 
 from mesh.dataclass import dataclass
 from query.bind.context import Context
-from query.catalog.definitions import Function, Schema, Table, Trigger
+from query.catalog.definitions import ROW_TYPE, Function, Schema, Table, Trigger
 from query.errors import SqlError
 from query.parse.written import quoted
 from query.plpgsql import tree
@@ -28,10 +28,8 @@ from query.plpgsql.interpreter import Interpreter
 from query.plpgsql.parser import parse_body
 from query.plpgsql.results import Results, check_structure, values_of
 from query.prepared import Row
-from query.resolution.polymorphism import resolve
 from query.resolution.types import format_type
 from query.routines.host import Datum, Host
-from query.system.names import ROW_TYPE
 from query.types import ARRAY_OF, INT4, NAME, OID, RECORD, TEXT, VOID
 from query.values import array_form
 
@@ -101,9 +99,8 @@ async def run_function(host: Host, function: Function, arguments: Sequence[Datum
     if function.returns == TRIGGER:
         raise SqlError("0A000", "trigger functions can only be called as triggers")
     program = _program_of(function)
-    declared = [*(each.type for each in function.parameters), function.returns]
-    _, resolved = resolve([each.type for each in arguments], function.signature, declared)
-    *types, result_type = (signature_type(host.catalog, each) for each in resolved)
+    types = [signature_type(host.catalog, each.type) for each in function.parameters]
+    result_type = signature_type(host.catalog, function.returns)
     outputs = [slot for slot, each in enumerate(function.parameters) if each.mode in "obt"]
     if len(outputs) > 1:
         result_type = Declared(RECORD, fields=tuple(("", types[slot].null) for slot in outputs))
@@ -144,17 +141,15 @@ async def run_trigger(host: Host, function: Function, call: TriggerCall) -> Row 
         if frame.returned is None:
             raise SqlError("2F005", "control reached end of trigger procedure without RETURN")
         frame.activity = "during function exit"
-        if frame.returned.type != RECORD and frame.returned.value is not None:
-            raise SqlError("42804", "cannot return non-composite value from function returning composite type")
         fields = fields_of(frame.returned)
         if fields is None:
             return None
         if frame.returned.fields is None:
             fields = await _with_modifiers(host, fields, shape)
         check_structure(fields, shape, "returned row structure does not match the structure of the triggering table")
+        return await values_of(host, fields, shape)
     except SqlError as error:
         raise frame.located(error) from None
-    return values_of(fields, shape)
 
 
 async def _with_modifiers(host: Host, fields: Fields, shape: Fields) -> Fields:

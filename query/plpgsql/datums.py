@@ -8,14 +8,13 @@ from mesh.dataclass import dataclass
 from query.bind.context import Context
 from query.bind.expressions import Expressions
 from query.catalog.catalog import Catalog
-from query.catalog.definitions import Table, View
+from query.catalog.definitions import ROW_TYPE, Table, View
 from query.errors import SqlError, unsupported
 from query.parse.tree import TypeName
 from query.plpgsql.tree import CopiedType
 from query.prepared import ResultColumn, Row
 from query.resolution.types import type_named
 from query.routines.host import Datum, Host
-from query.system.names import ROW_TYPE
 from query.types import BPCHAR, RECORD, TEXT, UNKNOWN, Value
 from query.values import record_form
 from query.values.codecs import codec_of

@@ -9,7 +9,7 @@ from typing import Any
 
 from query.errors import SqlError
 from query.plpgsql import tree
-from query.plpgsql.conditions import catches, is_catchable
+from query.plpgsql.conditions import RaisedError, catches, is_catchable
 from query.plpgsql.datums import Declared, row_datum, written_type
 from query.plpgsql.frames import Frame, with_context
 from query.plpgsql.raising import run_assert, run_raise, stacked_item
@@ -85,6 +85,8 @@ class Interpreter(Frame):
             if handler is None:
                 raise
             caught = self.located(error)
+        if not isinstance(caught, RaisedError):
+            self.host.fit_for_handler(caught)
         self.define(block.error_slot, Datum(TEXT, caught.sqlstate))
         self.define(block.error_slot + 1, Datum(TEXT, caught.what))
         outer, self._caught = self._caught, caught
@@ -195,13 +197,16 @@ class Interpreter(Frame):
     async def _return(self, statement: tree.Return) -> Jump:
         if statement.value is not None:
             self.returned = await self.evaluate(statement.value)
+            self.results.check_composite(self.returned)
         return statement
 
     async def _return_next(self, statement: tree.ReturnNext) -> None:
         if statement.value is None:
             await self.results.add_outputs(self)
         else:
-            await self.results.add_value(self, await self.evaluate(statement.value))
+            value = await self.evaluate(statement.value)
+            self.results.check_composite(value)
+            await self.results.add_value(self, value)
 
     async def _return_query(self, statement: tree.ReturnQuery) -> None:
         result = await self._rows(statement.query)
@@ -209,7 +214,7 @@ class Interpreter(Frame):
         self.results.check_query(row_datum(columns, None))
         for row in result.rows:
             await self.host.check()
-            self.results.add_row(row_datum(columns, row))
+            await self.results.add_row(self, row_datum(columns, row))
         self.row_count = len(result.rows)
         self.set_found(bool(result.rows))
 

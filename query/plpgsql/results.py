@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from query.errors import SqlError
-from query.plpgsql.datums import Declared, Fields, converted, fields_of, stored, without_modifier
+from query.plpgsql.datums import Declared, Fields, converted, fields_of, stored
 from query.plpgsql.frames import Frame
 from query.prepared import Row
 from query.resolution.types import format_type
-from query.routines.host import Datum
+from query.routines.host import Datum, Host
 from query.types import RECORD
 
 RESULT_BYTES_MAX = 64 << 20
@@ -22,7 +22,7 @@ VALUE_BYTES = 48
 def check_structure(given: Fields, wanted: Fields, what: str) -> None:
     """Raise 42804 unless two rows have the same column types."""
     for number, ((_, one), (_, other)) in enumerate(zip(given, wanted, strict=False), 1):
-        if one.type != other.type or other.typmod not in (-1, one.typmod):
+        if one.type != other.type or (one.typmod != -1 and other.typmod not in (-1, one.typmod)):
             returned, expected = format_type(one.type, one.typmod), format_type(other.type, other.typmod)
             detail = f"Returned type {returned} does not match expected type {expected} in column {number}."
             raise SqlError("42804", what, detail=detail)
@@ -31,10 +31,13 @@ def check_structure(given: Fields, wanted: Fields, what: str) -> None:
         raise SqlError("42804", what, detail=detail)
 
 
-def values_of(given: Fields, wanted: Fields) -> Row:
-    """Return the values of a row that has passed `check_structure`."""
-    pairs = zip(given, wanted, strict=True)
-    return tuple(without_modifier(one) if other.typmod == -1 else stored(one) for (_, one), (_, other) in pairs)
+async def values_of(host: Host, given: Fields, wanted: Fields) -> Row:
+    """Return the values of a row that has passed `check_structure`, with the wanted type modifiers."""
+    values = []
+    for (_, one), (_, other) in zip(given, wanted, strict=True):
+        fitted = one if one.typmod == other.typmod else await converted(host, one, Declared(other.type, other.typmod))
+        values.append(stored(fitted))
+    return tuple(values)
 
 
 class Results:
@@ -58,11 +61,14 @@ class Results:
         else:
             self._add(tuple(stored(frame.values[slot]) for slot in self._outputs))
 
+    def check_composite(self, value: Datum) -> None:
+        """Raise 42804 if the function returns rows and the value is a scalar."""
+        if self._type.type == RECORD and value.type != RECORD and value.value is not None:
+            raise SqlError("42804", "cannot return non-composite value from function returning composite type")
+
     async def add_value(self, frame: Frame, value: Datum) -> None:
         """Add the value of RETURN or RETURN NEXT."""
         wanted, is_next = self._type.fields, frame.program.header.returns_set
-        if self._type.type == RECORD and value.type != RECORD and value.value is not None:
-            raise SqlError("42804", "cannot return non-composite value from function returning composite type")
         if wanted is None:
             self._add((stored(await converted(frame.host, value, self._type)),))
             return
@@ -71,12 +77,12 @@ class Results:
             given = wanted
         mismatch = "returned record type does not match expected record type"
         check_structure(given, wanted, "wrong record type supplied in RETURN NEXT" if is_next else mismatch)
-        self._add(values_of(given, wanted))
+        self._add(await values_of(frame.host, given, wanted))
 
-    def add_row(self, row: Datum) -> None:
+    async def add_row(self, frame: Frame, row: Datum) -> None:
         """Add a row of RETURN QUERY that has passed `check_query`."""
         wanted = self._columns()
-        self._add((stored(row),) if wanted is None else values_of(row.fields or (), wanted))
+        self._add((stored(row),) if wanted is None else await values_of(frame.host, row.fields or (), wanted))
 
     def check_query(self, row: Datum) -> None:
         if (wanted := self._columns()) is not None:

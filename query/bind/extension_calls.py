@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from query.bind.context import Context
+from query.bound.bound import Bound, Relabel, Sorting
 from query.catalog.catalog import PG_CATALOG
 from query.errors import SqlError, unsupported
 from query.extensions import signatures
@@ -70,3 +71,16 @@ def stored_call(context: Context, call: tree.Call) -> tree.Call:
     if context.catalog.search_functions(context.database, schema[-1:] or context.search_path, name):
         return call
     return replace(call, name=(STORED_SCHEMA, name))
+
+
+def sorted_as_argument(key: Sorting, call: tree.Call, arguments: Sequence[Bound]) -> Sorting:
+    """Sort a citext as text if the aggregate takes it as text: PostgreSQL does in `string_agg(c, ',' ORDER BY c)`."""
+    if key.expression.type == CITEXT:
+        for written, argument in zip(call.arguments, arguments, strict=False):
+            if (
+                isinstance(argument, Relabel)
+                and argument.operand == key.expression
+                and not isinstance(written, tree.Cast)
+            ):
+                return replace(key, expression=argument)
+    return key

@@ -17,7 +17,7 @@ from query.bind.coercions import common_typmod, located
 from query.bind.collations import check_collated, collated
 from query.bind.equalities import INTEGERS
 from query.bind.expressions import Expressions
-from query.bind.extension_calls import function_called, is_of_extension
+from query.bind.extension_calls import function_called, is_of_extension, sorted_as_argument
 from query.bind.folding import folded
 from query.bind.hypothetical import standing
 from query.bind.scope import Clause, Scope
@@ -255,7 +255,7 @@ class Calls(Expressions):
     ) -> Bound:
         _check_form(function, call)
         rows_before = 0 if scope.rows is None else len(scope.rows)
-        order = self.sorting(call.order, scope)
+        order = tuple(sorted_as_argument(key, call, arguments) for key in self.sorting(call.order, scope))
         written = (*arguments, *(each.operand for each in arguments if isinstance(each, Relabel)))  # varchar as text
         written += tuple(each.arguments[0] for each in arguments if isinstance(each, Apply) and each.function == PAD)
         if call.distinct and any(key.expression not in written for key in order):

@@ -42,7 +42,7 @@ from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.resolution.casts import Context as Occasion
 from query.resolution.casts import cast_refusal, common_type
-from query.resolution.operators import find_operator
+from query.resolution.operators import Operator, find_operator
 from query.resolution.types import array_of, format_type, read_type, type_of
 from query.types import ARRAY_OF, BOOL, CHAR, INT2, INT4, INT8, JSONB, NAME, NUMERIC, RECORD, TEXT, UNKNOWN, VARCHAR
 from query.values.array_form import DIMENSIONS_MAX
@@ -226,10 +226,13 @@ class Expressions(Equalities):
             return rows_compared(self.operate, found.operator, left.items, right.items, found.at)
         return self.operate(found.operator, left, right, found.at, found)
 
+    def operator(self, name: str, left: int | None, right: int) -> Operator:
+        return operator_called(self.context, name, left, right)
+
     def operate(self, name: str, left: Bound | None, right: Bound, at: int, of: tree.Expression | None = None) -> Bound:
         """An operator between two values, or before one; `of` is where it was written, with its collations."""
         with located(at):
-            operator = operator_called(self.context, name, None if left is None else left.type, right.type)
+            operator = self.operator(name, None if left is None else left.type, right.type)
         operands = [self.wanted(right, operator.right, at)]
         if left is not None:
             assert operator.left is not None, "it stands between two"
@@ -306,7 +309,7 @@ class Expressions(Equalities):
         array = self.bind(found.right, scope)
         if array.type == UNKNOWN:
             with located(found.at):
-                operator = operator_called(self.context, found.operator, left.type, UNKNOWN)
+                operator = self.operator(found.operator, left.type, UNKNOWN)
                 array = self.wanted(array, array_of(operator.right), found.at)
         element = type_of(array.type).element
         if not element:

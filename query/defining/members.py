@@ -11,7 +11,7 @@ from query.catalog.catalog import PG_CATALOG, PG_TEMP, Member
 from query.catalog.definitions import EnumType, Extension, Function, Schema, Table, Trigger
 from query.catalog.privileges import require
 from query.defining.absent import missing_object, skipped_function
-from query.defining.callers import everything, rename_in_callers
+from query.defining.callers import rename_in_callers
 from query.defining.dependencies import Thing, describe, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.enums import add_value, create_enum, rename_value
@@ -21,7 +21,7 @@ from query.defining.names import has_type
 from query.defining.renaming import set_owner
 from query.defining.signatures import find_function, require_type, type_list
 from query.defining.triggers import create_trigger, find_trigger
-from query.defining.uses import definer_of, used_by
+from query.defining.uses import definer_of
 from query.errors import SqlError, unsupported
 from query.extensions import known
 from query.parse import routine_tree as tree
@@ -145,8 +145,8 @@ def _move(draft: Draft, found: EnumType | Function | Extension, schema: Schema, 
     require(draft.catalog, draft.context.role, schema, "C")
     where = f' in schema "{schema.name}"'
     if isinstance(found, Extension):
-        if any(oid == found.oid for each in everything(draft) for _, oid in used_by(draft.catalog, each)):
-            raise unsupported("moving an extension that other objects use")
+        if found.name == "citext" and schema.oid != found.schema and has_type(draft.catalog, schema.oid, found.name):
+            raise SqlError("42710", f'type "citext" already exists{where}')
     elif schema.name == PG_CATALOG:
         raise unsupported(f"moving a {kind_of(found)} into {PG_CATALOG}")
     elif isinstance(found, EnumType):

@@ -21,6 +21,7 @@ from query.catalog.definitions import (
     Trigger,
     View,
 )
+from query.defining import extension_uses
 from query.parse import tree
 from query.parse.rewriting import nodes
 from query.parse.statement import parse, parse_expression
@@ -100,8 +101,9 @@ def used_by(catalog: Catalog, found: Relation | Member) -> Iterator[tuple[Thing,
         yield from ((whole, oid) for oid in found.needs)
     if isinstance(found, Trigger) and found.function:
         yield whole, found.function
+    yield from ((whole, oid) for oid in extension_uses.of_classes(catalog, found))
     for part, text in texts_of(found):
-        yield from ((part, oid) for oid in types_in(text))
+        yield from ((part, oid) for oid in (*types_in(text), *extension_uses.of_text(catalog, found, text)))
         if "." in text:
             calls = (node for node in nodes(tree_of(found, text)) if isinstance(node, tree.Call))
             yield from ((part, each.oid) for call in calls for each in callees(catalog, database, call))

@@ -58,7 +58,7 @@ from query.errors import SqlError, unsupported
 from query.functions.library import Scalar
 from query.resolution.system_tables import SEQUENCE
 from query.resolution.types import type_of
-from query.types import INT8, INTERVAL, JSON, JSONB, NUMERIC, RECORD, Value
+from query.types import CITEXT, INT8, INTERVAL, JSON, JSONB, NUMERIC, RECORD, Value
 
 LIFTED_FROM = 1_000_000
 """More relations than a statement has: the numbers of those that are made here are above."""
@@ -438,4 +438,4 @@ def _has_window(value: Bound) -> bool:
 def _sorts_as_it_is(type_: int, typmod: int) -> bool:
     if is_whole(type_, typmod):
         return False
-    return type_ not in (NUMERIC, INTERVAL, JSON, JSONB, RECORD) and not type_of(type_).element
+    return type_ not in (NUMERIC, INTERVAL, CITEXT, JSON, JSONB, RECORD) and not type_of(type_).element

@@ -32,7 +32,7 @@ from query.execution.short_reads import ShortReads
 from query.execution.shown_rows import shown_key
 from query.execution.timing import Timing
 from query.shards.writing.prefetching import ID, prefetch
-from query.store.columns import compared, named
+from query.store.columns import case_folded, compared, named
 from query.triggers.firing_state import is_replica
 from query.types import Value
 
@@ -187,7 +187,7 @@ class Rules:
                 key = [row.values[live[number]] for number in numbers]
                 if None in key or (where and not self._holds(table, row, where)):
                     continue
-                self._note(oid, tuple(key))
+                self._note(oid, case_folded(columns, key))
                 is_taken = self._newest is not None and self._is_taken(table, numbers, partly, key)
                 if is_taken and (conflict is not None or table.oid in self._timing.read):
                     raise SqlError("40001", "could not serialize access due to concurrent update")
@@ -245,7 +245,8 @@ class Rules:
 
     def note_left(self, key: ForeignKey, was: Row) -> None:
         """A row has these values no more, which others might refer to."""
-        self._note(_referred_key(self._catalog.table(key.target), key), was)
+        target = self._catalog.table(key.target)
+        self._note(_referred_key(target, key), case_folded(named(target, key.target_columns), was))
 
     def referring(self, referred: Referred, key: Row) -> list[tuple[int, int]]:
         """The rows that refer to this key: their numbers and stamps."""

@@ -7,6 +7,8 @@ changed by; and c1, c2 … for its columns. All but numeric lies there in its st
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from query import types
 from query.catalog.definitions import Column, Table
 from query.store import equal_values
@@ -54,6 +56,12 @@ def compared(column: Column, text: str) -> str:
     if column.type in equal_values.TYPES and column.canonical:
         return f"{equal_values.FUNCTION}({column.type}, {text})"
     return text
+
+
+def case_folded(columns: Sequence[Column], values: Sequence[types.Value]) -> tuple[types.Value, ...]:
+    """Return a key with its citext values in lower case, so that all its spellings share one lock."""
+    pairs = zip(columns, values, strict=True)
+    return tuple([equal_values.canonical(c.type, value) if c.type == types.CITEXT else value for c, value in pairs])
 
 
 def named(table: Table, numbers: tuple[int, ...]) -> list[Column]:

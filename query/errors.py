@@ -50,13 +50,18 @@ class SqlError(FreecloudError):
     def again(self) -> SqlError:
         """The same, to be raised once more: what was raised keeps all places that it has come through."""
         position, fields = self.position, dict(self.fields)
-        return SqlError(self.sqlstate, self.what, detail=self.detail, hint=self.hint, position=position, fields=fields)
+        kind = Unsupported if isinstance(self, Unsupported) else SqlError
+        return kind(self.sqlstate, self.what, detail=self.detail, hint=self.hint, position=position, fields=fields)
 
 
 class SqlUnavailable(SqlError):
     """What a client has heard, if the mesh is to blame and not the statement."""
 
     kind = Kind.UNAVAILABLE
+
+
+class Unsupported(SqlError):
+    """A refusal of something that PostgreSQL can do."""
 
 
 OTHER_RESULT = "cached plan must not change result type"
@@ -75,7 +80,7 @@ def aborted() -> SqlError:
 
 def unsupported(what: str, *, position: int = 0) -> SqlError:
     """What PostgreSQL can do, and this database cannot: refused by name, never done otherwise."""
-    return SqlError("0A000", f"{what} is not supported", position=position)
+    return Unsupported("0A000", f"{what} is not supported", position=position)
 
 
 def too_deep() -> SqlError:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from mesh.dataclass import dataclass
 from query.catalog.definitions import Table
-from query.execution.pieces import ChangedRows
+from query.execution.pieces import ChangedRows, StreamedRows
 from query.types import Value
 
 KNOWN_MAX = 1000
@@ -92,12 +92,14 @@ def for_the_store(
     touched: frozenset[int] | None,
     *,
     emptied: bool = False,
+    new: StreamedRows | None = None,
 ) -> ChangedRows | None:
     """What becomes of a table; None: nothing.
 
     Args:
         entry: That the table's definition is from.
         touched: The columns that changes of its rows have set; None: any.
+        new: The inserted rows, if `rows` leaves them out.
     """
     inserted: list[Sequence[Value]] = []
     updated: list[ChangedRow] = []
@@ -110,8 +112,8 @@ def for_the_store(
             deleted.append((row.number, row.stamp))
         else:
             updated.append(row)
-    if not (inserted or updated or deleted or emptied):
+    if not (inserted or new or updated or deleted or emptied):
         return None
-    columns, places = live.of(table, touched if updated and not inserted else None)
+    columns, places = live.of(table, touched if updated and not (inserted or new) else None)
     changed = [(row.number, row.stamp, *[(row.values or ())[place] for place in places]) for row in updated]
-    return ChangedRows(table.oid, entry, columns, inserted, changed, deleted, emptied)
+    return ChangedRows(table.oid, entry, columns, new or inserted, changed, deleted, emptied)

@@ -8,7 +8,8 @@ what came behind it.
     x17    _n, _id, _stamp, _made, _over, _gone, c1, c2 …    made and laid over by these versions
 
 Rows come here when a statement has to see them (`Overlay.see`). To make the table and the view takes longer than all
-else in a short transaction, so they stay for the next ones, empty, unless statements read by the view in vain.
+else in a short transaction, so they stay for the next ones, empty, unless statements read by the view in vain. Tables
+that a COPY has made large move to disk (`execution.overlay_spill`).
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
+from itertools import chain
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 import apsw
@@ -24,14 +27,16 @@ from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable, Table
 from query.execution.changed_rows import ChangedRow, LiveColumns, Unseen, for_the_store
 from query.execution.moving import Extent, MovedRow
+from query.execution.overlay_rows import InsertedRows, current_rows, rows_after
+from query.execution.overlay_tables import OverlayTables
 from query.execution.overlay_views import Shown, create_view, types_of
 from query.execution.own_rows import FEW_ROWS, Changed
 from query.execution.pieces import ChangedRows
 from query.execution.whole_writes import WholeWrites
-from query.store.columns import compared
 
 if TYPE_CHECKING:
     from query.shards.reading.tables import ShardedReads
+    from query.spill.files import Spill
 
 UNSEEN_MAX = 1000
 """Rows of a table that are kept in memory alone."""
@@ -42,6 +47,7 @@ For one with ORDER BY it goes at once: by the view SQLite may sort all rows, whe
 
 TEXTS_KEPT = 1000
 
+_NUMBER = attrgetter("number")
 _TABLES = re.compile(r"\bt(\d+)\b")
 
 
@@ -56,6 +62,7 @@ class Overlay:
     def __init__(self, connection: apsw.Connection, has_to_stop: Callable[[], bool] = lambda: False) -> None:
         self._sqlite = connection
         self._writes = WholeWrites(connection, has_to_stop)
+        self._tables = OverlayTables(connection, self._writes)
         self._unseen: dict[int, Unseen] = {}
         self._touched: dict[int, frozenset[int] | None] = {}
         self._shown: dict[int, Shown] = {}
@@ -82,6 +89,11 @@ class Overlay:
         """A number for a row that is new."""
         self._new -= 1
         return self._new
+
+    @property
+    def count(self) -> int:
+        """The number of row changes since the transaction began."""
+        return self._count
 
     @property
     def has_few_rows(self) -> bool:
@@ -156,37 +168,15 @@ class Overlay:
                 self._drop(oid)
             # Should the statement be ended amid this, what there is of it counts as half dropped.
             self._shown[oid], self._unused[oid] = Shown(table, base), IN_VAIN_MAX + 1
-            self._create(table, types_of(table))
+            self._tables.create(table, types_of(table))
             self._view(self._shown[oid])
             del self._unused[oid]
             return
         self._unused.pop(oid, None)
         if known.table is not table and known.table != table:
             self._altered.add(oid)
-            self._fit(table)
+            self._tables.fit(table)
             self._view(Shown(table, base, known.emptied))
-
-    def _fit(self, table: Table) -> None:
-        """Have the temporary table hold rows of this definition beside those of earlier ones, which may come back.
-
-        It keeps columns that were rolled back. One with values of two types is ANY: else SQLite makes 7 of '007'.
-        """
-        name, run = f"x{table.oid}", self._sqlite.execute
-        types = {str(row[1]): str(row[2]) for row in run(f"PRAGMA main.table_info({name})") if str(row[1])[0] == "c"}
-        mixed = {}
-        for column, wanted in types_of(table).items():
-            if column not in types:
-                self._writes.run(f"ALTER TABLE main.{name} ADD COLUMN {column} {wanted}")
-                types[column] = wanted
-            elif types[column] not in (wanted, "ANY"):
-                mixed[column] = "ANY"
-        if mixed:
-            rows = run(f"SELECT * FROM main.{name}").fetchall()
-            with self._sqlite:
-                self._writes.run(f"DROP TABLE main.{name}")
-                self._create(table, types | mixed)
-                if rows:
-                    self._writes.run_all(f"INSERT INTO main.{name} VALUES ({', '.join('?' * len(rows[0]))})", rows)
 
     def _view(self, shown: Shown) -> None:
         oid = shown.table.oid
@@ -195,32 +185,16 @@ class Overlay:
             self._writes.run(create_view(shown))
         self._shown[oid] = shown
 
-    def _create(self, table: Table, types: Mapping[str, str]) -> None:
-        """What a statement that began anew has left behind is used again."""
-        columns = "".join(f", {column} {type_}" for column, type_ in types.items())
-        self._writes.run(
-            f"""CREATE TABLE IF NOT EXISTS main.x{table.oid} (_n INTEGER PRIMARY KEY, _id INTEGER, _stamp INTEGER,
-                _made INTEGER, _over INTEGER, _gone INTEGER{columns}) STRICT"""
-        )
-        self._writes.run(f"CREATE INDEX IF NOT EXISTS main.x{table.oid}_id ON x{table.oid} (_id)")
-        for key in table.keys:
-            self._index(table, key.oid, key.columns)
-
     def index(self, table: Table, oid: int, columns: Sequence[int]) -> None:
         """Many changed rows are about to be looked for by the columns of this index, or constraint."""
         if table.oid in self._unseen:
             self._lay(table.oid)
         if table.oid in self._shown and table.oid not in self._unused:
-            self._index(table, oid, columns)
-
-    def _index(self, table: Table, oid: int, columns: Sequence[int]) -> None:
-        parts = ", ".join(compared(table.columns[number - 1], f"c{number}") for number in columns)
-        run = self._writes.run_sorting if self._sqlite.in_transaction else self._sqlite.execute  # it may take long
-        run(f"CREATE INDEX IF NOT EXISTS main.x{table.oid}_{oid} ON x{table.oid} ({parts})")
+            self._tables.index(table, oid, columns)
 
     def _drop(self, oid: int) -> None:
         self._writes.run(f"DROP VIEW IF EXISTS temp.t{oid}")  # the last try may have been ended halfway
-        self._writes.run(f"DROP TABLE IF EXISTS main.x{oid}")
+        self._tables.drop(oid)
         del self._shown[oid]  # first: a statement can be ended behind a call
         self._unused.pop(oid, None)
 
@@ -235,6 +209,7 @@ class Overlay:
             touched: The columns that may be others than before; None: any.
         """
         oid = table.oid
+        self._tables.reserve()
         unseen = self._unseen.get(oid)
         if unseen is not None and (unseen.table is not table or unseen.count + len(rows) > UNSEEN_MAX):
             self._lay(oid)
@@ -254,34 +229,30 @@ class Overlay:
         for oid in [oid for oid, unseen in self._unseen.items() if unseen.count > UNSEEN_MAX]:
             self._lay(oid)
 
+    def spill(self, spill: Spill) -> None:
+        """Move the changed rows to disk if they take much memory. No query may be open on the connection."""
+        self.lay_many()
+        used = [shown.table for oid, shown in self._shown.items() if oid not in self._unused and oid in self._touched]
+        self._tables.spill([table.oid for table in used if not isinstance(table, ShardedTable)], spill)
+
     def _lay(self, oid: int) -> None:
         """Lay a table's rows into the temporary one."""
         unseen = self._unseen[oid]
         is_first = len(unseen.writes) == 1 and (oid not in self._shown or oid in self._unused)
         self._show(unseen.table, unseen.base)
         if unseen.is_shown_in_part and unseen.writes:
-            self._undo(oid, unseen.writes[0][0] - 1)
+            self._tables.undo(oid, unseen.writes[0][0] - 1)
         unseen.is_shown_in_part = True
-        live = [column.number for column in unseen.table.columns if not column.dropped]
-        columns = ", ".join(["_id", "_stamp", "_made", "_gone", *(f"c{number}" for number in live)])
-        nothing = (None,) * len(live)
         for version, rows in unseen.writes:
-            if not is_first:
-                self._writes.run_in_time(
-                    f"UPDATE main.x{oid} SET _over = {version} WHERE _id = ? AND _over IS NULL",
-                    [(row.number,) for row in rows],
-                )
-            self._writes.run_in_time(
-                f"INSERT INTO main.x{oid} ({columns}) VALUES ({', '.join('?' * (len(live) + 4))})",
-                [(row.number, row.stamp, version, row.values is None, *(row.values or nothing)) for row in rows],
-            )
+            is_new = is_first or (len(rows) > FEW_ROWS and max(map(_NUMBER, rows)) < self._tables.lowest_number(oid))
+            self._tables.write(unseen.table, version, rows, may_replace=not is_new)
         del self._unseen[oid]
 
     def empty(self, table: Table, base: Table | None) -> None:
         """TRUNCATE: all rows are gone, whatever they are."""
         self.show(table, base)
         self._versions += 1
-        self._writes.run(f"UPDATE main.x{table.oid} SET _over = ? WHERE _over IS NULL", (self._versions,))
+        self._writes.run(f"UPDATE x{table.oid} SET _over = ? WHERE _over IS NULL", (self._versions,))
         self._view(Shown(table, base, self._shown[table.oid].emptied or self._versions))
 
     def undo(self, version: int) -> None:
@@ -294,21 +265,13 @@ class Overlay:
                 del self._unseen[oid]
         for oid, shown in list(self._shown.items()):
             if oid not in self._unused:
-                self._undo(oid, version)
+                self._tables.undo(oid, version)
                 if shown.emptied > version:
                     self._view(Shown(shown.table, shown.base))
 
-    def _undo(self, oid: int, version: int) -> None:
-        self._writes.run(f"DELETE FROM main.x{oid} WHERE _made > ?", (version,))
-        self._writes.run(f"UPDATE main.x{oid} SET _over = NULL WHERE _over > ?", (version,))
-
     def let_go(self, oid: int) -> bool:
         """Have a table seen as it is stored, if nothing of it has changed; returns whether that is so."""
-        if (
-            oid in self._unseen
-            or self._shown[oid].emptied
-            or self._sqlite.execute(f"SELECT 1 FROM main.x{oid}").fetchone()
-        ):
+        if oid in self._unseen or self._shown[oid].emptied or self._sqlite.execute(f"SELECT 1 FROM x{oid}").fetchone():
             return False
         self._drop(oid)
         return True
@@ -327,9 +290,11 @@ class Overlay:
         ]
         for oid, shown in self._shown.items():
             if oid not in self._unused and oid not in self._unseen:
-                rows, emptied = self.rows_of(shown.table), shown.emptied > 0
+                is_large = not self.has_few_rows or self._tables.is_spilled(oid)
+                new = InsertedRows(self._sqlite, shown.table) if is_large and catalog.find(oid) else None
+                rows, emptied = current_rows(self._sqlite, shown.table, with_new=new is None), shown.emptied > 0
                 entry, touched = catalog.entry_of(oid), self._touched.get(oid)
-                found.append(for_the_store(shown.table, entry, rows, self._live, touched, emptied=emptied))
+                found.append(for_the_store(shown.table, entry, rows, self._live, touched, emptied=emptied, new=new))
         return [each for each in found if each is not None]
 
     def rows_of(self, table: Table) -> Iterable[ChangedRow]:
@@ -338,13 +303,7 @@ class Overlay:
             if table.oid not in self._shown or table.oid in self._unused:
                 return self._unseen[table.oid].rows()
             self._lay(table.oid)
-        values = "".join(f", c{column.number}" for column in table.columns if not column.dropped)
-        statement = f"SELECT _id, _stamp, _gone{values} FROM main.x{table.oid} WHERE _over IS NULL ORDER BY _n"
-        found = []
-        for number, stamp, gone, *rest in self._sqlite.execute(statement):
-            assert isinstance(number, int) and isinstance(stamp, int), "the table is STRICT"
-            found.append(ChangedRow(number, stamp, None if gone else tuple(rest)))
-        return found
+        return current_rows(self._sqlite, table)
 
     def clear(self, kept: Mapping[int, Table], version: int) -> None:
         """The transaction has ended.
@@ -362,14 +321,17 @@ class Overlay:
             self.shards.end_transaction()
         self._unseen.clear()
         self._touched.clear()
+        for oid in self._tables.release(kept):
+            if oid in self._shown and oid not in kept:
+                self._drop(oid)
         for oid, shown in list(self._shown.items()) if self._is_changed else ():
             if oid in kept:
-                self._writes.run(f"DELETE FROM main.x{oid} WHERE _over IS NOT NULL OR _gone")
+                self._writes.run(f"DELETE FROM x{oid} WHERE _over IS NOT NULL OR _gone")
                 if shown != (now := Shown(kept[oid], None)):
                     self._view(now)
             elif oid not in self._unused:
-                if shown.table is shown.base and not shown.emptied and oid not in self._altered:
-                    self._writes.run(f"DELETE FROM main.x{oid}")
+                if shown.table is shown.base and not shown.emptied and not self._is_unusual(oid):
+                    self._writes.run(f"DELETE FROM x{oid}")
                     self._unused[oid] = 0
                 else:
                     self._drop(oid)
@@ -379,11 +341,16 @@ class Overlay:
         if not kept:
             self._versions = self._new = 0
 
+    def _is_unusual(self, oid: int) -> bool:
+        return oid in self._altered or self._tables.is_spilled(oid)
+
     # --- to another process, and from there -------------------------------------------------------------------
 
     @property
     def has_only_rows(self) -> bool:
-        """Whether no table was made, altered or emptied."""
+        """Whether no table was made, altered or emptied, and none is on disk."""
+        if any(map(self._tables.is_spilled, self._shown)):
+            return False
         return not self._altered and all(each.table == each.base and not each.emptied for each in self._shown.values())
 
     @property
@@ -401,22 +368,20 @@ class Overlay:
         """For `has_written`: a statement is at it in the other process."""
         self._touched.setdefault(table, frozenset())
 
-    def rows_behind(self, version: int) -> list[MovedRow]:
-        """All that later versions have made, also what was laid over; those of a table in their order."""
+    def rows_behind(self, version: int) -> Iterable[MovedRow]:
+        """All that later versions have made, also what was laid over; those of a table in their order.
+
+        Rows on disk are read as they are asked for.
+        """
         for oid in [oid for oid, unseen in self._unseen.items() if unseen.is_shown_in_part]:
             self._lay(oid)
+        tables = [shown.table for oid, shown in self._shown.items() if oid not in self._unused]
         found: list[MovedRow] = []
-        for oid, shown in self._shown.items():
-            if oid in self._unused:
-                continue
-            values = "".join(f", c{column.number}" for column in shown.table.columns if not column.dropped)
-            statement = f"SELECT _made, _id, _stamp, _gone{values} FROM main.x{oid} WHERE _made > ? ORDER BY _n"
-            for made, number, stamp, gone, *rest in self._sqlite.execute(statement, (version,)):
-                found.append((oid, made, number, stamp, None if gone else tuple(rest)))
         for oid, unseen in self._unseen.items():
             for made, rows in unseen.writes:
                 found += [(oid, made, row.number, row.stamp, row.values) for row in rows if made > version]
-        return found
+        every = chain(*(rows_after(self._sqlite, table, version) for table in tables), found)
+        return every if any(self._tables.is_spilled(table.oid) for table in tables) else list(every)
 
     def write_as(self, version: int, table: Table, rows: Sequence[ChangedRow]) -> None:
         """`write` what this version has made in the other process; `reach` has to follow the last one."""

@@ -19,7 +19,7 @@ class Shown:
 def create_view(shown: Shown) -> str:
     oid = shown.table.oid
     columns = ", ".join(["_id", "_stamp", *(f"c{column.number}" for column in shown.table.columns)])
-    rows = f"SELECT {columns} FROM main.x{oid} WHERE _over IS NULL AND NOT _gone"
+    rows = f"SELECT {columns} FROM x{oid} WHERE _over IS NULL AND NOT _gone"
     if shown.base is not None and not shown.emptied:
         rows = f"{_base_rows(shown.table, shown.base)} UNION ALL {rows}"
     return f"CREATE TEMP VIEW t{oid} AS {rows}"
@@ -36,5 +36,5 @@ def _base_rows(table: Table, base: Table) -> str:
     for column in table.columns:
         is_there = known.get(column.number) == stored_type(column)
         columns.append(f"c{column.number}" if is_there else f"NULL AS c{column.number}")
-    changed = f"SELECT _id FROM main.x{table.oid}"
+    changed = f"SELECT _id FROM x{table.oid}"
     return f"SELECT {', '.join(columns)} FROM store.t{table.oid} WHERE _id NOT IN ({changed})"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import Protocol
 
 import msgpack
 
@@ -28,6 +29,15 @@ SAMPLE_ROWS = 500
 Row = Sequence[Value]
 
 
+class StreamedRows(Protocol):
+    """Rows that may be too many for memory, and are read while they are sent."""
+
+    def __len__(self) -> int: ...
+
+    def packed_lists(self) -> Iterator[bytes]:
+        """Yield the same as the function `packed_lists`, from the first row each time."""
+
+
 @dataclass(frozen=True, slots=True)
 class ChangedRows:
     """What becomes of a table, as `store.entries.TableChanges` has it, with its rows still apart."""
@@ -35,7 +45,7 @@ class ChangedRows:
     table: int
     definition: int
     columns: tuple[int, ...]
-    inserted: Sequence[Row] = ()
+    inserted: Sequence[Row] | StreamedRows = ()
     updated: Sequence[Row] = ()
     deleted: Sequence[Row] = ()
     emptied: bool = False
@@ -72,7 +82,7 @@ def in_one(changes: Sequence[ChangedRows], bytes_max: int) -> tuple[TableChanges
     pack = msgpack.Packer(buf_size=SMALL_BYTES).pack
     for each in changes:
         left -= len(each.inserted) + len(each.updated) + len(each.deleted) or 1
-        if left < 0:
+        if left < 0 or not isinstance(each.inserted, (list, tuple)):
             return None
         inserted = pack(each.inserted) if each.inserted else b""
         updated = pack(each.updated) if each.updated else b""
@@ -94,7 +104,7 @@ def _parts(changes: ChangedRows) -> Iterator[tuple[TableChanges, int]]:
     together: dict[str, bytes] = {}
     size = 0
     for kind, rows in kinds:
-        for packed in packed_lists(rows):
+        for packed in packed_lists(rows) if isinstance(rows, Sequence) else rows.packed_lists():
             if together and (size + len(packed) > PIECE_BYTES or kind in together):
                 yield _with(empty, together, emptied=emptied), size
                 together, size, emptied = {}, 0, False

@@ -49,6 +49,9 @@ from query.store.entries import (
 COMMIT_S = 30.0
 """For an entry to be agreed on."""
 
+APPLY_PIECE_S = 2.0
+"""Added for each staged piece, which is applied with the commit. An idle node takes about a twentieth of this."""
+
 ENTRY_BYTES = 1023 * 1024
 """What the ledger takes, less what it puts around it."""
 
@@ -118,7 +121,7 @@ async def _propose(
     if shared is not None and reliance is None and sharding is None:
         sharing = SQL.encode(SharingCommit((), last, entry.reads, staged.name, (), shared.seen))
         try:  # alone, for only then is its level asked for
-            await tools.access.propose(sharing, deadline=trio.current_time() + COMMIT_S, takes_long=True)
+            await tools.access.propose(sharing, deadline=staged.commit_deadline(), takes_long=True)
         except FreecloudError as error:
             if error.stable_code != BEHIND:
                 raise
@@ -126,7 +129,7 @@ async def _propose(
         else:
             return
     takes_long = bool(staged.name or entry.objects or (shared and reliance))
-    await tools.access.propose(payload, deadline=trio.current_time() + COMMIT_S, takes_long=takes_long)
+    await tools.access.propose(payload, deadline=staged.commit_deadline(), takes_long=takes_long)
 
 
 def _are_small(images: Sequence[RowImages]) -> bool:
@@ -164,6 +167,9 @@ class _Staged:
         for start in range(0, len(joined), PIECE_BYTES):
             end = start + PIECE_BYTES
             await self._send(SQL.encode(Fragment(self._named(), self._count, joined[start:end], end >= len(joined))))
+
+    def commit_deadline(self) -> float:
+        return trio.current_time() + COMMIT_S + self._count * APPLY_PIECE_S
 
     def _named(self) -> bytes:
         self.name = self.name or secrets.token_bytes(16)

@@ -13,7 +13,7 @@ from query.catalog.definitions import Column, MaterializedView, Table, View
 from query.catalog.definitions import Sequence as SequenceObject
 from query.catalog.privileges import require
 from query.copying.options import FORCED, CopyOptions, read_options
-from query.copying.transfer import CopyingIn, CopyingOut, FromClient, ToClient
+from query.copying.transfer import ROWS_IN, CopyingIn, CopyingOut, FromClient, ToClient
 from query.errors import SqlError, unsupported
 from query.execution.rules import Rules
 from query.execution.timing import Reference
@@ -35,6 +35,9 @@ INSERTED_TOGETHER = (64, 8, 1)
 
 PARAMETERS_MAX = 1_000
 """Of such a statement."""
+
+LARGE_ROWS, LARGE_TOGETHER, LARGE_PARAMETERS_MAX = 16_384, (256, *INSERTED_TOGETHER), 2_500
+"""The same in the worker once this many rows are copied, when a longer statement is worth its planning."""
 
 SHARDED_TOGETHER, SHARDED_PARAMETERS_MAX = (512, *INSERTED_TOGETHER), 16_000
 """The same where each statement costs a round trip to the holders of shards."""
@@ -130,6 +133,7 @@ class _Inserting:
         self._types = [column.type for column in targets]
         self._known: dict[int, Prepared] = {}
         self._ahead: list[Reference] = []
+        self._count = 0
 
     async def __call__(self, rows: Sequence[Row], is_last: bool) -> int:
         transaction = self._session.state.own_transaction()
@@ -138,6 +142,12 @@ class _Inserting:
             count = await self._session.as_one(partial(self._insert, rows))
         finally:
             transaction.timing.ahead = None
+        self._count += count
+        if self._count >= LARGE_ROWS and self._session.copied_together > ROWS_IN:
+            self._sizes, self._parameters_max = LARGE_TOGETHER, LARGE_PARAMETERS_MAX
+        if not is_last or self._count > count:  # a COPY of one batch is small
+            spill = partial(transaction.tools.overlay.spill, transaction.tools.access.spill)
+            await transaction.tools.runner.run_between(spill, is_long=False)
         if is_last and self._ahead:
             catalog, tools = transaction.catalog, transaction.tools
             check = Rules(tools.connection, catalog, tools.overlay, transaction.timing, None).check_reference

@@ -7,13 +7,14 @@ copy of them, and those of all later versions.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 
 from query.catalog.catalog import Catalog
 from query.execution.lapses import refuse_lapsed, tables_locked
-from query.execution.moving import MovedRow
 from query.execution.plans import Plan
 from query.execution.prompt import PromptTransaction
+from query.worker.arriving import ArrivingRows
 from query.worker.asking import Statement
 from query.worker.messages import (
     Asker,
@@ -25,7 +26,6 @@ from query.worker.messages import (
     Hold,
     Holding,
     packed_changes,
-    unpacked_changes,
 )
 from query.worker.snapshots import last_changes, looked_at
 
@@ -108,13 +108,13 @@ class HeldRows:
         """Have the transaction hold all rows itself; raises as `PromptTransaction.take_over`, and the worker has them
         still."""
         statement, terms = self.statement(), None
-        rows: list[MovedRow] = []
-        while terms is None:
-            handed = await statement.ask(HandOver(statement.number, asker, self._here))
-            assert isinstance(handed, Handed), "that is the answer"
-            rows += unpacked_changes(handed.rows)
-            terms = handed.terms
-        await self.transaction.take_over(self._here, rows, terms, newest())
+        with closing(ArrivingRows(self.transaction.tools.overlay, self.transaction.tools.access.spill)) as rows:
+            while terms is None:
+                handed = await statement.ask(HandOver(statement.number, asker, self._here))
+                assert isinstance(handed, Handed), "that is the answer"
+                rows.add(handed.rows)
+                terms = handed.terms
+            await self.transaction.take_over(self._here, rows, terms, newest())
 
     def cancel(self) -> None:
         """What the worker does for the transaction ends soon."""

@@ -10,8 +10,9 @@ and come one after the other: so what fails, or is answered late, concerns none 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import islice
 
 import msgpack
 
@@ -342,11 +343,12 @@ def unpacked(sent: bytes) -> Sequence[Row]:
     return rows
 
 
-def packed_changes(rows: Sequence[MovedRow], terms: Terms) -> Iterator[tuple[bytes, Terms | None]]:
+def packed_changes(rows: Iterable[MovedRow], terms: Terms) -> Iterator[tuple[bytes, Terms | None]]:
     """A transaction's rows as they are sent, some at a time; the terms go with the last ones."""
-    for first in range(0, len(rows) + 1, MOVED_ROWS):
-        end = first + MOVED_ROWS
-        yield msgpack.packb(rows[first:end]), terms if end > len(rows) else None
+    rest = iter(rows)
+    while len(batch := list(islice(rest, MOVED_ROWS))) == MOVED_ROWS:
+        yield msgpack.packb(batch), None
+    yield msgpack.packb(batch), terms
 
 
 def unpacked_changes(sent: bytes) -> Sequence[MovedRow]:

@@ -101,6 +101,8 @@ class LineReader:
         """Reads whole lines; returns where the others begin."""
         at = 0
         while at < len(rest) and not self._is_over:
+            if at == 0 and self._end and (at := self._take_plain_lines(rest, found)):
+                continue
             counted = b"\n" if self._end == b"\n" else b"\r"  # within quotes, as PostgreSQL does
             self._number += 1
             ended = self._ending(rest, at, is_last=is_last)
@@ -116,6 +118,26 @@ class LineReader:
         if (is_last or self._is_over) and self._options.matches and self._names and not self._is_begun:
             self._number = 1
             self._take(b"", found)  # no line at all is a wrong header, too
+        return at
+
+    def _take_plain_lines(self, rest: bytes, found: list[Line]) -> int:
+        """Read the leading lines that need no scan for their end, and return where the others begin."""
+        options, at = self._options, 0
+        quote = options.quote.encode() if self._is_csv else b""
+        whole = rest[: max(0, rest.rfind(self._end))]
+        lines = whole.split(self._end)
+        stray = whole.count(b"\r") + whole.count(b"\n") - (len(lines) - 1) * len(self._end)
+        if not whole or stray or self._end == b"\r" or b"\\." in whole:
+            return 0
+        for raw in lines:
+            if not self._is_csv:
+                if raw.endswith(b"\\"):
+                    break
+            elif (quotes := raw.count(quote)) and (quotes % 2 or options.quote != options.escape):
+                break
+            self._number += 1
+            self._take(raw, found)
+            at += len(raw) + len(self._end)
         return at
 
     def _ending(self, rest: bytes, begin: int, *, is_last: bool) -> tuple[int, int] | None:

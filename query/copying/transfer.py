@@ -61,15 +61,17 @@ class FromClient:
         self._lines = LineReader(options, table, [column.name for column in targets])
         self._rows = BinaryReader(table, len(targets))
         self._codecs = [codec_of(column.type, settings) for column in targets]
+        self._readers = [(codec_of(column.type).read_text, column.typmod) for column in targets]
         self._waiting: list[Row] = []
         self._waiting_bytes = 0
         self._count = 0
 
     async def write(self, payload: bytes) -> None:
-        for at in range(0, len(payload), SLICE_BYTES):
+        size = SLICE_BYTES * max(1, self._together // ROWS_IN)  # the worker has no short statements to let pass
+        for at in range(0, len(payload), size):
             if at:
                 await trio.lowlevel.checkpoint()
-            await self._read(payload[at : at + SLICE_BYTES])
+            await self._read(payload[at : at + size])
 
     async def _read(self, payload: bytes) -> None:
         self._waiting_bytes += len(payload)
@@ -106,6 +108,17 @@ class FromClient:
                 raise
 
     def _from_text(self, line: Line) -> Row:
+        settings = self._settings
+        if len(line.fields) == self.columns:
+            pairs = zip(line.fields, self._readers, strict=True)
+            try:
+                return tuple([None if text is None else read(text, typmod, settings) for text, (read, typmod) in pairs])
+            except SqlError:
+                return self._field_by_field(line)
+        return self._field_by_field(line)
+
+    def _field_by_field(self, line: Line) -> Row:
+        """Convert a line, and name the column in an error."""
         values: list[Value] = []
         for codec, column, field in zip(self._codecs, self._targets, line.fields, strict=False):
             try:

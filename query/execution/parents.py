@@ -89,10 +89,11 @@ class Parents:
 
     def _new_values(self, table: Table, key: ForeignKey) -> Iterator[Row]:
         """By which changed rows refer to something, and did not before."""
-        places, rows = places_of(table), list(self._tools.overlay.rows_of(table))
+        places, rows_of = places_of(table), self._tools.overlay.rows_of
         noted = self._transaction.timing.put_off.get((key.oid, False), ()) if key.oid in table.not_valid else None
-        prefetch(self._tools.connection, table, ID, ((row.number,) for row in rows if row.number > 0 and row.values))
-        for row in rows:
+        updated = ((row.number,) for row in rows_of(table) if row.number > 0 and row.values)
+        prefetch(self._tools.connection, table, ID, updated)
+        for row in rows_of(table):
             if row.values is None:
                 continue
             values = tuple([row.values[places[number]] for number in key.columns])

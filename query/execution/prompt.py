@@ -5,7 +5,7 @@ Whether that is so is found out by trying. If not, nothing has happened, and the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import groupby
@@ -224,7 +224,7 @@ class PromptTransaction(Transaction):
         """See `lock`. The client's own session notes them all, wherever the rows are."""
         return self._reads
 
-    async def hand_over(self, version: int) -> tuple[list[MovedRow], Terms]:
+    async def hand_over(self, version: int) -> tuple[Iterable[MovedRow], Terms]:
         """What somebody needs to go on with it who has its rows up to this version. Raises 57014 if cancelled."""
         overlay, timing = self.tools.overlay, self.timing
         find = partial(overlay.rows_behind, version)
@@ -233,7 +233,7 @@ class PromptTransaction(Transaction):
         locked, free = self.locked.packed(), tuple(timing.found_free)
         return rows, Terms(overlay.extent, entries, self.has_snapshot, locked, timing.said, free, timing.packed())
 
-    async def take_over(self, version: int, rows: Sequence[MovedRow], terms: Terms, newest: Catalog) -> None:
+    async def take_over(self, version: int, rows: Iterable[MovedRow], terms: Terms, newest: Catalog) -> None:
         """Go on with what `hand_over` has given in another process. If this fails it can be done again.
 
         Raises:

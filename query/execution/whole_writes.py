@@ -50,9 +50,17 @@ class WholeWrites:
         finally:
             self._sqlite.set_progress_handler(self._has_to_stop, STEPS)
 
-    def run_in_time(self, statement: str, rows: Iterable[Sequence[Value]]) -> None:
-        """The same, but raises InterruptError behind some of them if the job has to stop."""
-        self.run_all(statement, self._in_time(rows))
+    def run_in_time(self, statement: str, rows: Sequence[Sequence[Value]]) -> None:
+        """The same, but raises InterruptError and writes none of them if the job has to stop."""
+        if len(rows) < ROWS_AT_ONCE:
+            self.run_all(statement, rows)
+            return
+        try:
+            self._sqlite.set_progress_handler(None)
+            with self._sqlite:  # otherwise SQLite commits each row by itself
+                self._sqlite.executemany(statement, self._in_time(rows))
+        finally:
+            self._sqlite.set_progress_handler(self._has_to_stop, STEPS)
 
     def _in_time(self, rows: Iterable[Sequence[Value]]) -> Iterator[Sequence[Value]]:
         for count, row in enumerate(rows, 1):

@@ -6,6 +6,7 @@ attached by the library's own VFS: none of its pages comes through Python.
     store    the tables, read only
     main     what a transaction has changed (`execution.overlay`); in memory
     temp     the views that show both; in memory
+    spill    the tables of `main` that a COPY has made large (`spill.database`); attached while there are any
 
 Source: SQLite, "The SQLite OS Interface" and "Temporary Files Used By SQLite".
 """

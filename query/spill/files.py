@@ -16,6 +16,7 @@ import tempfile
 import threading
 from array import array
 from pathlib import Path
+from typing import Protocol
 from weakref import WeakSet, finalize
 
 from mesh.dataclass import dataclass
@@ -45,13 +46,19 @@ class SpillLimits:
     free_bytes_min: int = 0  # that are left there for the ledger
 
 
+class Spilled(Protocol):
+    """A file that counts towards the limit."""
+
+    room_bytes: int
+
+
 class Spill:
     """The room for such files on the disk of a folder; for all threads."""
 
     def __init__(self, folder: Path, limits: SpillLimits) -> None:
         self.folder = folder
         self.limits = limits
-        self._files: WeakSet[SpillFile] = WeakSet()
+        self._files: WeakSet[Spilled] = WeakSet()
         self._lock = threading.RLock()
 
     @property
@@ -59,7 +66,7 @@ class Spill:
         with self._lock:
             return sum(file.room_bytes for file in self._files)
 
-    def make_room(self, file: SpillFile, size_bytes: int) -> None:
+    def make_room(self, file: Spilled, size_bytes: int) -> None:
         """Let a file become so large; raises 53400 or 53100 if it may not."""
         more = -(-size_bytes // MIB) * MIB - file.room_bytes
         if shutil.disk_usage(self.folder).free - more < self.limits.free_bytes_min:

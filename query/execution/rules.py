@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from hashlib import blake2b
 
 import apsw
@@ -25,6 +25,7 @@ from query.emit.changes import WrittenChange, WrittenConflict
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
 from query.execution.connection import Connection
+from query.execution.copied_keys import LOCKED_ROWS_MAX, are_free
 from query.execution.holders import Scope, as_parent
 from query.execution.locks import KEY_SHARE, NO_LOCK, UPDATE
 from query.execution.overlay import Overlay
@@ -133,7 +134,8 @@ class Rules:
         """See `locks.Keys`: others who want the same wait for this transaction."""
 
     def _note(self, key: int, values: Row) -> None:
-        self.keys.setdefault(UPDATE, {}).setdefault(key, set()).add(hash(tuple(map(_as_number, values))))
+        if self._timing.ahead is None or self._overlay.count <= LOCKED_ROWS_MAX:  # `ahead` is set during a COPY
+            self.keys.setdefault(UPDATE, {}).setdefault(key, set()).add(hash(tuple(map(_as_number, values))))
 
     def note_row(self, strength: int, table: Table, row: int) -> None:
         """The statement goes by this row, which it does not change."""
@@ -181,6 +183,10 @@ class Rules:
             match = self.match(table, numbers) + partly
             text = f"SELECT _id FROM t{table.oid} WHERE {match} AND _id <> ?{len(columns) + 1}"  # numbers
             prefetch(self._connection, table, numbers, values_in(table, numbers, rows))
+            if self._timing.ahead is not None and not (where or self._newest or isinstance(table, ShardedTable)):
+                places = [live[number] for number in numbers]
+                if are_free(self._connection, text, places, rows, partial(self._note, oid)):
+                    continue
             for row in rows:
                 if row.values is None:
                     continue

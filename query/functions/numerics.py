@@ -18,7 +18,7 @@ from query.functions.floats import Float
 from query.functions.integers import bounded, division_by_zero, out_of_range
 from query.functions.library import Library, Scalar
 from query.values.numbers import float8_text, read_float4, read_float8
-from query.values.numerics import EXACT, NAN, SCALE_MAX, WHOLE_DIGITS_MAX, fitted, parsed, printed
+from query.values.numerics import EXACT, NAN, SCALE_MAX, WHOLE_DIGITS_MAX, fitted, parsed, printed, stored_form
 
 LIBRARY = Library()
 
@@ -240,7 +240,14 @@ LIBRARY.add("numeric_smaller", Scalar(lambda first, second: first if compare(fir
 # Casts.
 
 LIBRARY.inline("CAST({0} AS TEXT)", "int2_numeric", "int4_numeric", "int8_numeric", same=str)
-LIBRARY.add("numeric", Scalar(lambda number, typmod: printed(fitted(Decimal(number), typmod))))
+
+
+def _fit(number: str, typmod: int) -> str:
+    is_fit = isinstance(number, str) and stored_form(typmod).fullmatch(number)
+    return number if is_fit else printed(fitted(Decimal(number), typmod))
+
+
+LIBRARY.add("numeric", Scalar(_fit))
 
 
 def _to_int(size: int, name: str) -> Callable[[str], int]:

@@ -53,6 +53,8 @@ class Whole:
         self.codec = Codec(self.read_text, lambda value, _typmod, _settings: str(value), self.read, self.write)
 
     def read_text(self, text: str, _typmod: int = -1, _settings: object = None) -> int:
+        if len(text) < 19 and text.isdigit() and text.isascii() and (plain := int(text)) <= self.highest:
+            return plain
         match = _INTEGER.match(text)
         if match is None:
             raise invalid(self.name, text)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from decimal import MAX_EMAX, MIN_EMIN, ROUND_HALF_UP, Context, Decimal
+from functools import lru_cache
 from struct import Struct
 
 from query.errors import SqlError
@@ -79,8 +80,18 @@ def fitted(number: Decimal, typmod: int) -> Decimal:
     return rounded
 
 
+@lru_cache(64)
+def stored_form(typmod: int) -> re.Pattern[str]:
+    """Return a pattern for texts that are already the stored form of a number of this type."""
+    precision, scale = (typmod - 4) >> 16 & 0xFFFF, typmod - 4 & 0x7FF
+    if typmod < 4 or scale >= min(precision, 1024):
+        return re.compile("(?!)")
+    fraction = rf"\.[0-9]{{{scale}}}" if scale else ""
+    return re.compile(rf"(?:0|-?[1-9][0-9]{{0,{precision - scale - 1}}}){fraction}")
+
+
 def read_text(text: str, typmod: int = -1, _settings: object = None) -> str:
-    return printed(fitted(parsed(text), typmod))
+    return text if stored_form(typmod).fullmatch(text) else printed(fitted(parsed(text), typmod))
 
 
 def write_text(value: Value, _typmod: int = -1, _settings: object = None) -> str:

@@ -204,7 +204,7 @@ class RoutineHost:
 
     async def execute_script(self, text: str, variables: Variables | None = None) -> Result:
         result = Result(None, (), 0, "")
-        for statement in await self._understand(text, partial(statements_of.__wrapped__, text)):
+        for statement in await self.understand(text, partial(statements_of.__wrapped__, text)):
             result = await self.execute(statement, variables)
         return result
 
@@ -233,14 +233,14 @@ class RoutineHost:
         with self._nested():
             return (await self.state.tools.runner.run(job))[0][0]
 
-    async def _understand(self, text: str, job: Callable[[], T]) -> T:
+    async def understand(self, text: str, job: Callable[[], T]) -> T:
         return job() if self._inline_depth else await understand(text, job, self.state.tools.runner)
 
     async def _plan(self, text: str, variables: Variables) -> tuple[Plan, Sequence[Value]]:
         catalog = self.state.catalog
         place = self.state.place(catalog)
         found = self._plans.cached(text, variables, catalog, place)
-        found = found or await self._understand(text, partial(self._plans.plan, text, variables, catalog, place))
+        found = found or await self.understand(text, partial(self._plans.plan, text, variables, catalog, place))
         plan = found[0]
         if plan.failure is not None:
             raise plan.failure.again()

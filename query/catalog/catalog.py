@@ -323,6 +323,10 @@ class Catalog:
         """List the overloads of a name in a schema, or all functions of the schema."""
         return self._listed(Function, schema, name)
 
+    def overload(self, schema: int, name: str, types: tuple[int, ...]) -> Function | None:
+        """Find the function of a schema that has this name and these input types."""
+        return {each.signature: each for each in self.functions(schema, name)}.get(types)
+
     def search_functions(self, database: int, path: Iterable[str], name: str) -> list[Function]:
         """List the overloads of an unqualified name. An earlier schema hides the same signature in a later one.
 

@@ -55,8 +55,7 @@ def create_function(draft: Draft, statement: CreateFunction) -> str:
     made = replace(made, returns_set=statement.returns_set, needs=tuple(sorted(needs - {0})))
     made = with_options(draft, replace(made, rows=DEFAULT_ROWS * made.returns_set), statement.options)
     _check_pseudo_types(made)
-    same = (each for each in draft.catalog.functions(schema.oid, made.name) if each.signature == made.signature)
-    if (old := next(same, None)) is None:
+    if (old := draft.catalog.overload(schema.oid, made.name, made.signature)) is None:
         made = replace(made, oid=draft.context.new_number())
     elif not statement.replace:
         raise SqlError("42723", f'function "{made.name}" already exists with same argument types')

@@ -152,7 +152,7 @@ def _move(draft: Draft, found: EnumType | Function | Extension, schema: Schema, 
     elif isinstance(found, EnumType):
         if has_type(draft.catalog, schema.oid, name):
             raise SqlError("42710", f'type "{name}" already exists{where * (schema.oid != found.schema)}')
-    elif any(each.signature == found.signature for each in draft.catalog.functions(schema.oid, name)):
+    elif draft.catalog.overload(schema.oid, name, found.signature) is not None:
         raise SqlError("42723", f"function {name}({type_list(draft, found.signature)}) already exists{where}")
     else:
         rename_in_callers(draft, [found], schema.name, name)

@@ -5,12 +5,15 @@ from __future__ import annotations
 from functools import partial
 
 from mesh.dataclass import dataclass
-from query.catalog.definitions import Column, Trigger
+from query.catalog.definitions import Column, Function, Trigger
+from query.errors import SqlError
 from query.execution.cascades import as_input
 from query.plpgsql import TriggerCall, run_trigger
 from query.prepared import Row
+from query.routines.host import Host
 from query.store.numerics import key_of, scale_of, scaled
-from query.triggers.firing_state import one_level_deeper
+from query.triggers.copying import POSTPONED
+from query.triggers.firing_state import DEPTH, one_level_deeper
 from query.triggers.steps import Steps
 from query.triggers.tables import AFTER, BEFORE, TableTriggers
 from query.types import NUMERIC, Value
@@ -42,7 +45,7 @@ class Calls:
             if trigger.when and not await self._steps.compute(partial(self._holds, trigger, now)):
                 continue
             version = self._steps.overlay.version
-            returned = await self._call(trigger, now)
+            returned = await _call(self._steps.host, trigger, now)
             self._steps.have_triggers_written |= self._steps.overlay.version != version
             if returned is None:
                 return None
@@ -67,21 +70,32 @@ class Calls:
                 if not trigger.when or self._holds(trigger, event)
             ]
 
-        for trigger, event in await self._steps.compute(due) if self._queue else ():
-            await self._call(trigger, event)
+        calls = await self._steps.compute(due) if self._queue else ()
+        if (postponed := POSTPONED.get()) is not None and not DEPTH.get():
+            postponed += (partial(_call_later, self._steps.host, trigger, event) for trigger, event in calls)
+            return
+        for trigger, event in calls:
+            await _call(self._steps.host, trigger, event)
 
     def _holds(self, trigger: Trigger, event: Event) -> bool:
         nothing = (None,) * len(event.plan.columns)
         rows = (None, None, *(event.old or nothing), None, None, *(event.new or nothing))
         return bool(self._steps.row(event.plan.conditions[trigger.oid], rows)[0])
 
-    async def _call(self, trigger: Trigger, event: Event) -> Row | None:
-        host, plan = self._steps.host, event.plan
-        await host.check()
-        function = host.catalog.function(trigger.function)
-        old, new = _visible(plan, event.old), _visible(plan, event.new)
-        with one_level_deeper(), host.calling(function):
-            return await run_trigger(host, function, TriggerCall(trigger, plan.table, event.kind.upper(), new, old))
+
+async def _call(host: Host, trigger: Trigger, event: Event) -> Row | None:
+    await host.check()
+    function, plan = host.catalog.find(trigger.function), event.plan
+    if not isinstance(function, Function):
+        raise SqlError("42883", f'the function of trigger "{trigger.name}" was dropped during the statement')
+    old, new = _visible(plan, event.old), _visible(plan, event.new)
+    with one_level_deeper(), host.calling(function):
+        return await run_trigger(host, function, TriggerCall(trigger, plan.table, event.kind.upper(), new, old))
+
+
+async def _call_later(host: Host, trigger: Trigger, event: Event) -> None:
+    with host.statement():
+        await _call(host, trigger, event)
 
 
 def _visible(plan: TableTriggers, row: Row | None) -> Row | None:

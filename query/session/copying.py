@@ -25,6 +25,7 @@ from query.session.asked import require_changeable
 from query.session.told_types import wait_for_types
 from query.shards.writing.involvement import involved_tables
 from query.shards.writing.prefetching import prefetch
+from query.triggers.copying import AfterCopy
 
 if TYPE_CHECKING:
     from query.session.session import SqlSession
@@ -131,6 +132,7 @@ class _Inserting:
         self._session = session
         self._into = into
         self._types = [column.type for column in targets]
+        self._after = AfterCopy()
         self._known: dict[int, Prepared] = {}
         self._ahead: list[Reference] = []
         self._count = 0
@@ -161,18 +163,25 @@ class _Inserting:
 
             tools.runner.may_leave = None
             await tools.runner.run(check_all)
+        await self._after.end_batch(is_last=is_last)
         return count
 
     async def _insert(self, rows: Sequence[Row]) -> int:
-        at = 0
+        with self._after.batch():
+            return await self._insert_all(rows)
+
+    async def _insert_all(self, rows: Sequence[Row]) -> int:
+        """Return the number of rows that no trigger has skipped."""
+        at = count = 0
         width = len(self._types)
         for size in self._sizes if width else (1,):
             while len(rows) - at >= size and size * width <= max(self._parameters_max, width):
                 values = [value for row in rows[at : at + size] for value in row]
-                await self._session.execute(await self.statement(size), values)
+                done = await self._session.execute(await self.statement(size), values)
+                count += int(done.tag.rpartition(" ")[2])
                 at += size
                 await trio.lowlevel.checkpoint()  # a statement that ends within its turn waits for nothing
-        return at
+        return count
 
     async def statement(self, size: int) -> Prepared:
         """The INSERT of so many rows."""

@@ -21,6 +21,7 @@ from query.defining.triggers import triggered
 from query.errors import SqlError
 from query.execution.plans import Place, make_plan
 from query.execution.portals import Said
+from query.execution.referenced_keys import index_referenced
 from query.execution.sequences import AT_ONCE, NoValueLeft
 from query.parse.definition_tree import Alter, CreateDatabase, CreateIndex, Definition, Drop
 from query.pgwire.scram import make_verifier, read_verifier
@@ -275,7 +276,10 @@ async def verify(state: SessionState, transaction: Transaction, step: Verify, pl
     """Raise what the step says if there is a row that breaks a rule."""
     plan = make_plan(step.query, (), transaction.catalog, place)
     assert plan.read is not None and plan.columns is not None, "it is a query"
-    read = plan.read
+    read, tools = plan.read, state.tools
+    if step.refusal.sqlstate == "23503":
+        name = step.refusal.fields.get("n", "")
+        await tools.runner.run(partial(index_referenced, tools.overlay, transaction.catalog, plan.relations_read, name))
     row = await state.tools.runner.run(lambda: next(state.tools.connection.run(read), None))
     if row is None:
         return

@@ -7,6 +7,7 @@ from collections.abc import Set as AbstractSet
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from query.catalog.privileges import Need
     from query.execution.plans import Plan
     from query.locking.advisory.session import SessionLocks
 
@@ -36,6 +37,8 @@ class Holder:
     """Of its first statements; looked at only then (`execution.lapses`)."""
     tables_said: frozenset[int] = frozenset()
     """In LOCK TABLE."""
+    needs: frozenset[Need] = frozenset()
+    """The privileges that its statements have needed, and so their relations; see `execution.outdated`."""
     session: SessionLocks | None = None
     """Set if its session has advisory locks, or has requested one during this transaction."""
     transaction_id = 0

@@ -35,7 +35,7 @@ def test_sessions_of_all_nodes_take_turns(mesh: Cluster) -> None:
         with closing(connect(node)) as client:
             for _ in range(30):
                 client.execute("SELECT pg_advisory_lock(hashtext('counter'))")
-                client.execute(f"UPDATE counter SET n = {value(client, 'SELECT n + 1 FROM counter')}")
+                client.execute("UPDATE counter SET n = %s", (value(client, "SELECT n + 1 FROM counter"),))
                 assert value(client, "SELECT pg_advisory_unlock(hashtext('counter'))")
 
     def run() -> None:

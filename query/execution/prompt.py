@@ -60,7 +60,7 @@ class PromptTransaction(Transaction):
         self.locked.begin_statement()
         with suppress(SqlError, RowTaken, NoValueLeft, apsw.Error):  # whatever it is, `change` meets it again
             found = tools.runner.run_now(partial(self._checked, lambda each: each.change(written, inputs), settling))
-            self.check_plan()
+            self.check_plan(is_strict=True)
             if self.keep_locked() and self._are_free(found, settling.keys) and tools.access.is_newest():
                 return found[-1].outcome
         self._again(version)
@@ -204,7 +204,7 @@ class PromptTransaction(Transaction):
             return None
         with suppress(SqlError, apsw.Error):  # likewise
             found = tools.runner.run_now(lambda: list(tools.connection.run(written, inputs)))
-            self.check_plan()
+            self.check_plan(is_strict=True)
             return found if tools.access.is_newest() else None
         return None
 

@@ -28,6 +28,7 @@ from query.execution.holders import Holder, Scope, as_parent
 from query.execution.implied_reads import read_by_rules
 from query.execution.locked_rows import LockedRows, RowTaken
 from query.execution.locks import KEY_SHARE, NO_LOCK, UPDATE, Rows
+from query.execution.outdated import is_affected
 from query.execution.own_sequences import OwnSequences
 from query.execution.plans import OldPlan, Plan
 from query.execution.races import Races
@@ -153,22 +154,24 @@ class Transaction:
             error = raised
         self.check_plan(error)
 
-    def check_plan(self, error: SqlError | None = None) -> None:
-        """See `planned`."""
+    def check_plan(self, error: SqlError | None = None, *, is_strict: bool = False) -> None:
+        """See `planned`. `is_strict`: the catalog may have been old when the statement began, so any DDL counts."""
         row = self.tools.connection.sqlite.execute("SELECT entry FROM changed WHERE oid = 0").fetchone()
-        if row is None or (row[0] != self.stored.version and self._is_outdated()):
+        if row is None or (row[0] != self.stored.version and self._is_outdated(is_strict=is_strict)):
             raise OldPlan from error
         if error is not None:
             raise error
 
-    def _is_outdated(self) -> bool:
+    def _is_outdated(self, *, is_strict: bool) -> bool:
         """Somebody's `setval` concerns only those who have taken values of that sequence."""
         newest = self.tools.short_reads.newest_catalog()
         shared = (each for each in self.taken if self.own_sequences(each[0]) is None)
-        return not newest.plans_as(self.stored) or any(self.tools.sequences.is_void(each, newest) for each in shared)
+        is_old = not newest.plans_as(self.stored) if is_strict else is_affected(self.holder.needs, self.stored, newest)
+        return is_old or any(self.tools.sequences.is_void(each, newest) for each in shared)
 
     def note_read(self, plan: Plan, *, has_failed: bool = False) -> None:
         """This is executed: SERIALIZABLE means that nobody changes meanwhile what it reads."""
+        self.holder.needs |= plan.privileges
         if self.isolation == SERIALIZABLE:
             self.lock([*plan.relations_read, *read_by_rules(plan, self.catalog, has_failed=has_failed)])
             self.timing.read.update(plan.relations_read)

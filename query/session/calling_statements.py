@@ -104,11 +104,13 @@ class CallingStatement:
     async def result(self, limit: int | None = None) -> Result:
         """Execute the statement to its end."""
         transaction, overlay = self._state.own_transaction(), self._state.tools.overlay
-        is_deferred, old_plans = False, 0
+        replay = self._state.tools.runner.replay
+        is_deferred, old_plans, kept_calls = False, 0, replay.position
         while True:
             self._plan, inputs = await self._make_plan()
             deferred, version = self._plan.deferred, overlay.version
             self.restart()
+            replay.position = kept_calls
             try:
                 found = await self._run(deferred[0] if is_deferred and deferred else self._plan, inputs)
             except OldPlan:
@@ -124,6 +126,7 @@ class CallingStatement:
                 else:
                     transaction.taken.clear()  # the journal has these values
                     await self._call_between(call)
+                    kept_calls = replay.position
             else:
                 if not self.journal.has_replayed_writes():
                     raise SqlError("40001", "could not serialize access due to concurrent update")

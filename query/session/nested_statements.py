@@ -70,7 +70,9 @@ async def execute(host: RoutineHost, text: str, planning: Planning, limit: int |
     state = host.state
     if state.held is not None:
         await away.fetch_held(state)
+    calls = state.tools.runner.replay.position
     for attempt in count(1):
+        state.tools.runner.replay.position = calls
         try:
             plan, inputs = await planning()
         except SqlError as error:
@@ -197,6 +199,7 @@ async def do(host: RoutineHost, statement: Do, *, is_alone: bool) -> Execution:
             if error.sqlstate != "40001" or not is_alone or attempt == TRIES_MAX:
                 raise
             transactions.abandon(state)
+            state.tools.runner.replay.position = 0
             state.set(parameters)
             del state.notices[notices:]
     return Said("DO")

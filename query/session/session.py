@@ -18,6 +18,7 @@ from query.context.cursor import Cursor
 from query.context.settings import Settings
 from query.copying.transfer import ROWS_IN
 from query.errors import SqlError, aborted
+from query.execution.outdated import is_outdated
 from query.execution.plans import SHORT_TEXT, OldPlan, Plan, PreparedStatement, understand
 from query.execution.portals import Reading, carried_out
 from query.execution.runner import TakesLong
@@ -296,7 +297,7 @@ class SqlSession:
         if not (is_leased := state.is_leased()):
             await self._see_enough(prepared)
         stored = state.known_catalog()
-        for _ in range(TRIES_MAX):
+        for is_retry in range(TRIES_MAX):
             catalog = state.tools.temporary.over(stored)
             state.tools.overlay.follow(stored)
             found: Reading | SqlError
@@ -311,7 +312,7 @@ class SqlSession:
             if is_leased and not state.is_leased():
                 is_leased = False
                 await self._see_enough(prepared)
-            elif stored is before or stored.plans_as(before):
+            elif stored is before or not is_outdated(prepared.plan, before, stored, was_current=is_retry > 0):
                 if isinstance(found, SqlError):
                     raise found
                 at_once.note_short(state, prepared, plan, before)
@@ -359,7 +360,7 @@ class SqlSession:
             await self._see_enough(prepared)
         if state.held is not None:
             await away.mind_catalog(state)
-        transaction.begin_statement(state.known_catalog())
+        transaction.begin_statement(state.stored_catalog())
         plan = await self._plan(prepared, transaction.catalog)
         if plan.calls_routines and not prepared.is_fixed:
             return await commands.host_of(state).execute_calling(prepared, parameters, is_last=is_last)

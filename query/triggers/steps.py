@@ -80,6 +80,7 @@ class Steps:
         self._begin()
         transaction = self.transaction
         again = partial(transaction._again, self.overlay.version)
+        job = transaction.tools.runner.replay.restartable(job)
         while True:
             try:
                 return await transaction.tools.runner.run(job, again=again)

@@ -220,3 +220,40 @@ async def test_a_refusal_uses_the_statements_words(tmp_path: Path, text: str, re
     with pytest.raises(SqlError) as raised:
         await say(session, text)
     assert (raised.value.sqlstate, raised.value.what) == ("0A000", f"{refused} is not supported")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "DO $$ BEGIN PERFORM pg_advisory_lock(2); PERFORM pg_advisory_lock(1); END $$",
+        "SELECT pg_advisory_lock(2), waits()",
+        "SELECT pg_advisory_lock(2) IS NULL OR waits() > 0",
+        "SELECT takes(2), pg_advisory_lock(1)",
+        "INSERT INTO t VALUES (4, length(pg_advisory_lock(2)::text))",
+    ],
+)
+async def test_procedural_code_takes_each_lock_once(tmp_path: Path, text: str) -> None:
+    nodes = await three(tmp_path)
+    first, second = await nodes.at(1), await nodes.at(2)
+    await do(
+        first,
+        "CREATE FUNCTION takes(int) RETURNS int LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_lock($1); RETURN 1;END'",
+        "CREATE FUNCTION waits() RETURNS int LANGUAGE sql AS 'SELECT takes(1)'",
+        "CREATE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM waits(); RETURN NEW; END'",
+        "CREATE TRIGGER fires BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION fires()",
+        LOCK,
+    )
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(say, second, text)
+        while await say(first, f"{COUNT} AND NOT granted") != [(1,)]:
+            await trio.lowlevel.checkpoint()
+        await do(first, "DISCARD ALL")
+    unlocks = "SELECT pg_advisory_unlock(k) FROM unnest(ARRAY[1, 1, 2, 2]) k"
+    assert await say(second, unlocks) == [(1,), (0,), (1,), (0,)]
+
+
+async def test_a_caught_exception_releases_the_transaction_locks_of_its_block(tmp_path: Path) -> None:
+    (session,) = await sessions_at(tmp_path, 1)
+    inner = "BEGIN PERFORM pg_advisory_xact_lock(2); PERFORM 1 / 0; EXCEPTION WHEN division_by_zero THEN NULL; END"
+    await do(session, "BEGIN", f"DO $$ BEGIN PERFORM pg_advisory_xact_lock(1); {inner}; END $$")
+    assert await say(session, "SELECT objid FROM pg_locks WHERE locktype = 'advisory'") == [(1,)]

@@ -61,7 +61,7 @@ async def test_a_pool_can_take_back_what_a_session_has_set(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     "text",
     [
-        "insert into t values (1) returning xmax = 0",
+        "insert into t values (1) returning xmax",
         "select t.xmin from t",
         "alter table t add unique nulls not distinct (n)",
     ],

@@ -101,7 +101,7 @@ async def test_what_only_postgresql_has_is_refused_by_name(tmp_path: Path) -> No
     session = await (await some_sessions(tmp_path)).begin("freecloud", "freecloud", {})
     roles = "grant pg_read_all_data to web; set role pg_monitor; select pg_has_role('pg_monitor', 'member')"
     types = "select null::t; select null::public.v[]; create table u (a t); alter table t alter a type v"
-    for text in each_of(f"{roles}; {types}; table pg_locks"):
-        with pytest.raises(SqlError, match=r"(predefined role|row type|pg_locks).* is not supported"):
+    for text in each_of(f"{roles}; {types}; table pg_stat_wal"):
+        with pytest.raises(SqlError, match=r"(predefined role|row type|pg_stat_wal).* is not supported"):
             await ask(session, text)
         session.fail()

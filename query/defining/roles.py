@@ -17,6 +17,7 @@ from query.errors import SqlError, unsupported
 from query.parse.definition_tree import AlterRole, AlterRoleSetting, CreateRole, Drop, GrantRole, RoleOption
 from query.parse.table_tree import RoleName
 from query.store.catalog import OWNER
+from query.types import ENUMS
 
 ATTRIBUTES = {
     "superuser": "s",
@@ -166,7 +167,7 @@ def objects(draft: Draft) -> Iterable[Object]:
 
 def _depending(draft: Draft, role: Role) -> list[str]:
     lines = []
-    for found in sorted(objects(draft), key=lambda each: each.oid):
+    for found in sorted(objects(draft), key=lambda each: each.oid % ENUMS):
         name = f"{kind_of(found)} {draft.shown(found)}"
         if owner_of(draft.catalog, found) == role.oid:
             lines.append(f"owner of {name}")

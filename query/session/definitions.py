@@ -254,7 +254,7 @@ async def _carry_out(state: SessionState, transaction: Transaction, planned: Pla
             count = await fill(state, transaction, step, place)
             tag = f"SELECT {count}" if tag == "CREATE TABLE AS" else tag
         elif isinstance(step, Populate):
-            count = await populate(state, transaction, step.table, place)
+            count = await populate(state, transaction, step.table)
             tag = f"SELECT {count}" if tag.startswith("CREATE") else tag
         elif isinstance(step, Verify) and not step.is_early:
             await verify(state, transaction, step, place)

@@ -7,13 +7,14 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING
 
-from query.catalog.definitions import MaterializedView
+from query.catalog.definitions import Function, MaterializedView
 from query.errors import SqlError
 from query.execution.plans import OldPlan, Place, make_plan
 from query.parse.rewriting import rewritten
 from query.parse.statement import parse
 from query.parse.tree import Insert, Query, TableSource
 from query.session.new_rows import TRIES_MAX
+from query.types import VOID
 
 if TYPE_CHECKING:
     from query.execution.transaction import Transaction
@@ -23,8 +24,19 @@ SOURCE = 1
 """An oid that no object has, for the plain view that the rows are read from."""
 
 
-async def populate(state: SessionState, transaction: Transaction, oid: int, place: Place) -> int:
-    """Insert the result of the view's query, read with its owner's privileges. Return the number of rows."""
+async def populate(state: SessionState, transaction: Transaction, oid: int) -> int:
+    """Insert the result of the view's query, and return the number of rows.
+
+    The query runs as the view's owner, as the body of a SECURITY DEFINER function would. Otherwise the owner's
+    functions would get the privileges of whoever refreshes the view.
+    """
+    view = transaction.catalog.table(oid)
+    as_owner = Function(0, view.schema, view.name, view.owner, (), VOID, "sql", "", security_definer=True)
+    with state.connection.host().calling(as_owner):
+        return await _insert(state, transaction, oid, state.place(transaction.catalog))
+
+
+async def _insert(state: SessionState, transaction: Transaction, oid: int, place: Place) -> int:
     transaction.taken.clear()
     for attempt in count(1):
         catalog = transaction.catalog

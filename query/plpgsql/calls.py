@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
-from functools import lru_cache, partial
+from functools import partial
 
 from mesh.dataclass import dataclass
 from query.bind.context import Context
@@ -15,7 +14,6 @@ from query.plpgsql import tree
 from query.plpgsql.datums import (
     NULL_ROW,
     Declared,
-    Fields,
     converted,
     fields_of,
     filled,
@@ -36,8 +34,12 @@ from query.values import array_form
 TRIGGER = 2279
 """The pseudo-type that trigger functions return."""
 
-CACHED_BODY_MAX = 32 << 10
-"""Longer bodies share a smaller cache."""
+CACHED_CHARACTERS_MAX = 1 << 20
+"""Of the function bodies whose parse trees the process keeps. Each counts `ENTRY_CHARACTERS` more."""
+
+ENTRY_CHARACTERS = 1000
+
+_programs: dict[tuple[str, tree.Header], tree.Program] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +63,7 @@ def validate(function: Function, context: Context, *, check_body: bool = True) -
         hint = "The arguments of the trigger can be accessed through TG_NARGS and TG_ARGV instead."
         raise SqlError("42P13", "trigger functions cannot have declared arguments", hint=hint)
     try:
-        program = _program_of(function)
+        program = _parsed(function.body, _header_of(function))
     except SqlError as error:
         if check_body or error.sqlstate == "0A000":
             raise
@@ -83,7 +85,8 @@ def _check_types(program: tree.Program, context: Context) -> None:
 async def run_block(host: Host, body: str) -> None:
     """Run the body of a DO statement."""
     header = tree.Header()
-    frame = Interpreter(host, _parsed(body, header), lambda: header.name, Results(Declared(VOID)))
+    program = await host.understand(body, partial(_parsed, body, header))
+    frame = Interpreter(host, program, lambda: header.name, Results(Declared(VOID)))
     try:
         await frame.run()
     except SqlError as error:
@@ -98,7 +101,7 @@ async def run_function(host: Host, function: Function, arguments: Sequence[Datum
     """
     if function.returns == TRIGGER:
         raise SqlError("0A000", "trigger functions can only be called as triggers")
-    program = _program_of(function)
+    program = await _program_of(host, function)
     types = [signature_type(host.catalog, each.type) for each in function.parameters]
     result_type = signature_type(host.catalog, function.returns)
     outputs = [slot for slot, each in enumerate(function.parameters) if each.mode in "obt"]
@@ -131,7 +134,7 @@ async def run_trigger(host: Host, function: Function, call: TriggerCall) -> Row 
     """Call a trigger function, and return the row that it returns."""
     row = row_type(call.table)
     shape = row.fields or ()
-    frame = Interpreter(host, _program_of(function), partial(_title, host, function), Results(row))
+    frame = Interpreter(host, await _program_of(host, function), partial(_title, host, function), Results(row))
     for slot, values in enumerate((call.new, call.old), 1):
         frame.define(slot, NULL_ROW if values is None else filled(shape, values), row)
     for slot, value in enumerate(_trigger_values(host.catalog.schema_of(call.table), call), 3):
@@ -144,21 +147,10 @@ async def run_trigger(host: Host, function: Function, call: TriggerCall) -> Row 
         fields = fields_of(frame.returned)
         if fields is None:
             return None
-        if frame.returned.fields is None:
-            fields = await _with_modifiers(host, fields, shape)
         check_structure(fields, shape, "returned row structure does not match the structure of the triggering table")
         return await values_of(host, fields, shape)
     except SqlError as error:
         raise frame.located(error) from None
-
-
-async def _with_modifiers(host: Host, fields: Fields, shape: Fields) -> Fields:
-    """Restore the type modifiers that a row loses in an expression such as `COALESCE(NEW, OLD)`."""
-    found = list(fields)
-    for place, ((name, given), (_, wanted)) in enumerate(zip(fields, shape, strict=False)):
-        if given.type == wanted.type and wanted.typmod != -1:
-            found[place] = name, replace(wanted, value=await host.convert(given, wanted.type, wanted.typmod))
-    return tuple(found)
 
 
 def _trigger_values(schema: Schema, call: TriggerCall) -> tuple[Datum, ...]:
@@ -178,8 +170,19 @@ def _trigger_values(schema: Schema, call: TriggerCall) -> tuple[Datum, ...]:
     )
 
 
-def _program_of(function: Function) -> tree.Program:
-    header = tree.Header(
+async def _program_of(host: Host, function: Function) -> tree.Program:
+    key = function.body, _header_of(function)
+    program = _programs.get(key)
+    if program is None:
+        program = await host.understand(function.body, partial(_parsed, *key))
+        if sum(len(body) + ENTRY_CHARACTERS for body, _ in list(_programs)) > CACHED_CHARACTERS_MAX:
+            _programs.clear()
+        _programs[key] = program
+    return program
+
+
+def _header_of(function: Function) -> tree.Header:
+    return tree.Header(
         function.name,
         tuple(each.name for each in function.parameters),
         has_outputs=bool(function.outputs),
@@ -187,7 +190,6 @@ def _program_of(function: Function) -> tree.Program:
         returns_void=function.returns == VOID,
         is_trigger=function.returns == TRIGGER,
     )
-    return (_cached if len(function.body) <= CACHED_BODY_MAX else _cached_long)(function.body, header)
 
 
 def _parsed(body: str, header: tree.Header) -> tree.Program:
@@ -195,10 +197,6 @@ def _parsed(body: str, header: tree.Header) -> tree.Program:
         return parse_body(body, header)
     except SqlError as error:
         raise within_sql(error, body, "") from None
-
-
-_cached = lru_cache(maxsize=128)(_parsed)
-_cached_long = lru_cache(maxsize=2)(_parsed)
 
 
 def _compiling(header: tree.Header, line: int) -> str:

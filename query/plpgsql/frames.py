@@ -16,12 +16,16 @@ from query.values.array_form import DIMENSIONS_MAX
 BOOLEAN, INTEGER = Declared(BOOL), Declared(INT4)
 TRUTH = Datum(BOOL, 0), Datum(BOOL, 1)
 
+CONTEXT_CHARACTERS_MAX = 64 << 10
+"""Deep recursion repeats the text of a statement at every level."""
+
 
 def with_context(error: SqlError, line: str) -> SqlError:
     """Return a copy of an error with one more CONTEXT line. A cached plan may raise the original again."""
     copy = type(error).__new__(type(error), *error.args)
     vars(copy).update(vars(error))
-    copy.fields = {**error.fields, "W": "\n".join(filter(None, (error.fields.get("W"), line)))}
+    lines = "\n".join(filter(None, (error.fields.get("W"), line)))
+    copy.fields = {**error.fields, "W": lines[:CONTEXT_CHARACTERS_MAX]}
     copy.rows = ()
     return copy
 

@@ -71,6 +71,8 @@ class Interpreter(Frame):
         return None if isinstance(jump, tree.Exit) and jump.level is block.names else jump
 
     def _declared(self, declaration: tree.Declaration) -> Declared:
+        if declaration.built_in is not None:
+            return Declared(*declaration.built_in)
         written = declaration.type
         if isinstance(written, tree.CopiedType) and written.source is not None:
             return self.types[written.source.slot]

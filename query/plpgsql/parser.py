@@ -11,10 +11,14 @@ from query.plpgsql import tree
 from query.plpgsql.conditions import OTHERS, sqlstates_of
 from query.plpgsql.reader import is_token, syntax_error
 from query.plpgsql.simple_statements import SimpleStatements
-from query.resolution.types import type_named
+from query.resolution.types import read_type, type_named
 
 UNSUPPORTED = ("open", "fetch", "move", "close", "commit", "rollback", "call")
 LOOPS = ("loop", "while", "for", "foreach")
+COMMON_TYPES = (
+    *("int", "integer", "bigint", "boolean", "bool", "numeric", "text", "varchar"),
+    *("uuid", "json", "jsonb", "bytea", "date", "timestamp", "timestamptz"),
+)
 CASE_SUBJECT = "__case_subject__"
 
 
@@ -130,7 +134,7 @@ class Parser(SimpleStatements):
         self.expect_mark(";")
         variable = self.new_variable(name, is_scalar=_is_scalar(type_))
         variable.is_constant, variable.not_null = is_constant, not_null
-        self._declarations.append(tree.Declaration(line, variable, type_, default))
+        self._declarations.append(tree.Declaration(line, variable, type_, default, _built_in(type_)))
 
     def _alias(self, name: str) -> None:
         token = self.next
@@ -257,6 +261,13 @@ class Parser(SimpleStatements):
         targets = self.listed(self.target)
         self.expect("in")
         return tree.ForRows(line, self.namespace, targets, self.row_source("loop"), self._loop_body())
+
+
+def _built_in(type_: TypeName | tree.CopiedType) -> tuple[int, int] | None:
+    """Resolve the most common types once, instead of in every call."""
+    if isinstance(type_, tree.CopiedType) or type_.modifiers or type_.dimensions or type_.fields:
+        return None
+    return read_type(type_.name[0]) if len(type_.name) == 1 and type_.name[0] in COMMON_TYPES else None
 
 
 def _is_scalar(type_: TypeName | tree.CopiedType) -> bool:

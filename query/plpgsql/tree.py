@@ -112,6 +112,7 @@ class Declaration:
     variable: Variable
     type: TypeName | CopiedType
     default: Sql | None
+    built_in: tuple[int, int] | None  # the type and its modifier, if they do not depend on the catalog
 
 
 @dataclass(frozen=True, slots=True)

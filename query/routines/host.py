@@ -118,5 +118,8 @@ class SessionHost(Host, Protocol):
     def restart(self) -> None:
         """Note that the running statement begins again."""
 
+    def without_restarts(self) -> AbstractContextManager[None]:
+        """Return a block of the running statement in which a function that writes or waits is refused."""
+
     def reset(self) -> None:
         """Forget a failed statement, which may have been interrupted anywhere."""

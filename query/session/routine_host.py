@@ -277,6 +277,14 @@ class RoutineHost:
         if self.current is not None:
             self.current.restart()
 
+    @contextmanager
+    def without_restarts(self) -> Iterator[None]:
+        before, self.current = self.current, None
+        try:
+            yield
+        finally:
+            self.current = before
+
     def call_volatile(self, name: str, call: Callable[..., Value], arguments: Sequence[Value]) -> Value:
         """Call a volatile built-in function."""
         if self.current is None or self._inline_depth:

@@ -18,7 +18,7 @@ from query.defining.expressions import binder, resolver
 from query.defining.functions import TRIGGER
 from query.defining.moments import Moments
 from query.defining.planned import Change, Planned
-from query.defining.signatures import find_function
+from query.defining.signatures import find_function, overloads
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.action_tree import EnableTrigger
@@ -29,6 +29,8 @@ from query.parse.written_queries import written
 from query.types import BOOL, UNKNOWN
 
 PLACE = "trigger WHEN conditions"
+
+BUILT_IN = ("suppress_redundant_updates_trigger", "tsvector_update_trigger", "tsvector_update_trigger_column")
 
 
 def create_trigger(draft: Draft, statement: CreateTrigger) -> str:
@@ -76,7 +78,8 @@ def find_trigger(draft: Draft, table: Table, name: str) -> Trigger | None:
 
 
 def _function(draft: Draft, statement: CreateTrigger) -> Function:
-    function = find_function(draft, MemberName(statement.function, ()))
+    is_built_in = statement.function[-1] in BUILT_IN and not overloads(draft, statement.function)
+    function = None if is_built_in else find_function(draft, MemberName(statement.function, ()))
     name = ".".join(statement.function)
     if function is None:
         raise needs_engine(f"a trigger that executes the built-in function {name}")

@@ -53,24 +53,33 @@ class _Statement:
         self._applied: list[Applied] = []
 
     async def run(self, plan: Plan) -> tuple[int, Sequence[Row]]:
-        steps = self._steps
-        for parts in _groups(plan.parts):
-            like = [self._change_of(part.does) for part in parts if isinstance(part.does, WrittenChange)]
-            found = await steps.lock(partial(self._find, parts), *like)
-            for applied, old in found.applied:
-                self._note(applied, old)
-            if _proposed(parts[-1]) is not None:
-                applied = await RowWriter(steps, self._calls, like[-1].written, self._inputs).apply(
-                    found.proposed, found.old
-                )
-                self._returned[parts[-1].number] = applied.change.outcome.returned
-                self._applied.append(applied)
-                await steps.lock(partial(self._check_keys, applied), applied.change)
-            refuse_twice([each.change for each in self._applied])
-        await Actions(steps, self._calls).follow(self._applied)
-        await self._calls.after()
+        first, *others = _groups(plan.parts)
+        found = await self._lock(first)
+        with self._steps.host.without_restarts():  # beginning again would call the triggers again
+            await self._write(first, found)
+            for parts in others:
+                await self._write(parts, await self._lock(parts))
+            await Actions(self._steps, self._calls).follow(self._applied)
+            await self._calls.after()
+        self._steps.refuse_redefined()
         rows = self._returned[0]
         return self._applied[-1].change.outcome.count if plan.change else len(rows), rows
+
+    async def _lock(self, parts: Sequence[Part]) -> _Found:
+        like = [self._change_of(part.does) for part in parts if isinstance(part.does, WrittenChange)]
+        return await self._steps.lock(partial(self._find, parts), *like)
+
+    async def _write(self, parts: Sequence[Part], found: _Found) -> None:
+        for applied, old in found.applied:
+            self._note(applied, old)
+        last = parts[-1]
+        if isinstance(last.does, WrittenChange) and _proposed(last) is not None:
+            writer = RowWriter(self._steps, self._calls, last.does, self._inputs)
+            applied = await writer.apply(found.proposed, found.old)
+            self._returned[last.number] = applied.change.outcome.returned
+            self._applied.append(applied)
+            await self._steps.lock(partial(self._check_keys, applied), applied.change)
+        refuse_twice([each.change for each in self._applied])
 
     def _change_of(self, written: WrittenChange) -> Changed:
         return changed(written, self._steps.triggers_of(written.table).table, Outcome([], [], 0), self._steps.catalog)

@@ -28,7 +28,7 @@ from query.types import Value
 
 if TYPE_CHECKING:
     from query.execution.transaction import Transaction
-    from query.routines.host import Host
+    from query.routines.host import SessionHost
 
 T = TypeVar("T")
 
@@ -38,10 +38,15 @@ def without_rows(change: Changed) -> Changed:
     return replace(change, outcome=Outcome([], [], 0), numbers=set())
 
 
+def _in_use(command: str, table: Table) -> SqlError:
+    what = f'cannot {command} "{table.name}" because it is being used by active queries in this session'
+    return SqlError("55006", what)
+
+
 class Steps:
     """Runs the steps of one statement, and remembers what it has written."""
 
-    def __init__(self, transaction: Transaction, host: Host) -> None:
+    def __init__(self, transaction: Transaction, host: SessionHost) -> None:
         self.transaction, self.host = transaction, host
         self.connection, self.overlay = transaction.tools.connection, transaction.tools.overlay
         self.catalog = transaction.catalog
@@ -61,19 +66,23 @@ class Steps:
             self._checked = self.catalog
         return self._tables[table]
 
-    def _begin(self) -> None:
-        """Keep the sequence values of earlier steps, and stop if one of the statement's tables has been redefined."""
-        self.transaction.taken.clear()
+    def refuse_redefined(self) -> None:
+        """Stop if one of the statement's tables has been altered or truncated since it began."""
         now = self.transaction.catalog
-        if now is self._checked:
-            return
         for oid, known in self._tables.items():
+            if (shown := self.overlay.shown(oid)) is not None and shown.emptied > self._start:
+                raise _in_use("TRUNCATE", known.table)
+            if now is self._checked:
+                continue
             if now.find(oid) != known.table or now.triggers(oid) != self.catalog.triggers(oid):
                 if now.version != self.catalog.version:
                     raise OldPlan
-                what = f'cannot alter table "{known.table.name}" because it is being used by active queries'
-                raise SqlError("55006", f"{what} in this session")
+                raise _in_use("DROP TABLE" if now.find(oid) is None else "ALTER TABLE", known.table)
         self._checked = now
+
+    def _begin(self) -> None:
+        self.transaction.taken.clear()  # a step that is repeated gives back only its own sequence values
+        self.refuse_redefined()
 
     async def compute(self, job: Callable[[], T]) -> T:
         """Run a step that needs no new locks."""

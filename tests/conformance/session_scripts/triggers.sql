@@ -58,7 +58,7 @@ table calls; truncate journal;
 
 -- Changing the table's definition fires nothing.
 alter table drafts enable trigger all, add stamp float8 default random(), drop code;
-alter table drafts alter edits type bigint;
+drop view short_drafts; alter table drafts alter edits type bigint;
 update drafts set body = 'altered' where id = 2 returning id, edits, size;
 select count(*) from journal; truncate journal; drop table drafts cascade;
 
@@ -111,3 +111,22 @@ create function meddle() returns trigger language plpgsql as $$
 begin update steps set depth = -1 where n = old.n; return old; end $$;
 create trigger meddling before delete on steps for each row execute function meddle();
 delete from steps where n = 1;
+
+-- A trigger may change other rows of its table, but not the table itself.
+create table cards (id int primary key, main bool, gone bool);
+create unique index on cards (main) where main;
+create function only_main() returns trigger language plpgsql as $$
+begin update cards set main = false where main and id <> new.id; return new; end $$;
+create trigger one_main before insert or update on cards for each row when (new.main) execute function only_main();
+insert into cards values (1, true), (2, true), (3, true); update cards set main = true where id = 1;
+insert into cards values (3, false), (4, false) on conflict (id) do update set gone = false returning id, xmax = 0;
+create function soft_delete() returns trigger language plpgsql as 'begin update cards set gone = true where id = old.id; return null; end';
+create trigger softly before delete on cards for each row execute function soft_delete();
+delete from cards where id > 2 returning *; select * from cards order by 1;
+create function run_argument() returns trigger language plpgsql as 'begin execute tg_argv[0]; return coalesce(new, old); end';
+create trigger running before insert on cards for each row execute function run_argument('truncate cards');
+insert into cards values (5);
+create or replace trigger running after insert on cards for each row execute function run_argument('alter table cards add more int');
+insert into cards values (5);
+create or replace trigger running before insert on cards for each row execute function run_argument('create table made ()');
+insert into cards values (5); select count(*) from made;

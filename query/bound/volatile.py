@@ -44,7 +44,7 @@ VOLATILE = ADVISORY | frozenset(
         *("drandom", "setseed", "gen_random_uuid", "clock_timestamp", "timeofday"),
         *("nextval_oid", "nextval_identity", "setval_oid", "setval3_oid", "set_config_by_name"),
         *("pg_sleep", "pg_sleep_for(interval)", "pg_cancel_backend", "pg_terminate_backend"),
-        *("uuid_generate_v1", "uuid_generate_v4", "pgcrypto_gen_salt", "pgcrypto_random_bytes", "trgm_set_limit"),
+        *("uuid_generate_v1", "pgcrypto_gen_salt", "pgcrypto_random_bytes", "trgm_set_limit"),
         *("routine_volatile", "routine_deferred", "routine_rows"),
     )
 )

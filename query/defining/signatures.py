@@ -10,6 +10,7 @@ from query.catalog.privileges import may_look_into
 from query.defining.columns import type_named
 from query.defining.draft import Draft
 from query.errors import SqlError
+from query.extensions.members import functions_in
 from query.parse.routine_tree import MemberName
 from query.parse.table_tree import Names
 from query.parse.tree import TypeName
@@ -81,6 +82,8 @@ def find_function(draft: Draft, target: MemberName, kind: str = "function") -> F
     name = ".".join(target.name)
     found: dict[tuple[int, ...], Function | None] = {each.signature: each for each in overloads(draft, target.name)}
     found |= dict.fromkeys(built_in_signatures(target.name))
+    members = functions_in(draft.catalog, draft.context.database, target.name[-2:-1] or draft.path)
+    found = {**{each.signature: None for each in members if each.name == target.name[-1]}, **found}
     if target.arguments is None:
         if len(found) > 1:
             hint = f"Specify the argument list to select the {kind} unambiguously."

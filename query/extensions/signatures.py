@@ -20,7 +20,7 @@ _FUNCTIONS = {
         uuid_generate_v1 - uuid vs uuid_generate_v1
         uuid_generate_v1mc - uuid vs uuid_generate_v1
         uuid_generate_v3 uuid,text uuid is uuid_generate_v3
-        uuid_generate_v4 - uuid vs uuid_generate_v4
+        uuid_generate_v4 - uuid vs gen_random_uuid
         uuid_generate_v5 uuid,text uuid is uuid_generate_v5""",
     "pgcrypto": """
         digest text,text bytea is pgcrypto_digest
@@ -31,7 +31,7 @@ _FUNCTIONS = {
         gen_salt text text vs pgcrypto_gen_salt
         gen_salt text,int4 text vs pgcrypto_gen_salt
         gen_random_bytes int4 bytea vs pgcrypto_random_bytes
-        gen_random_uuid - uuid v uuid_generate_v4""",
+        gen_random_uuid - uuid v gen_random_uuid""",
     "pg_trgm": """
         set_limit float4 float4 vs trgm_set_limit
         show_limit - float4 ss trgm_show_limit

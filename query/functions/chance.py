@@ -1,10 +1,11 @@
 """What is different each time: `random()`, `gen_random_uuid()`.
 
-The randomness is the session's own (`Moment.random`).
+`random()` draws from the session's own generator (`Moment.random`), which `setseed` sets.
 """
 
 from __future__ import annotations
 
+import os
 from random import Random
 
 from query.context.settings import Moment
@@ -48,10 +49,10 @@ def setseed(moment: Moment, seed: Float) -> str:
     return ""
 
 
-@LIBRARY.scalar("gen_random_uuid", momentary=True, constant=False)
-def gen_random_uuid(moment: Moment) -> bytes:
-    """A UUID of version 4 (RFC 9562, section 5.4)."""
-    return (source(moment).getrandbits(128) & _WITHOUT_VERSION | _VERSION).to_bytes(16, "big")
+@LIBRARY.scalar("gen_random_uuid", constant=False)
+def gen_random_uuid() -> bytes:
+    """Generate a UUID of version 4 (RFC 9562, section 5.4). Programs use it as a token, so it must be unpredictable."""
+    return (int.from_bytes(os.urandom(16)) & _WITHOUT_VERSION | _VERSION).to_bytes(16, "big")
 
 
 @LIBRARY.scalar("put_aside", momentary=True, constant=False, strict=False)

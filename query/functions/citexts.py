@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -59,7 +58,7 @@ def _ignoring_case(name: str, flags_at: int) -> Callable[..., Any]:
         flags = "".join(arguments[flags_at:])
         return plain.call(*arguments[:flags_at], flags if "c" in flags else f"{flags}i")
 
-    LIBRARY.add(f"citext_{name}", replace(plain, call=call))
+    LIBRARY.add(f"citext_{name}", Rows(call, plain.columns) if isinstance(plain, Rows) else Scalar(call))
     return call
 
 

@@ -41,11 +41,6 @@ def from_time() -> bytes:
     return uuid.UUID(int=clock << 64 | secrets.randbits(64) | MULTICAST, version=1).bytes
 
 
-@LIBRARY.scalar("uuid_generate_v4", constant=False)
-def from_randomness() -> bytes:
-    return uuid.uuid4().bytes
-
-
 def _from_name(algorithm: str, version: int, namespace: bytes, name: str) -> bytes:
     digest = hashlib.new(algorithm, namespace + name.encode(), usedforsecurity=False).digest()
     return uuid.UUID(bytes=digest[:16], version=version).bytes

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from query.catalog.catalog import PG_TEMP
 from query.catalog.definitions import Function
 from query.catalog.privileges import usable_path
+from query.extensions.members import functions_in
 from query.parse.written import quoted
 from query.resolution.functions import builtin_signatures
 from query.system.library import Seen
@@ -23,10 +24,18 @@ def routines_named(seen: Seen, parts: Sequence[str]) -> list[Function]:
     """List the overloads that a name may mean."""
     catalog, database = seen.catalog, seen.database.oid
     if len(parts) == 1:
-        path = usable_path(catalog, seen.role, database, seen.moment.search_path)
-        return catalog.search_functions(database, path, parts[0])
+        path = tuple(usable_path(catalog, seen.role, database, seen.moment.search_path))
+        found = catalog.search_functions(database, path, parts[0])
+        return found + [each for each in functions_in(catalog, database, path) if each.name == parts[0]]
     schema = catalog.schema(database, parts[-2])
-    return [] if schema is None else catalog.functions(schema.oid, parts[-1])
+    found = [] if schema is None else catalog.functions(schema.oid, parts[-1])
+    return found + [each for each in functions_in(catalog, database, parts[-2:-1]) if each.name == parts[-1]]
+
+
+def named_with(seen: Seen, oid: int) -> Function | None:
+    """Return the function of this oid, which may also be an extension's."""
+    members = functions_in(seen.catalog, seen.database.oid)
+    return routine_with(seen, oid) or next((each for each in members if each.oid == oid), None)
 
 
 def is_visible(seen: Seen, function: Function) -> bool:

@@ -8,6 +8,10 @@ create extension btree_gin;
 select extname, extversion, extnamespace::regnamespace, extrelocatable from pg_extension order by 1;
 select * from pg_available_extensions where installed_version is not null order by 1;
 select proname, pronamespace::regnamespace, prorettype::regtype from pg_proc where proname = 'uuid_generate_v4';
+select 'digest(text,text)'::regprocedure, 'similarity'::regproc, to_regproc('tools.uuid_nil'), to_regproc('uuid_nil');
+grant execute on function tools.uuid_generate_v4(), digest(text, text) to public;
+select setseed(0.5); create table seeded as select gen_random_uuid() as u;
+select setseed(0.5); select gen_random_uuid() = u from seeded; drop table seeded;
 
 select uuid_nil(); select tools.uuid_nil(), tools.uuid_ns_dns(), tools.uuid_ns_url(), tools.uuid_ns_oid(), tools.uuid_ns_x500();
 select tools.uuid_generate_v3(tools.uuid_ns_dns(), 'bücher.example'), tools.uuid_generate_v5(tools.uuid_ns_url(), '');

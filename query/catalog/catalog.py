@@ -31,6 +31,7 @@ from query.catalog.definitions import (
     UnbuiltIndex,
     View,
 )
+from query.errors import SqlError
 
 PG_CATALOG = "pg_catalog"
 
@@ -314,9 +315,14 @@ class Catalog:
         return next(filter(None, (self.enum_named(schema.oid, name) for schema in schemas)), None)
 
     def function(self, oid: int) -> Function:
-        """Return a function that something in this catalog refers to."""
+        """Return a function that something in this catalog refers to.
+
+        Raises:
+            SqlError: 42883. A trigger of a temporary table does not keep other sessions from dropping its function.
+        """
         found = self.find(oid)
-        assert isinstance(found, Function), f"there is no function {oid}"
+        if not isinstance(found, Function):
+            raise SqlError("42883", f"function with OID {oid} does not exist")
         return found
 
     def functions(self, schema: int, name: str = "") -> list[Function]:

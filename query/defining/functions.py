@@ -68,11 +68,12 @@ def create_function(draft: Draft, statement: CreateFunction) -> str:
 
 
 def _check_body(draft: Draft, function: Function) -> None:
+    is_checked = draft.context.parameters.shown("check_function_bodies") == "on"
     if function.language == "plpgsql":
         from query.plpgsql import validate
 
-        validate(function, binder(draft).context, check_body=draft.context.checks_bodies)
-    elif draft.context.checks_bodies:
+        validate(function, binder(draft).context, check_body=is_checked)
+    elif is_checked:
         from query.routines.sql_functions import validate_sql_function
 
         validate_sql_function(function, binder(draft).context)
@@ -81,21 +82,27 @@ def _check_body(draft: Draft, function: Function) -> None:
 def with_options(draft: Draft, function: Function, options: Iterable[FunctionOption | FunctionSetting]) -> Function:
     changes: dict[str, Any] = {}
     settings = dict(function.settings)
+    parameters, is_superuser = draft.context.parameters, "s" in draft.context.role.attributes
     for option in options:
         match option:
             case FunctionOption(name="cost" | "rows" as name, value=float(value)) if value <= 0:
                 raise SqlError("22023", f"{name.upper()} must be positive")
             case FunctionOption(name="rows") if not function.returns_set:
                 raise SqlError("22023", "ROWS is not applicable when function does not return a set")
-            case FunctionOption(name="leakproof", value=True) if "s" not in draft.context.role.attributes:
+            case FunctionOption(name="leakproof", value=True) if not is_superuser:
                 raise SqlError("42501", "only superuser can define a leakproof function")
             case FunctionOption():
                 changes[option.name] = option.value
+            case FunctionSetting(name="role" | "session_authorization"):
+                raise unsupported("a function that sets the role")
+            case FunctionSetting(name=name, from_current=True):
+                settings[name] = parameters.shown(name)
             case FunctionSetting(name=""):
                 settings.clear()
             case FunctionSetting(name=name, values=None):
                 settings.pop(name, None)
             case FunctionSetting(name=name, values=tuple(values)):
+                parameters.changed(name, values, superuser=is_superuser)  # raises what SET would
                 settings[name] = ", ".join(map(quoted, values) if name in QUOTED_LISTS else values)
     return replace(function, settings=tuple(settings.items()), **changes)
 
@@ -178,8 +185,6 @@ def _check_pseudo_types(function: Function) -> None:
             raise needs_engine(f"a function with a parameter of type {name}")
     if (name := _pseudo_name(function.returns)) and function.returns not in (RECORD, VOID, TRIGGER):
         raise needs_engine(f"a function that returns {name}")
-    if any(name in ("role", "session_authorization") for name, _ in function.settings):
-        raise unsupported("a function that sets the role")
 
 
 def _check_replaceable(draft: Draft, old: Function, new: Function) -> None:

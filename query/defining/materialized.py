@@ -10,7 +10,7 @@ from dataclasses import replace
 from query.catalog.definitions import Column, MaterializedView
 from query.defining.columns import check_storable
 from query.defining.draft import Draft
-from query.defining.expressions import relations_in
+from query.defining.expressions import describe, relations_in
 from query.defining.planned import Populate
 from query.defining.tables import new_table
 from query.defining.views import is_temporary, kept_view
@@ -29,6 +29,8 @@ def create_materialized_view(draft: Draft, statement: CreateMaterializedView) ->
             raise SqlError("0A000", "materialized views may not be defined using bound parameters")
         if isinstance(node, tree.Insert | tree.Update | tree.Delete):
             raise SqlError("0A000", "materialized views must not use data-modifying statements in WITH")
+    if written.columns and len(written.columns) > len(describe(draft, written.query)):
+        raise SqlError("42601", "too many column names were specified")
     view = kept_view(draft, CreateView(written.name, written.columns, written.query, written.at))
     table = new_table(draft, written)
     if table is None:

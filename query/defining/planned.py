@@ -8,6 +8,7 @@ from dataclasses import field
 from mesh.dataclass import dataclass
 from query.backend import Notice
 from query.catalog.definitions import Object, Role
+from query.context.parameters import Parameters
 from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError
 from query.parse.tree import Insert, Query, Update
@@ -50,7 +51,7 @@ class Context:
     notices: list[Notice] = field(default_factory=list)
     """What there is to tell, also if the definition fails in the end."""
     sharding: DefaultSharding = DefaultSharding()
-    checks_bodies: bool = True  # the setting `check_function_bodies`
+    parameters: Parameters = field(default_factory=lambda: Parameters({}, {}, {}, DEFAULT_SETTINGS))
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ functions it may call.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from mesh.dataclass import dataclass
@@ -27,6 +28,9 @@ from query.parse.rewriting import nodes
 from query.parse.statement import parse, parse_expression
 from query.resolution.user_types import EXTENSION_TYPES, types_in
 from query.types import ELEMENT_OF, enum_of
+
+_QUALIFIED_CALL = re.compile(r'\.[^\s.("]++\s*\(|"\s*\(')
+"""A text without a match calls no user-defined function, and need not be parsed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +108,6 @@ def used_by(catalog: Catalog, found: Relation | Member) -> Iterator[tuple[Thing,
     yield from ((whole, oid) for oid in extension_uses.of_classes(catalog, found))
     for part, text in texts_of(found):
         yield from ((part, oid) for oid in (*types_in(text), *extension_uses.of_text(catalog, found, text)))
-        if "." in text:
+        if _QUALIFIED_CALL.search(text):
             calls = (node for node in nodes(tree_of(found, text)) if isinstance(node, tree.Call))
             yield from ((part, each.oid) for call in calls for each in callees(catalog, database, call))

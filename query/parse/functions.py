@@ -160,6 +160,11 @@ class Functions(Parameters):
                 self.refuse()
             return FunctionOption(word, sign * float(self.advance().text))
         if self.take("set"):
+            length = 3 if self.ahead().text == "." else 1
+            if (self.ahead(length).text, self.ahead(length + 1).text) == ("from", "current"):
+                name = self.parameter_name()
+                self.expect("from", "current")
+                return FunctionSetting(name, None, from_current=True)
             setting = self.assignment(at, local=False)
             return FunctionSetting(setting.name, setting.values)
         if self.is_word("reset"):

@@ -57,6 +57,7 @@ class FunctionSetting:
 
     name: str  # "": RESET ALL
     values: Names | None  # None: RESET, or SET … TO DEFAULT
+    from_current: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -227,9 +227,17 @@ def context_of(state: SessionState, place: Place) -> Context:
         state.parameters.shown(f"freecloud.default_{name}") for name in ("sharding", "shard_step", "shard_map")
     )
     sharding = DefaultSharding(strategy, int(step), directory)
-    checks = state.parameters.shown("check_function_bodies") == "on"
     return Context(
-        place.database, place.role, number, verifier, place.search_path, session, place.settings, [], sharding, checks
+        place.database,
+        place.role,
+        number,
+        verifier,
+        place.search_path,
+        session,
+        place.settings,
+        [],
+        sharding,
+        state.parameters,
     )
 
 

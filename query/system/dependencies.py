@@ -95,7 +95,8 @@ def _of_member(seen: Seen, member: Member) -> Iterator[Record]:
 def _uses(seen: Seen, found: Relation | Member, own: Address) -> Iterator[Record]:
     """Yield the rows for the types, functions and extensions that an object uses."""
     for part, oid in dict.fromkeys(used_by(seen.catalog, found)):
-        used = seen.catalog.find(oid)
+        if (used := seen.catalog.find(oid)) is None:  # another session has dropped what a temporary object uses
+            continue
         what = (MEMBER_TABLES[type(used)], oid) if isinstance(used, Member) else (PG_TYPE, ROW_TYPE + oid)
         if part.constraint:
             yield _needs((PG_CONSTRAINT, part.constraint), what)

@@ -61,6 +61,7 @@ FAMILIES = (
     "query.functions.keywords",
     "query.system.privileges",
     "query.system.sequences",
+    "query.system.routine_definitions",
     "query.system.sizes",
     "query.system.triggers",
     "query.system.locks",

@@ -17,6 +17,7 @@ FAMILIES: dict[str, str] = {
     "query.system.databases": "pg_namespace pg_database pg_description pg_init_privs",
     "query.system.extensions": "pg_extension pg_available_extensions pg_available_extension_versions pg_opclass",
     "query.system.locks": "pg_locks",
+    "query.system.routines": "pg_language routines parameters routine_privileges",
     "query.system.instances": "db_instances",
     "query.system.dependencies": "pg_depend pg_rewrite",
     "query.system.roles": "pg_authid pg_auth_members pg_roles pg_shadow pg_user pg_group pg_db_role_setting",

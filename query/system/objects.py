@@ -15,7 +15,6 @@ from query.errors import SqlError, unsupported
 from query.functions.library import Library
 from query.parse.dotted_names import parts_of
 from query.resolution.system_rows import system_relation, system_rows
-from query.resolution.types import format_type
 from query.system import wanted, written
 from query.system.databases import PG_CLASS, descriptions_of
 from query.system.library import seen_at, system_records
@@ -102,7 +101,6 @@ def _is_there(table: str, number: int) -> int | None:
     return 1 if number in _numbers_in(table) else None
 
 
-LIBRARY.scalar("pg_function_is_visible")(partial(_is_there, "pg_proc"))
 for _name in ("collation", "conversion", "opclass", "operator", "opfamily"):
     LIBRARY.scalar(f"pg_{_name}_is_visible")(partial(_is_there, f"pg_{_name}"))
 for _name in ("config", "dict", "parser", "template"):
@@ -178,21 +176,6 @@ def serial_sequence(moment: Moment, table: str, column: str) -> str | None:
 
 
 # --- functions ------------------------------------------------------------------------------------------------
-
-
-@LIBRARY.scalar("pg_get_function_result")
-def function_result(number: int) -> str | None:
-    found = next(system_records("pg_proc", number), None)
-    if found is None or found["prokind"] == "p":
-        return None
-    type_ = format_type(int(str(found["prorettype"])))
-    return f"SETOF {type_}" if found["proretset"] else type_
-
-
-@LIBRARY.scalar("pg_get_function_arguments", "pg_get_function_identity_arguments")
-def function_arguments(number: int) -> str | None:
-    found = next(system_records("pg_proc", number), None)
-    return None if found is None else written.arguments(found)
 
 
 @LIBRARY.scalar("pg_get_function_sqlbody")

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from itertools import product
 
 from mesh.dataclass import dataclass
-from query.catalog.definitions import Database, EnumType, Index, Role, Schema, Sequence, Table, View
+from query.catalog.definitions import Database, EnumType, Function, Index, Role, Schema, Sequence, Table, View
 from query.catalog.privileges import is_member, on_column, refuse_predefined, rights_of
 from query.context.settings import Moment
 from query.errors import SqlError
@@ -121,7 +121,7 @@ KINDS = {
 def may(seen: Seen, role: Role | None, number: int, letter: str, *, grantable: bool = False) -> bool:
     """Whether somebody has a privilege for an object, PostgreSQL's own objects among them."""
     found = seen.catalog.find(number)
-    if isinstance(found, Database | Schema | Table | View | Sequence | EnumType):
+    if isinstance(found, Database | Schema | Table | View | Sequence | EnumType | Function):
         return holds(seen.catalog, role, found, letter, grantable=grantable)
     if role is not None and "s" in role.attributes:
         return True

@@ -26,6 +26,7 @@ from query.system.names import (
     shown_relation,
     shown_type,
 )
+from query.system.routine_names import is_visible, routine_with, routines_named, shown_name, shown_signature
 from query.types import Value
 from query.values.array_form import unpack
 
@@ -76,6 +77,8 @@ def _number(record: dict[str, Value]) -> int:
 
 def _write_function(seen: Seen, number: int) -> str:
     """With the schema where the name alone would not tell which of several is meant."""
+    if (own := routine_with(seen, number)) is not None:
+        return shown_name(seen, own)
     found = next(system_records("pg_proc", number), None)
     if found is None:
         return str(number)
@@ -85,16 +88,20 @@ def _write_function(seen: Seen, number: int) -> str:
 
 def _find_function(seen: Seen, text: str) -> int | None:
     name = parts_of(text)[-1]
-    found = table("functions").lines(name)
+    found = [each.oid for each in routines_named(seen, parts_of(text))]
+    if not found or len(parts_of(text)) == 1:
+        found += [int(fields[1]) for fields in table("functions").lines(name)]
     if len(found) > 1:
         raise SqlError("42725", f'more than one function named "{text}"')
     if found:
-        return int(found[0][1])
+        return found[0]
     # What no statement can call, such as `array_in`, is in no list but the system's own.
     return next((_number(each) for each in system_records("pg_proc") if each["proname"] == name), None)
 
 
 def _write_signature(seen: Seen, number: int) -> str:
+    if (own := routine_with(seen, number)) is not None:
+        return shown_signature(seen, own)
     found = next(system_records("pg_proc", number), None)
     if found is None:
         return str(number)
@@ -108,6 +115,9 @@ def _find_signature(seen: Seen, text: str) -> int | None:
         raise SqlError("22P02", "expected a left parenthesis")
     wanted = [find_type(seen, argument) for argument in arguments.split(",") if argument.strip()]
     named = parts_of(name)[-1]
+    for own in routines_named(seen, parts_of(name)):
+        if list(own.signature) == wanted and (len(parts_of(name)) > 1 or is_visible(seen, own)):
+            return own.oid
     numbers = (int(fields[1]) for fields in table("functions").lines(named))
     records = (record for number in numbers for record in system_records("pg_proc", number))
     return next((_number(each) for each in records if unpack(each["proargtypes"])[1] == wanted), None)

@@ -11,7 +11,7 @@ from functools import lru_cache
 from query.catalog.definitions import Table, View
 from query.extensions.signatures import extension_with
 from query.resolution.user_types import enum_in
-from query.system import extensions
+from query.system import extensions, routines
 from query.system.enum_types import OF_ENUM_ARRAYS, OF_ENUMS, enums_of, type_rows
 from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.names import ROW_ARRAY, ROW_TYPE
@@ -109,11 +109,13 @@ def type_of_rows(seen: Seen, number: int) -> Iterator[Record]:
 def functions(seen: Seen) -> Iterator[Record]:
     yield from system_records("pg_proc")
     yield from extensions.function_rows(seen)
+    yield from routines.function_rows(seen)
 
 
 @TABLES.found_by("pg_proc", "oid")
 def function_with(seen: Seen, number: int) -> Iterator[Record]:
     yield from system_records("pg_proc", number)
+    yield from routines.function_rows(seen, number)
     if extension_with(number):
         yield from (row for row in extensions.function_rows(seen) if row["oid"] == number)
 

@@ -26,7 +26,7 @@ from query.system.names import (
     shown_relation,
     shown_type,
 )
-from query.system.routine_names import is_visible, routine_with, routines_named, shown_name, shown_signature
+from query.system.routine_names import is_visible, named_with, routines_named, shown_name, shown_signature
 from query.types import Value
 from query.values.array_form import unpack
 
@@ -77,7 +77,7 @@ def _number(record: dict[str, Value]) -> int:
 
 def _write_function(seen: Seen, number: int) -> str:
     """With the schema where the name alone would not tell which of several is meant."""
-    if (own := routine_with(seen, number)) is not None:
+    if (own := named_with(seen, number)) is not None:
         return shown_name(seen, own)
     found = next(system_records("pg_proc", number), None)
     if found is None:
@@ -100,7 +100,7 @@ def _find_function(seen: Seen, text: str) -> int | None:
 
 
 def _write_signature(seen: Seen, number: int) -> str:
-    if (own := routine_with(seen, number)) is not None:
+    if (own := named_with(seen, number)) is not None:
         return shown_signature(seen, own)
     found = next(system_records("pg_proc", number), None)
     if found is None:

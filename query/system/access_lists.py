@@ -19,7 +19,7 @@ def access_list(catalog: Catalog, found: Grantable) -> Value:
     """All grants of an object; NULL if nobody has said anything."""
     if not grants_on(found):
         return None
-    return listed([written(catalog, grant) for grant in all_grants(found)])
+    return listed([written(catalog, grant) for grant in all_grants(found) if grant.privileges])
 
 
 def access_list_of_column(catalog: Catalog, found: Grantable, column: int) -> Value:

@@ -6,6 +6,8 @@ through psycopg, as most programs come, with an aggregate of 100,000 rows beside
 that leads and at another one. All by unix sockets.
 
 TPC-B's tables have 64 branches here, so that 64 clients do not all wait for one row, and 100,000 accounts in all.
+
+The parts `200k-rows` and `2m-rows` take one COPY, a GROUP BY and a join over that many rows, and peak memory.
 """
 
 from __future__ import annotations
@@ -28,6 +30,7 @@ from bench.machine import ROOT
 from bench.meshes import leader_of, mesh, scratch
 from bench.postgres import PostgresPair, missing_postgres
 from bench.samples import NotMeasuredError, median
+from bench.sql_bulk import SIZES, measure_size
 from bench.sql_clients import ACCOUNTS, ACTS, BRANCHES
 from tests.e2e.cluster import Cluster
 
@@ -94,6 +97,14 @@ LEADER_P50_S, ELSEWHERE_P50_S = 0.001, 0.002
 def measure(run: Run) -> None:
     if missing := missing_postgres():
         raise NotMeasuredError(missing)
+    if set(run.parts) - SIZES.keys():
+        _measure_small_statements(run)
+    for part, rows in SIZES.items():
+        if part in run.parts:
+            measure_size(run, rows if run.count >= CLAIM.full else rows // 10)
+
+
+def _measure_small_statements(run: Run) -> None:
     with ExitStack() as stack:
         folder = stack.enter_context(scratch())
         ours = stack.enter_context(mesh(folder, 3))
@@ -182,7 +193,7 @@ def _psycopg(load: str, conninfo: str, clients: int) -> Callable[[], dict[str, f
     return take
 
 
-PARTS = (*(load.name for load in LOADS), "psycopg", "latency")
+PARTS = (*(load.name for load in LOADS), "psycopg", "latency", *SIZES)
 CLAIM = Claim("sql", __doc__ or "", measure, smoke=3, full=5, parts=PARTS)
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from query.execution.changed_rows import ChangedRow
 from query.execution.moving import MovedRow
 from query.execution.pieces import PIECE_BYTES, check_row
 from query.prepared import Row
+from query.types import Value
 
 BATCH_ROWS = 500
 
@@ -28,7 +29,8 @@ def _columns(table: Table) -> str:
 def _select(connection: apsw.Connection, table: Table, first: str, condition: str) -> Iterator[Row]:
     """Yield `_n`, the `first` columns and the values, in the order of writing. No query stays open between rows."""
     rows = f"FROM x{table.oid} WHERE _n > ? AND {condition} ORDER BY _n LIMIT {BATCH_ROWS}"
-    text, last = f"SELECT _n, {first}{_columns(table)} {rows}", 0
+    text = f"SELECT _n, {first}{_columns(table)} {rows}"
+    last: Value = 0
     while batch := connection.execute(text, (last,)).fetchall():
         yield from batch
         if len(batch) < BATCH_ROWS:

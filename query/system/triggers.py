@@ -127,13 +127,13 @@ def definition(moment: Moment, oid: int, is_pretty: int = 0) -> str | None:
 
 
 def _condition(seen: Seen, trigger: Trigger, *, is_pretty: bool) -> str:
-    speller = written._speller(seen, is_pretty=is_pretty)
+    speller = written.new_speller(seen, is_pretty=is_pretty)
     try:
         found = parse_expression(trigger.when)
         speller.meanings.bind(found, condition_scope(speller.meanings, seen.catalog.table(trigger.table), OLD, NEW))
         return in_lines(speller.condition(found))
     except (SqlError, RecursionError):  # a backup needs it all the same
-        return written._named(seen, trigger.when)
+        return written.with_relation_names(seen, trigger.when)
 
 
 def _call(seen: Seen, trigger: Trigger) -> str:

@@ -56,7 +56,7 @@ def default_node(column: Column) -> str:
 
 def node(seen: Seen, table: Table | None, text: str, *, is_pretty: bool = False) -> str:
     """A `pg_node_tree` of the system's tables: a default, a condition, or the expressions of an index."""
-    speller = _speller(seen, is_pretty=is_pretty)
+    speller = new_speller(seen, is_pretty=is_pretty)
     if assigned := _ASSIGNED.fullmatch(text):
         text = assigned[3]
     try:
@@ -68,17 +68,17 @@ def node(seen: Seen, table: Table | None, text: str, *, is_pretty: bool = False)
             return in_lines(speller.assigned(terms[0], int(assigned[1]), int(assigned[2])))
         return in_lines(listed(speller.typed(term, BOOL) for term in terms))
     except (SqlError, RecursionError):  # a backup needs it all the same
-        return _named(seen, text)
+        return with_relation_names(seen, text)
 
 
 def _meanings(seen: Seen, table: Table, *texts: str) -> list[Bound]:
     """Of expressions over the columns of a table."""
-    speller = _speller(seen, is_pretty=False)
+    speller = new_speller(seen, is_pretty=False)
     scope = _scope(speller, table)
     return [speller.meanings.bind(parse_expression(text), scope) for text in texts]
 
 
-def _named(seen: Seen, text: str) -> str:
+def with_relation_names(seen: Seen, text: str) -> str:
     """As the catalog keeps it, but relations have their names instead of their numbers."""
     text = with_enum_names(seen.catalog, seen.database.oid, type_path(seen), text)
     text = with_extension_schemas(seen.catalog, seen.database.oid, text)
@@ -89,7 +89,7 @@ def _scope(speller: Speller, table: Table | None) -> Scope:
     return Scope() if table is None else Scope(speller.meanings.table_scan(table, None, "", 0)[1])
 
 
-def _speller(seen: Seen, *, is_pretty: bool) -> Speller:
+def new_speller(seen: Seen, *, is_pretty: bool) -> Speller:
     path = (PG_TEMP, *seen.moment.search_path)
     context = Context(seen.catalog, seen.database.oid, seen.role, path, seen.moment.settings, may_fail=True)
 
@@ -168,7 +168,7 @@ def _of_index(seen: Seen, found: Index, kept: str, *, is_pretty: bool) -> str:
         before, after = map(comparable, _meanings(seen, table, kept, text))
         if before == after:
             return text
-    return _named(seen, kept)
+    return with_relation_names(seen, kept)
 
 
 def index_column(seen: Seen, number: int, place: int, *, is_pretty: bool) -> str | None:
@@ -225,7 +225,7 @@ def _when(part: Key | ForeignKey) -> str:
 
 def query(seen: Seen, view: View, *, is_pretty: bool = False) -> str:
     """What a view stands for, as a statement whose columns have the view's names."""
-    found, speller = query_of(view), _speller(seen, is_pretty=is_pretty)
+    found, speller = query_of(view), new_speller(seen, is_pretty=is_pretty)
     speller.meanings.context.seen = dict(zip(view.needs, view.seen, strict=True))
     try:
         speller.meanings.query(found, None)
@@ -234,7 +234,7 @@ def query(seen: Seen, view: View, *, is_pretty: bool = False) -> str:
         speller.meanings.query(query_of(replace(view, query=text)), None)  # or it could not be restored here
         return f"{text};"
     except (SqlError, RecursionError):  # a backup needs it all the same
-        return _named(seen, _as_kept(with_later_columns_aside(seen.catalog, view)))
+        return with_relation_names(seen, _as_kept(with_later_columns_aside(seen.catalog, view)))
 
 
 def _as_kept(view: View) -> str:

@@ -61,8 +61,10 @@ class TunnelEnds:
                 locks.go_by(KeeperElsewhere(locks, partial(self._pass, tunnel)) if tunnel else None)
                 if is_leader:
                     self._advisory.lead()
+                elif locks.keeper is not None:
+                    self._advisory.follow(Link(partial(self._pass, tunnel), locks.keeper.name_of))
                 else:
-                    self._advisory.follow(locks.keeper and Link(partial(self._pass, tunnel), locks.keeper.name_of))
+                    self._advisory.follow(None)
             case AdvisoryLocksKnown():
                 self._advisory.is_supported = True
             case TenuresKnown():

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from query.errors import unsupported
+from query.execution.prompt import PromptTransaction
 from query.execution.table_locks import WRITING
 from query.execution.transaction import Transaction
 from query.locking.advisory.messages import Listed, Lock
@@ -72,6 +73,6 @@ def all_locks(state: SessionState) -> Sequence[Listed]:
 
 def fence(state: SessionState) -> None:
     """Make the commit that follows depend on the session's advisory locks. Raises 57P01 if they are lost."""
-    if state.advisory and state.transaction is not None:
-        for lease, unchanged in state.advisory.fence().items():
-            state.transaction.reads[lease] = unchanged
+    if state.advisory:
+        assert isinstance(state.transaction, PromptTransaction), "sessions have no others"
+        state.transaction.reads.update(state.advisory.fence())

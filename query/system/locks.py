@@ -99,7 +99,7 @@ def _locked(seen: Seen, row: LockRow) -> Record | None:
     if (lock := row.advisory) is not None:
         key: Record = {"classid": lock.key >> 32 & WORD, "objid": lock.key & WORD, "objsubid": 1 + lock.is_pair}
         mode = "ShareLock" if lock.is_shared else "ExclusiveLock"
-        return {"locktype": "advisory", "database": lock.database, "mode": mode} | key
+        return {"locktype": "advisory", "database": lock.database, "mode": mode, **key}
     if not row.table:
         return {"locktype": "transactionid", "mode": "ShareLock"}
     if not isinstance(table := seen.catalog.find(row.table), Table):

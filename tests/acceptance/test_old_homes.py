@@ -71,7 +71,7 @@ from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
 from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
-from tests.tools import homes, s3_homes
+from tests.tools import homes, s3_homes, sql_homes
 from tests.tools.homes import FILES, FILES_LEVEL, HOMES, VERSIONS_LEVEL, has_sql, level_of
 
 GUESTS = sorted(HOMES.glob("guest-*.tar.xz"))
@@ -113,6 +113,10 @@ def has_telemetry(fixture: Path) -> bool:
 
 def has_s3(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= s3_homes.S3_LEVEL
+
+
+def has_sql_objects(fixture: Path) -> bool:
+    return fixture.name.startswith("level-") and level_of(fixture) >= sql_homes.SQL_OBJECTS_LEVEL
 
 
 def has_dashboard(fixture: Path) -> bool:
@@ -417,6 +421,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         check_providers(node)
     if has_shards(fixture):
         check_shards(node)
+    if has_sql_objects(fixture):
+        sql_homes.check_sql_objects(node)
     if has_telemetry(fixture):
         check_telemetry(node)
     if remote is not None:

@@ -46,6 +46,7 @@ from tests.providers.double import cloud
 from tests.providers.render import RenderDouble
 from tests.providers.vercel import VercelDouble
 from tests.tools.s3_homes import S3_LEVEL, use_s3
+from tests.tools.sql_homes import SQL_OBJECTS_LEVEL, use_sql_objects
 
 HOMES = ROOT / "tests" / "acceptance" / "homes"
 
@@ -256,6 +257,8 @@ def fill(node: Daemon, kind: str, level: int, folder: Path) -> None:
         do("db", "query", statement)
     if level >= SHARDS_LEVEL and kind == "level":
         use_shards(node, folder)
+    if level >= SQL_OBJECTS_LEVEL and kind == "level":
+        use_sql_objects(node)
     if kind in ("buckets", "rekey"):
         for bucket in BUCKETS:
             do("storage", "mb", bucket)

@@ -288,7 +288,7 @@ class PgServer:
         self._sessions[number] = key, session
         watch = IdleWatch(protocol, line, session)
         self._watches.add(watch)
-        session.end_by(lambda why: line.end(why and FatalError(why.sqlstate, why.what, detail=why.detail)))
+        session.end_by(lambda why: line.end(FatalError(why.sqlstate, why.what, detail=why.detail) if why else None))
         line.call_when_gone(partial(nursery.start_soon, self._end_in_vain, line, session))
         conversation = Conversation(protocol, session, line, self._limits, self._known)
         self._databases[conversation] = database

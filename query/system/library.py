@@ -15,10 +15,13 @@ from query.context.settings import Moment
 from query.errors import unsupported
 from query.resolution.system_rows import SystemColumn, system_relation, system_rows, system_rows_of
 from query.resolution.types import type_of
-from query.types import Value
+from query.types import XID, Value
 from query.values.array_form import listed
 
 Record = dict[str, Value]
+
+FIRST_NORMAL_ID = 3
+"""PostgreSQL reserves the lower transaction ids."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +81,8 @@ def usual_value(column: SystemColumn) -> Value:
     """Of a column that a row says nothing about: NULL, or the nothing that there is of its type."""
     if not column.not_null:
         return None
+    if column.type == XID:  # ids never wrap around here, so `age(datfrozenxid)` must not look infinite
+        return FIRST_NORMAL_ID if column.name.endswith("frozenxid") else 0
     type_ = type_of(column.type)
     if type_.category == "A":
         return listed(())

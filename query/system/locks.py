@@ -13,14 +13,13 @@ from query.catalog.definitions import Table
 from query.context.function_context import LockRow
 from query.context.settings import Moment
 from query.functions.library import Library, Scalar
-from query.system.library import Record, Seen, SystemTables, seen_at
+from query.system.library import FIRST_NORMAL_ID, Record, Seen, SystemTables, seen_at
 from query.types import Value
 
 LIBRARY = Library()
 TABLES = SystemTables()
 
 WORD = 2**32 - 1
-FIRST_NORMAL_ID = 3
 
 
 def _key(numbers: tuple[int, ...]) -> tuple[int, bool]:

@@ -138,7 +138,7 @@ show xmloption;
 set gin_pending_list_limit='1GB';
 show gin_pending_list_limit;
 set tcp_keepalives_idle=5;
-set transaction_timeout=1;
+set transaction_timeouts=1;
 set idle_in_transaction_session_timeout='1d';
 show idle_in_transaction_session_timeout;
 set plan_cache_mode=force_generic_plan;

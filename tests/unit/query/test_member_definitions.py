@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from query.catalog.definitions import CATALOG, NEWER_KIND, EnumType
+from query.defining.enums import LABELS_MAX
 from query.errors import SqlError
 from query.parse.functions import ATTACH_HINT
 from query.parse.statement import split
@@ -126,3 +127,12 @@ async def test_a_database_is_dropped_with_all_its_objects(tmp_path: Path) -> Non
     await inside.close()
     await say(session, "DROP DATABASE other")
     assert set(session.state.stored_catalog().objects) == {each.oid for each in FIRST_OBJECTS}
+
+
+async def test_enums_and_function_bodies_are_bounded(tmp_path: Path) -> None:
+    (session,) = await sessions_at(tmp_path, 1)
+    labels = ", ".join(f"'{number}'" for number in range(LABELS_MAX))
+    await say(session, f"CREATE TYPE large AS ENUM ({labels})")
+    assert await refusal(session, "ALTER TYPE large ADD VALUE 'more'") == "54000"
+    body = "SELECT 1" + " " * CATALOG.limits.text_bytes_max
+    assert await refusal(session, f"CREATE FUNCTION f() RETURNS int LANGUAGE sql AS '{body}'") == "54000"

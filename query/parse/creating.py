@@ -100,9 +100,9 @@ class Creating(Members):
         at = self.next.at
         name = self.names()
         if self.take("of"):
-            raise unsupported("CREATE TABLE OF type", position=at + 1)
+            raise needs_engine("CREATE TABLE OF type", at)
         if self.is_word("partition", "of"):
-            raise unsupported("a partitioned table", position=at + 1)
+            raise needs_engine("a partitioned table", at)
         if self._has_only_names():
             columns = self.column_names() if self.is_mark("(") else ()
             parameters, sharding, on_commit = self._behind_table(at)
@@ -137,9 +137,9 @@ class Creating(Members):
 
     def _behind_table(self, at: int) -> tuple[Names, ShardOptions, str]:
         if self.is_word("inherits"):
-            raise unsupported("table inheritance", position=at + 1)
+            raise needs_engine("table inheritance", at)
         if self.is_word("partition", "by"):
-            raise unsupported("a partitioned table", position=at + 1)
+            raise needs_engine("a partitioned table", at)
         if self.take("using"):
             self.table_method()
         has_parameters = not self.take("without", "oids") and self.take("with")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from query.errors import SqlError, unsupported
+from query.errors import SqlError, Unsupported, unsupported
 from query.parse.parameters import Parameters
 from query.parse.routine_tree import CreateFunction, Do, FunctionOption, FunctionSetting, MemberName, ParameterClause
 from query.parse.table_tree import Names
@@ -39,7 +39,7 @@ FLAGS: dict[str, tuple[str, str | bool]] = {
 
 def needs_engine(what: str, at: int = -1) -> SqlError:
     """Make the 0A000 error for a feature that only an attached PostgreSQL server has."""
-    return SqlError("0A000", unsupported(what).what, hint=ATTACH_HINT, position=at + 1)
+    return Unsupported("0A000", unsupported(what).what, hint=ATTACH_HINT, position=at + 1)
 
 
 class Functions(Parameters):

@@ -7,7 +7,9 @@ select applications. A statement may fail only if it fails in PostgreSQL too. Th
     backup      the node's, and that of a copy on the node made with `freecloud db backup` and `restore`
     postgresql  PostgreSQL's, of a copy of the node's database and of a copy of its own
 
-The last comparison leaves out the contents of rows, because migrations insert times and random keys.
+The last comparison leaves out the contents of rows, because migrations insert times and random keys. It also
+leaves out two known differences: a node reserves several values of a sequence at a time, and its schema `public` has
+an ordinary owner and no comment.
 """
 
 from __future__ import annotations
@@ -34,6 +36,8 @@ from tests.tools.homes import running
 
 PROGRAM_S_MAX = 1800
 LINES_SHOWN = 30
+
+KNOWN_ENTRIES = re.compile(r"Name: (.*; Type: SEQUENCE SET|public; Type: SCHEMA|SCHEMA public; Type: COMMENT);")
 
 
 class StepFailed(Exception):
@@ -74,18 +78,20 @@ class Database:
         return self
 
 
-def comparable(dump: str, *, with_rows: bool) -> list[str]:
-    """Return a dump's lines, with each table's rows sorted or counted."""
+def comparable(dump: str, *, exact: bool) -> list[str]:
+    """Return a dump's lines with rows sorted. Unless `exact`, count rows and leave out the known differences."""
+    if not exact:
+        dump = "\n--\n-- ".join(entry for entry in dump.split("\n--\n-- ") if not KNOWN_ENTRIES.match(entry))
 
     def rows(found: re.Match[str]) -> str:
         lines = sorted(found[2].splitlines(keepends=True))
-        return found[1] + ("".join(lines) if with_rows else f"{len(lines)} rows\n")
+        return found[1] + ("".join(lines) if exact else f"{len(lines)} rows\n")
 
     return re.sub(r"(?ms)^(COPY [^\n]* FROM stdin;\n)(.*?)^\\\.$", rows, dump).splitlines()
 
 
-def differences(expected: str, found: str, *, with_rows: bool = True) -> list[str]:
-    before, after = (comparable(dump, with_rows=with_rows) for dump in (expected, found))
+def differences(expected: str, found: str, *, exact: bool = True) -> list[str]:
+    before, after = (comparable(dump, exact=exact) for dump in (expected, found))
     return [line for line in list(difflib.unified_diff(before, after, n=0, lineterm=""))[2:] if line[0] != "@"]
 
 
@@ -117,7 +123,7 @@ def check(node: Daemon, postgres: str, folder: Path, *, load_only: bool) -> Iter
         return
     dump = loaded.dump()
     copied = theirs("_copy").restore(original.dump()).dump()
-    yield "postgresql", differences(copied, theirs("_moved").restore(dump).dump(), with_rows=False)
+    yield "postgresql", differences(copied, theirs("_moved").restore(dump).dump(), exact=False)
     yield "pg_dump", differences(dump, ours("_copy").restore(dump).dump())
     yield "backup", differences(dump, back_up_and_restore(node, loaded, ours("_restored")).dump())
 

@@ -16,7 +16,7 @@ from query.bind.equalities import Equalities
 from query.bind.extension_calls import operator_called
 from query.bind.folding import folded
 from query.bind.guesses import missing_column, missing_relation
-from query.bind.records import fields_of, taken_apart
+from query.bind.records import fields_are_null, fields_of, taken_apart
 from query.bind.rows_compared import rows_compared
 from query.bind.scope import Relation, Scope
 from query.bound.bound import (
@@ -261,6 +261,8 @@ class Expressions(Equalities):
             if isinstance(operand, RowOf):
                 each = tuple(IsWhat(item, "null", found.negated) for item in operand.items)
                 return Logic("and", each)
+            if operand.type == RECORD and (known := fields_of(operand) or self._fields(found.operand, scope)):
+                return fields_are_null(operand, known, negated=found.negated)
             return IsWhat(operand, "null", found.negated)
         word = f"IS {'NOT ' if found.negated else ''}{found.what.upper()}"
         what = "null" if found.what == "unknown" else found.what

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from query.bind.blanks import PADDED
-from query.bound.bound import Apply, Bound, Constant, RowOf
+from query.bound.bound import Apply, Bound, Constant, IsWhat, Logic, RowOf
 from query.bound.routine_calls import Field, shape_of
+from query.bound.volatile import once
 from query.types import INT4, RECORD
 
 
@@ -25,3 +26,12 @@ def taken_apart(record: Bound, fields: Sequence[Field]) -> RowOf:
         function = "record_field_whole" if type_ in PADDED and typmod < 0 else "record_field"
         items.append(Apply(type_, function, (record, Constant(INT4, place)), typmod))
     return RowOf(RECORD, tuple(items), tuple(name for name, _, _ in fields))
+
+
+def fields_are_null(record: Bound, fields: Sequence[Field], *, negated: bool) -> Bound:
+    """Bind `record IS [NOT] NULL`, which has to hold for every field."""
+
+    def test(value: Bound) -> Bound:
+        return Logic("and", tuple(IsWhat(item, "null", negated) for item in taken_apart(value, fields).items))
+
+    return once(test, record)

@@ -26,7 +26,7 @@ from query.types import Value
 if TYPE_CHECKING:
     from query.session.routine_host import RoutineHost
 
-RESTARTS_MAX = 2000
+RESTARTS_MAX = 1000
 """Calls for which one statement begins again. Each attempt replays all earlier calls."""
 
 OLD_PLANS_MAX = 20
@@ -37,10 +37,9 @@ MOVE_IT = "Call the function as a whole column of a SELECT, or in a loop of a DO
 class NeedsSession(Exception):
     """An inline call has to write or wait. It has left nothing behind."""
 
-    def __init__(self) -> None:
+    def __init__(self, shape: Value = None, arguments: Sequence[Value] = ()) -> None:
         super().__init__()
-        self.shape: Value = None
-        self.arguments: Sequence[Value] = ()
+        self.shape, self.arguments = shape, arguments
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +81,11 @@ class CallingStatement:
         self._restarts = 0
         self._written: frozenset[int] = frozenset()
         self._called: set[Value] = set()
+
+    @property
+    def is_expression(self) -> bool:
+        """Whether the statement is a SELECT without FROM."""
+        return self._plan.read is not None and " FROM " not in self._plan.read.text
 
     def restart(self) -> None:
         """Forget the calls and notices of the current attempt."""

@@ -18,6 +18,7 @@ from query.prepared import Execution, Row
 from query.routines.host import Result
 from query.session import away, transactions
 from query.session.calling_statements import CallingStatement
+from query.session.retries import TRIES_MAX
 from query.session.state import Arguments
 from query.shards.writing.involvement import sharded_tables
 from query.types import Value
@@ -29,7 +30,6 @@ if TYPE_CHECKING:
 
 Planning = Callable[[], Awaitable[tuple[Plan, Sequence[Value]]]]
 
-TRIES_MAX = 20
 FETCHED = 1000
 ROWS_MAX = 1_000_000
 """Rows that one statement may return to procedural code, which keeps them in memory."""
@@ -39,14 +39,14 @@ TRANSACTION_CONTROL = (
     *(commands.Savepoint, commands.Release, commands.RollbackTo),
 )
 
-NEED_THE_SESSION = OF_THE_SESSION - {"pg_currval_oid", "pg_lastval"}
+NEED_THE_SESSION = OF_THE_SESSION - {"pg_currval_oid", "pg_lastval", "pg_pgcrypto_crypt"}
 
 
 def can_run_inline(plan: Plan) -> bool:
     """Return whether a statement only reads, and neither waits nor changes the session."""
     if plan.read is None or not plan.only_reads:
         return False
-    return not any(name in NEED_THE_SESSION or "advisory" in name for name in plan.read.functions)
+    return not any(name in NEED_THE_SESSION for name in plan.read.functions)
 
 
 def refuse_misplaced(plan: Plan, text: str, *, may_write: bool) -> None:
@@ -98,19 +98,13 @@ async def execute_calling(
     async def planning() -> tuple[Plan, Sequence[Value]]:
         return await host.session.current_plan(prepared), parameters
 
-    state, parameters_before, notices = host.state, host.state.parameters, len(host.state.notices)
-    try:
-        with host.statement():
-            if state.held is not None:
-                await away.fetch_held(state)
-            result = await _calling(host, prepared.text, planning, None)
-        if is_last:
-            await host.session.finish()
-    except SqlError as error:
-        if is_last and error.sqlstate == "40001":  # the transaction begins again
-            state.set(parameters_before)
-            del state.notices[notices:]
-        raise
+    state = host.state
+    with host.statement():
+        if state.held is not None:
+            await away.fetch_held(state)
+        result = await _calling(host, prepared.text, planning, None)
+    if is_last:
+        await host.session.finish()
     return carried_out(result.tag, result.columns, result.rows)
 
 
@@ -172,9 +166,14 @@ async def _fetch(execution: Execution, limit: int | None, *, is_bounded: bool) -
     rows = list(found := await execution.fetch(FETCHED))
     while len(found) == FETCHED:
         rows += (found := await execution.fetch(FETCHED))
-        if is_bounded and len(rows) > ROWS_MAX:
-            raise SqlError("54000", f"a query in a function or DO block returned more than {ROWS_MAX} rows")
+        if is_bounded:
+            refuse_too_many(rows)
     return rows
+
+
+def refuse_too_many(rows: Sequence[Row]) -> None:
+    if len(rows) > ROWS_MAX:
+        raise SqlError("54000", f"a query in a function or DO block returned more than {ROWS_MAX} rows")
 
 
 async def do(host: RoutineHost, statement: Do, *, is_alone: bool) -> Execution:

@@ -50,7 +50,7 @@ DEPTH_MAX = 500
 INLINE_DEPTH_MAX = 8
 """Levels that share one Python stack."""
 
-INLINE_S = 1.0
+INLINE_S = 0.25
 """A longer call gives up its thread and begins again in the session, where it takes turns with other sessions."""
 
 TURN_S = 0.0005
@@ -255,9 +255,11 @@ class RoutineHost:
         with state.connection.other_moment(partial(state.moment, state.statement_us)):
             cursor = state.connection.run(query, inputs)
             try:
-                return list(islice(cursor, limit))
+                rows = list(islice(cursor, nested_statements.ROWS_MAX + 1 if limit is None else limit))
             finally:
                 cursor.close(force=True)
+        nested_statements.refuse_too_many(rows)
+        return rows
 
     def _execute_inline(self, plan: Plan, inputs: Sequence[Value], limit: int | None) -> Result:
         if plan.read is None or not nested_statements.can_run_inline(plan):
@@ -297,7 +299,6 @@ class RoutineHost:
             if self._inline_depth >= INLINE_DEPTH_MAX and self.current is not None:
                 raise NeedsSession
             return self._call_inline(shape, arguments)
-        self.state.tools.runner.require_thread()
         if self.current is None:
             return self._call_outermost(shape, arguments, None)
         call = partial(self._call_outermost, shape, arguments, self.current.hidden_from(shape))
@@ -305,6 +306,10 @@ class RoutineHost:
 
     def _call_outermost(self, shape: Value, arguments: Sequence[Value], hidden: Hidden | None) -> Returned:
         state, transaction = self.state, self.state.own_transaction()
+        if self._depth >= INLINE_DEPTH_MAX and self.current is not None and self.current.is_expression:
+            self.last_hidden = hidden  # deep in a recursion, an inline attempt would most likely be wasted
+            raise NeedsSession(shape, arguments)
+        state.tools.runner.require_thread()
         connection, overlay = state.connection, state.tools.overlay
         notices, taken, before = len(state.notices), len(transaction.taken), (self._hidden, overlay.is_query_open)
         self._hidden, self._inline_ends = hidden or self._hidden, time.monotonic() + INLINE_S

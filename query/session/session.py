@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping, Sequence
 from functools import partial
-from itertools import count
 from math import inf
 from weakref import ref
 
@@ -32,13 +31,13 @@ from query.prepared import Execution, Prepared, Row
 from query.session import at_once, away, commands, cursors, setting, transactions
 from query.session.queries import open_reading, read_asking
 from query.session.read_levels import NEWEST, see
+from query.session.retries import TRIES_MAX, execute_within
 from query.session.state import Arguments, SessionState, now_us
 from query.session.told_types import made_sure
 from query.shards.writing.involvement import is_involved
 from query.types import Value
 
 BARRIER_S = 10.0
-TRIES_MAX = 20
 
 NOT_THERE = ("42", "3F", "22")
 """SQLSTATEs that begin so may be about something that another node has just defined, unknown to this one."""
@@ -275,7 +274,7 @@ class SqlSession:
         state.tools.runner.may_leave = partial(away.may_go, state, prepared, is_alone=is_alone)
         if is_last and state.transaction is None and plan.is_simple_read:
             return await self._read(prepared, parameters)
-        return await self._execute_within(prepared, parameters, state.own_transaction(), is_alone=is_alone)
+        return await execute_within(self, prepared, parameters, state.own_transaction(), is_alone=is_alone)
 
     async def command(self, prepared: PreparedStatement, given: Arguments) -> Execution:
         state, statement = self.state, prepared.plan.statement
@@ -326,31 +325,6 @@ class SqlSession:
         notice = await see(state.shared.access, state.bearings, only_reads=only_reads, deadline=deadline)
         if notice is not None:
             state.notices.append(notice)
-
-    async def _execute_within(
-        self, prepared: PreparedStatement, parameters: Sequence[Value], transaction: Transaction, *, is_alone: bool
-    ) -> Execution:
-        """Execute a statement of a transaction, anew if somebody else was quicker and nobody is the wiser."""
-        state = self.state
-        state.has_own |= not prepared.plan.only_reads
-        mark = state.tools.runner.replay.position
-        for attempt in count(1):
-            state.tools.runner.replay.position = mark
-            try:
-                return await self.execute_once(prepared, parameters, transaction, is_last=is_alone)
-            except OldPlan:
-                if attempt == TRIES_MAX:
-                    raise
-                state.stored_catalog()
-            except SqlError as error:
-                if transaction.savepoints and error.sqlstate.startswith("23"):
-                    transaction.note_read(prepared.plan, has_failed=True)
-                # What came before it in a pipeline belongs to the same transaction, and would be forgotten.
-                if error.sqlstate != "40001" or not is_alone or attempt == TRIES_MAX:
-                    raise
-                transaction.end()
-                transaction = state.transaction = state.new_transaction()
-        raise AssertionError("the last attempt raises")
 
     async def execute_once(
         self, prepared: PreparedStatement, parameters: Sequence[Value], transaction: Transaction, *, is_last: bool

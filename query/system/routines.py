@@ -30,7 +30,14 @@ MODES = {"i": "IN", "v": "IN", "b": "INOUT", "o": "OUT", "t": "OUT"}
 @TABLES.table("pg_language")
 def languages(seen: Seen) -> Iterator[Record]:
     yield from system_records("pg_language")
-    yield {"oid": LANGUAGES["plpgsql"], "lanname": "plpgsql", "lanowner": 10, "lanispl": 1, "lanpltrusted": 1}
+    handlers: Record = {"lanplcallfoid": 13560, "laninline": 13561, "lanvalidator": 13562}  # psql's \dL tests one
+    yield handlers | {
+        "oid": LANGUAGES["plpgsql"],
+        "lanname": "plpgsql",
+        "lanowner": 10,
+        "lanispl": 1,
+        "lanpltrusted": 1,
+    }
 
 
 def _routines(seen: Seen) -> Iterator[Function]:

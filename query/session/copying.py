@@ -147,7 +147,7 @@ class _Inserting:
         self._count += count
         if self._count >= LARGE_ROWS and self._session.copied_together > ROWS_IN:
             self._sizes, self._parameters_max = LARGE_TOGETHER, LARGE_PARAMETERS_MAX
-        if not is_last or self._count > count:  # a COPY of one batch is small
+        if not (is_last and transaction.tools.overlay.has_few_rows):
             spill = partial(transaction.tools.overlay.spill, transaction.tools.access.spill)
             await transaction.tools.runner.run_between(spill, is_long=False)
         if is_last and self._ahead:

@@ -252,6 +252,12 @@ class Index:
     comment: str = ""
 
 
+@CATALOG.message("catalog.referenced-index")
+@dataclass(frozen=True, slots=True)
+class ReferencedIndex(Index):
+    """A unique index that a foreign key has referenced. Nodes below feature level 20 reject such a foreign key."""
+
+
 @CATALOG.message("catalog.unbuilt-index")
 @dataclass(frozen=True, slots=True)
 class UnbuiltIndex(Index):

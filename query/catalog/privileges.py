@@ -21,6 +21,7 @@ from query.catalog.definitions import (
     Instance,
     MaterializedView,
     Object,
+    ReferencedIndex,
     Role,
     Schema,
     Sequence,
@@ -90,6 +91,7 @@ KINDS: dict[type, str] = {
     Instance: "database",
     MaterializedView: "materialized view",
     ShardedTable: "table",
+    ReferencedIndex: "index",
     UnbuiltIndex: "index",
 }
 

@@ -6,13 +6,24 @@ Source: PostgreSQL 15, `parse_utilcmd.c` (transformIndexConstraint), `tablecmds.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 
 from query.bind.coercions import located
 from query.catalog.catalog import PG_TEMP
-from query.catalog.definitions import Check, Column, ForeignKey, Index, Key, MaterializedView, ShardedTable, Table
+from query.catalog.definitions import (
+    Check,
+    Column,
+    ForeignKey,
+    Index,
+    Key,
+    MaterializedView,
+    ReferencedIndex,
+    ShardedTable,
+    Table,
+)
 from query.catalog.padded_references import may_be_padded, padding_refusal
 from query.catalog.privileges import require
+from query.catalog.referenced import can_be_referenced
 from query.defining.columns import find_column, with_column
 from query.defining.draft import Draft
 from query.defining.expressions import bind, columns_in, stored, uses
@@ -184,8 +195,11 @@ def _require_key(draft: Draft, target: Table, wanted: tuple[int, ...]) -> None:
     fitting = [key for key in target.keys if sorted(key.columns) == sorted(wanted)]
     if not all(key.deferrable for key in fitting):
         return
-    if any(_is_key(index, wanted) for index in draft.catalog.indexes(target.oid)):
-        raise unsupported("a foreign key that references a unique index instead of a unique constraint")
+    if indexes := [index for index in draft.catalog.indexes(target.oid) if can_be_referenced(index, wanted)]:
+        oldest = min(indexes, key=lambda index: index.oid)
+        if not isinstance(oldest, ReferencedIndex):
+            draft.put(ReferencedIndex(*(getattr(oldest, field.name) for field in fields(Index))))
+        return
     if fitting:
         raise SqlError("55000", f'cannot use a deferrable unique constraint for referenced table "{target.name}"')
     raise SqlError("42830", f'there is no unique constraint matching given keys for referenced table "{target.name}"')
@@ -195,10 +209,6 @@ def _check_actions(own: Sequence[Column], clause: ReferenceClause) -> None:
     for event, sets in (("UPDATE", clause.on_update in "cnd"), ("DELETE", clause.on_delete in "nd")):
         if sets and any(column.generated for column in own):
             raise SqlError("42601", f"invalid ON {event} action for foreign key constraint containing generated column")
-
-
-def _is_key(index: Index, columns: tuple[int, ...]) -> bool:
-    return index.unique and not index.where and {part.column for part in index.parts} == set(columns)
 
 
 def _referring(table: Table, name: str) -> Column:

@@ -13,7 +13,9 @@ from query.catalog.catalog import constraints_of
 from query.catalog.definitions import (
     Function,
     Index,
+    Key,
     MaterializedView,
+    ReferencedIndex,
     Relation,
     Schema,
     Sequence,
@@ -21,6 +23,7 @@ from query.catalog.definitions import (
     Trigger,
     View,
 )
+from query.catalog.referenced import referenced_key
 from query.defining.callers import calls_overload, everything
 from query.defining.draft import Draft, kind_of
 from query.defining.expressions import relations_in, uses
@@ -145,6 +148,8 @@ def _dependents(draft: Draft, thing: Thing, on_relations: Mapping[int, list[Depe
         case Function():
             users = on_relations.get(thing.oid, ())
             yield from (user for user in users if calls_overload(draft, user[0], found))
+        case ReferencedIndex():
+            yield from _references_to(draft, draft.catalog.table(found.table), found.oid)
         case Table() if thing.constraint:
             yield from _on_constraint(draft, found, thing.constraint)
         case Table() if thing.column and not thing.default:
@@ -208,9 +213,17 @@ def _on_constraint(draft: Draft, table: Table, oid: int) -> Iterator[Dependent]:
     alike = (other for other in table.keys if key and set(other.columns) == set(key.columns) and not other.deferrable)
     if key is None or next(alike, None) is not key:  # references go to the oldest
         return
+    if isinstance(found := referenced_key(table, draft.catalog.indexes(table.oid), key.columns), Key):
+        yield from _references_to(draft, table, found.oid)
+
+
+def _references_to(draft: Draft, table: Table, oid: int) -> Iterator[Dependent]:
+    """Yield the foreign keys that rely on this key or index of a table."""
+    indexes = draft.catalog.indexes(table.oid)
     for other in tables(draft):
         for foreign in other.foreign_keys:
-            if foreign.target == table.oid and set(foreign.target_columns) == set(key.columns):
+            found = referenced_key(table, indexes, foreign.target_columns) if foreign.target == table.oid else None
+            if found is not None and found.oid == oid:
                 yield Thing(other.oid, constraint=foreign.oid), False
 
 

@@ -8,7 +8,8 @@ import apsw
 
 from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
-from query.catalog.definitions import ForeignKey, Index, Key, Sequence, Table
+from query.catalog.definitions import ForeignKey, Index, Key, ReferencedIndex, Sequence, Table
+from query.catalog.referenced import referenced_key
 from query.store.catalog import Catalog, Change
 from query.store.duplicates import Duplicates
 from query.store.filling import FIRST, Filling
@@ -81,6 +82,8 @@ class Altering:
                 self._add_index(new)
             elif isinstance(new, Table):
                 self._check_targets(old, new)
+            elif isinstance(old, ReferencedIndex) and new is None:
+                self._check_unreferenced(old)
 
     def _drop_index(self, old: Index, *, is_spare: bool) -> None:
         found = self._catalog.find(old.table)
@@ -191,20 +194,26 @@ class Altering:
     def _check_targets(self, old: object, table: Table) -> None:
         """Each foreign key refers to a key."""
         for foreign in table.foreign_keys:
-            if not _key_for(self._catalog.table(foreign.target), foreign):
+            if not self._key_for(self._catalog.table(foreign.target), foreign):
                 target = self._catalog.table(foreign.target).name
                 what = f'there is no unique constraint matching given keys for referenced table "{target}"'
                 raise NotApplied("42830", what)
         for other, foreign in self._catalog.referring(table.oid):
-            if not _key_for(table, foreign):
-                gone = _key_for(old, foreign) if isinstance(old, Table) else None
+            if not self._key_for(table, foreign):
+                gone = self._key_for(old, foreign) if isinstance(old, Table) else None
                 name = gone.name if gone else ""
                 what = f"cannot drop constraint {name} on table {table.name} because other objects depend on it"
                 detail = f"constraint {foreign.name} on table {other.name} depends on index {name}"
                 raise NotApplied("2BP01", what, detail)
 
+    def _check_unreferenced(self, index: Index) -> None:
+        """Refuse to drop an index that a foreign key needs, which another session may just have added."""
+        if self._catalog.find(index.table) is not None:
+            for other, foreign in self._catalog.referring(index.table):
+                if not self._key_for(self._catalog.table(index.table), foreign):
+                    what = f"cannot drop index {index.name} because other objects depend on it"
+                    detail = f"constraint {foreign.name} on table {other.name} depends on index {index.name}"
+                    raise NotApplied("2BP01", what, detail)
 
-def _key_for(table: Table, foreign: ForeignKey) -> Key | None:
-    """The key that a foreign key refers to; the order of its columns may be another one."""
-    wanted = set(foreign.target_columns)
-    return next((key for key in table.keys if set(key.columns) == wanted), None)
+    def _key_for(self, table: Table, foreign: ForeignKey) -> Key | Index | None:
+        return referenced_key(table, self._catalog.indexes(table.oid), foreign.target_columns)

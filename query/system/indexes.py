@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from functools import lru_cache
 
 from query.catalog.definitions import Check, ForeignKey, Index, Key, Table, UnbuiltIndex
+from query.catalog.referenced import referenced_key
 from query.resolution.types import type_of
 from query.system.library import Record, Seen, SystemTables, system_records
 from query.system.relations import BTREE
@@ -118,8 +119,10 @@ def _tables(seen: Seen) -> Iterator[Table]:
 def index_referred_to(seen: Seen, foreign: ForeignKey) -> int:
     """The index by which a foreign key finds what it refers to."""
     target = seen.catalog.find(foreign.target)
-    keys = target.keys if isinstance(target, Table) else ()
-    return next((key.oid for key in keys if set(key.columns) == set(foreign.target_columns)), 0)
+    if not isinstance(target, Table):
+        return 0
+    found = referenced_key(target, seen.catalog.indexes(target.oid), foreign.target_columns)
+    return found.oid if found else 0
 
 
 def _constraint(table: Table, part: Key | ForeignKey | Check) -> Record:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from query.catalog.catalog import constraints_of
-from query.catalog.definitions import Check, Column, ForeignKey, Key, Table
+from query.catalog.definitions import Check, Column, ForeignKey, Index, Key, Table
 from query.system import written
 from query.system.indexes import index_referred_to
 from query.system.library import Record, Seen, SystemTables
@@ -61,12 +61,14 @@ def columns_of_keys(seen: Seen) -> Iterator[Record]:
         for part in keys:
             target = seen.catalog.table(part.target) if isinstance(part, ForeignKey) else None
             referred = index_referred_to(seen, part) if isinstance(part, ForeignKey) else 0
-            key = next((key for key in target.keys if key.oid == referred), None) if target is not None else None
+            unique = next((key.columns for key in target.keys if key.oid == referred), ()) if target else ()
+            if referred and isinstance(index := seen.catalog.find(referred), Index):
+                unique = tuple(each.column for each in index.parts)
             for number, column in enumerate(part.columns, 1):
                 found = place(seen, schema, part.name, "constraint") | where
                 found |= {"column_name": table.columns[column - 1].name, "ordinal_position": number}
-                if key is not None and isinstance(part, ForeignKey):
-                    found["position_in_unique_constraint"] = key.columns.index(part.target_columns[number - 1]) + 1
+                if unique and isinstance(part, ForeignKey):
+                    found["position_in_unique_constraint"] = unique.index(part.target_columns[number - 1]) + 1
                 yield found
 
 
@@ -77,7 +79,7 @@ def referential_constraints(seen: Seen) -> Iterator[Record]:
             target = seen.catalog.table(foreign.target)
             number = index_referred_to(seen, foreign)
             key = next((key.name for key in target.keys if key.oid == number), "")
-            unique = place(seen, seen.catalog.schema_of(target).name, key, "unique_constraint")
+            unique = place(seen, seen.catalog.schema_of(target).name, key, "unique_constraint") if key else {}
             yield (
                 place(seen, schema, foreign.name, "constraint")
                 | unique

@@ -291,7 +291,7 @@ class Dump:
         return True
 
     def _views(
-        self, views: dict[str, str | None], materialized: Container[str], functions: Functions, by_oid: Needs
+        self, views: dict[str, str | None], materialized: Container[str | None], functions: Functions, by_oid: Needs
     ) -> Iterator[str]:
         """Each behind those that it needs. Of some that need each other, one is first made of its columns alone."""
         queries = {name: str(text) for name in views for (text,) in self._ask(f"SELECT pg_get_viewdef({views[name]})")}

@@ -29,9 +29,9 @@ CREATE INDEX | create index i on t (word)
 CREATE ROLE | create role r
 CREATE DATABASE | create database d
 CREATE MATERIALIZED VIEW | create materialized view m as select * from t
-CREATE FUNCTION | create function f() returns int language sql as 'select 1'
+CREATE FUNCTION | create function f() returns trigger language plpgsql as 'begin return new; end'
 CREATE PROCEDURE | create procedure p() language sql as 'select 1'
-CREATE TRIGGER | create trigger g before insert on t execute function f()
+CREATE TRIGGER | create trigger g before insert on t for each row execute function f()
 CREATE TYPE | create type e as enum ('a')
 CREATE DOMAIN | create domain o as int
 CREATE RULE | create rule l as on insert to t do nothing

@@ -240,7 +240,9 @@ class RoutineHost:
         catalog = self.state.catalog
         place = self.state.place(catalog)
         found = self._plans.cached(text, variables, catalog, place)
-        found = found or await self.understand(text, partial(self._plans.plan, text, variables, catalog, place))
+        if found is None:
+            found = await self.understand(text, partial(self._plans.plan, text, variables, catalog, place))
+        assert found is not None, "`plan` raises instead"
         plan = found[0]
         if plan.failure is not None:
             raise plan.failure.again()

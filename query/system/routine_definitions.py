@@ -27,7 +27,7 @@ MODES = {"i": "", "o": "OUT", "b": "INOUT", "v": "VARIADIC", "t": ""}
 
 def _other(seen: Seen, oid: int) -> Record | None:
     """Return the row of a built-in function, or of an extension's."""
-    found = next(function_with(seen, oid), None)
+    found = next(iter(function_with(seen, oid)), None)
     return None if found is None else dict.fromkeys(("proallargtypes", "proargnames", "proargmodes")) | found
 
 

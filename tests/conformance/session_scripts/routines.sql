@@ -64,6 +64,8 @@ create function item(int) returns items language sql as 'select * from items whe
 select item(1), item(9), (item(2)).price;
 select (item(1)).*;
 select * from item(9);
+select item(3) is null, item(3) is not null, item(1) is not null, item(9) is null;
+select (i).name, i is not null from (select item(3) i) s;
 create function label(i items) returns text language sql as $$ select i.name || ':' || ($1).price $$;
 select label(items), label(items.*), label(item(1)) from items order by id;
 select label(row(1, 'z', 2, 'q'));
@@ -168,11 +170,18 @@ select length(factorial_of(60)::text);
 create function fib(n int) returns int language sql immutable as 'select case when n < 2 then n else fib(n - 1) + fib(n - 2) end';
 select fib(11);
 create function endless() returns int language plpgsql as 'begin loop end loop; end';
-set statement_timeout = '100ms';
+begin;
+set local statement_timeout = '100ms';
 select endless();
+rollback;
+begin;
+set local statement_timeout = '100ms';
 do $$ begin loop insert into log (what) values ('x'); end loop; end $$;
+rollback;
+begin;
+set local statement_timeout = '100ms';
 do $$ begin loop begin perform pg_sleep(0.03); exception when others then null; end; end loop; end $$;
-reset statement_timeout;
+rollback;
 select count(*) from log;
 
 -- Settings.

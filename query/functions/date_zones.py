@@ -76,7 +76,7 @@ LIBRARY.add(
 LIBRARY.add("timetz_izone", Scalar(lambda offset, timetz: _moved(by_interval(offset).offset_at(0), timetz)))
 
 
-def _names(moment: Moment) -> Iterator[tuple[Value, ...]]:
+def zone_rows(moment: Moment) -> Iterator[tuple[Value, ...]]:
     now_us = moment.transaction_us
     for name in zone_names():
         if (zone := zone_named(name)) is not None:
@@ -84,7 +84,7 @@ def _names(moment: Moment) -> Iterator[tuple[Value, ...]]:
             yield name, zone.abbreviation_at(now_us), east, int(zone.is_summer_at(now_us))
 
 
-def _abbreviations(moment: Moment) -> Iterator[tuple[Value, ...]]:
+def abbreviation_rows(moment: Moment) -> Iterator[tuple[Value, ...]]:
     now_us = moment.transaction_us
     for short in abbreviations():
         east = short.offset_at(now_us)
@@ -92,5 +92,5 @@ def _abbreviations(moment: Moment) -> Iterator[tuple[Value, ...]]:
         yield short.name, pack_interval(0, 0, east * SECOND_US), int(summer)
 
 
-LIBRARY.add("pg_timezone_names", Rows(_names, columns=("name", "abbrev", "utc_offset", "is_dst"), momentary=True))
-LIBRARY.add("pg_timezone_abbrevs", Rows(_abbreviations, columns=("abbrev", "utc_offset", "is_dst"), momentary=True))
+LIBRARY.add("pg_timezone_names", Rows(zone_rows, columns=("name", "abbrev", "utc_offset", "is_dst"), momentary=True))
+LIBRARY.add("pg_timezone_abbrevs", Rows(abbreviation_rows, columns=("abbrev", "utc_offset", "is_dst"), momentary=True))

@@ -17,6 +17,7 @@ FAMILIES: dict[str, str] = {
     "query.system.databases": "pg_namespace pg_database pg_description pg_init_privs",
     "query.system.extensions": "pg_extension pg_available_extensions pg_available_extension_versions pg_opclass",
     "query.system.locks": "pg_locks",
+    "query.system.time_zones": "pg_timezone_names pg_timezone_abbrevs",
     "query.system.routines": "pg_language routines parameters routine_privileges",
     "query.system.instances": "db_instances",
     "query.system.dependencies": "pg_depend pg_rewrite",

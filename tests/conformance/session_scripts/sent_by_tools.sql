@@ -15,3 +15,5 @@ SELECT count(*) FROM visits v WHERE id >= ALL (SELECT id FROM visits WHERE id % 
 SELECT count(*) FROM visits v WHERE id < ANY (SELECT max(id) FROM visits WHERE id % 7 = v.id % 7 GROUP BY who);
 SELECT (SELECT count(*) FROM visits WHERE id > ALL (SELECT id FROM visits WHERE id < v.id)) FROM visits v ORDER BY id;
 SELECT (WITH w AS (SELECT v.id AS n) SELECT count(*) FROM visits WHERE id > ALL (SELECT n FROM w)) FROM visits v ORDER BY id;
+SELECT * FROM pg_timezone_names WHERE name IN ('Asia/Kolkata', 'UTC', 'Nowhere') ORDER BY utc_offset;
+SELECT * FROM pg_timezone_abbrevs WHERE abbrev IN ('CEST', 'EST') AND utc_offset < interval '3 hours' ORDER BY 1;

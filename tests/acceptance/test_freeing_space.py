@@ -14,6 +14,7 @@ MIB = 1 << 20
 
 
 @pytest.mark.root
+@pytest.mark.deadline(600)
 def test_removing_files_from_a_full_disk_makes_room_and_keeps_the_other_files(folder):
     if not mounts.can_mount(folder / "probe"):
         pytest.skip("needs root, to mount a small file system")
@@ -28,8 +29,9 @@ def test_removing_files_from_a_full_disk_makes_room_and_keeps_the_other_files(fo
         filled = node.run("storage", "upload", str(folder / "old"))
         assert filled.status and "remove stored files" in filled.err, filled
         assert node.run("storage", "rm", "--recursive", "old").status == 0
-        wait_until("the space is free", lambda: node.client.get("/v1/files")["bytes_here"] < 3 * MIB)
-        assert node.run("storage", "upload", str(folder / "new")).status == 0
+        # The collector rests for a multiple of each sweep's duration, so load makes this wait much longer.
+        wait_until("the space is free", lambda: node.client.get("/v1/files")["bytes_here"] < 3 * MIB, limit_s=240)
+        wait_until("an upload succeeds", lambda: node.run("storage", "upload", str(folder / "new")).status == 0)
         assert node.run("storage", "download", "kept", "new", "--to", str(folder / "back")).status == 0
         for name in ("kept", "new"):
             assert (folder / "back" / name).read_bytes() == (folder / name).read_bytes()

@@ -41,6 +41,7 @@ class Index(Needed):
 
 @asynccontextmanager
 async def node(folder, room_bytes):
+    trio.lowlevel.current_clock().autojump_threshold = 0  # there are no threads to wait for, and thousands of jumps
     store, index = Shelf(folder), Index()
     store.put(NAME, SEALED)
     index.names.add(NAME)

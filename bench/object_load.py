@@ -99,6 +99,8 @@ class Connection:
                 raise ConnectionError(
                     f"{error}: {self._answers.read1(ANSWER_BYTES)[-ANSWER_BYTES // 4 :]!r}"
                 ) from error
+        if self._signer is not None:  # Garage sends the rest of a response only once its head is acknowledged
+            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
         first = self._answers.readline()
         if not first:
             raise ConnectionError("the server has hung up")

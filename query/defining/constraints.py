@@ -27,6 +27,7 @@ from query.catalog.referenced import can_be_referenced
 from query.defining.columns import find_column, with_column
 from query.defining.draft import Draft
 from query.defining.expressions import bind, columns_in, stored, uses
+from query.defining.index_keys import take_over_index
 from query.defining.names import Constraint, constraint_names, first_free, is_constraint, is_relation, joined
 from query.defining.planned import Verify
 from query.errors import SqlError, unsupported
@@ -49,6 +50,8 @@ def add_constraint(draft: Draft, table: Table, clause: ConstraintClause, *, has_
     Args:
         has_rows: The rows that are there have to be looked at.
     """
+    if isinstance(clause, KeyClause) and clause.index:
+        clause = take_over_index(draft, table, clause)
     if clause.name in constraint_names(table) and not is_relation(draft.catalog, table.schema, clause.name):
         what = f'constraint "{clause.name}" for relation "{table.name}" already exists'
         raise SqlError("42710", what)

@@ -82,6 +82,8 @@ def _in_order(
     found: dict[object, KeyClause | CheckClause | ReferenceClause] = {}
     for clause in clauses:
         known: object = clause
+        if isinstance(clause, KeyClause) and clause.index:
+            raise SqlError("0A000", "cannot use an existing index in CREATE TABLE", position=clause.at + 1)
         if isinstance(clause, KeyClause) and not clause.name:
             known = clause.columns, clause.deferrable, clause.deferred
         if known not in found or (isinstance(clause, KeyClause) and clause.primary):

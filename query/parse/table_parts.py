@@ -221,8 +221,10 @@ class TableParts(Changes):
         if not primary:
             self.expect("unique")
             self._nulls_distinct()
-        if self.is_word("using"):
-            raise unsupported("adding a constraint with USING INDEX", position=self.next.at + 1)
+        if self.take("using", "index"):
+            index = self.name()
+            deferrable, deferred, _ = self.timing()
+            return KeyClause(name, (), primary, at, deferrable, deferred, index)
         columns = self.column_names()
         self._index_parameters()
         deferrable, deferred, _ = self.timing()

@@ -48,6 +48,7 @@ class KeyClause:
     at: int
     deferrable: bool = False
     deferred: bool = False
+    index: str = ""  # of USING INDEX, which takes the place of `columns`
 
 
 @dataclass(frozen=True, slots=True)

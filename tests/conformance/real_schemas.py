@@ -82,12 +82,14 @@ def comparable(dump: str, *, exact: bool) -> list[str]:
     """Return a dump's lines with rows sorted. Unless `exact`, count rows and leave out the known differences."""
     if not exact:
         dump = "\n--\n-- ".join(entry for entry in dump.split("\n--\n-- ") if not KNOWN_ENTRIES.match(entry))
+        dump = re.sub(r"(?m)^SET default_table.*$", "", dump)  # these may have ended an entry that was left out
 
     def rows(found: re.Match[str]) -> str:
-        lines = sorted(found[2].splitlines(keepends=True))
-        return found[1] + ("".join(lines) if exact else f"{len(lines)} rows\n")
+        ordered = sorted(found[2].splitlines(keepends=True))
+        return found[1] + ("".join(ordered) if exact else f"{len(ordered)} rows\n")
 
-    return re.sub(r"(?ms)^(COPY [^\n]* FROM stdin;\n)(.*?)^\\\.$", rows, dump).splitlines()
+    lines = re.sub(r"(?ms)^(COPY [^\n]* FROM stdin;\n)(.*?)^\\\.$", rows, dump).splitlines()
+    return lines if exact else [line for line in lines if line]
 
 
 def differences(expected: str, found: str, *, exact: bool = True) -> list[str]:

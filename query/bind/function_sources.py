@@ -111,7 +111,7 @@ class FunctionSources(Calls):
             found, is_scalar = scan, len(outputs) == 1
         if written.ordinality:
             outputs = [*outputs, ORDINALITY]
-        called = {call.function for call in (*within(found, Apply), *within(found, FunctionScan))}
+        called = {call.function for call in within(found, Apply)} | {s.function for s in within(found, FunctionScan)}
         if called & VOLATILE and not within(found, ColumnOf):
             found = self._called_once(found, tuple(outputs))
         namespace = self.named(source, outputs, alias, name, "", at)

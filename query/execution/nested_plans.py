@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any
 
 from mesh.dataclass import dataclass
 from query.bind.blanks import with_blanks
@@ -99,11 +100,9 @@ class NestedPlans:
 
 def _with_constants(statement: CreateTableAs, binder: VariableBinder, catalog: Catalog, place: Place) -> Statement:
     """Put the values of variables into the query of CREATE TABLE AS, which takes no parameters."""
-    if not isinstance(statement.query, tree.Query):
-        return statement
     make_plan(statement.query, (), catalog, place, variables=binder)
 
-    def constant(node: object) -> object:
+    def constant(node: Any) -> Any:
         if isinstance(node, tree.Target) and not node.name and isinstance(node.expression, tree.Name):
             value = constant(node.expression)
             return node if value is node.expression else replace(node, expression=value, name=node.expression.parts[-1])

@@ -6,6 +6,7 @@ Source: PostgreSQL 15, section 8.19; `regproc.c`.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Protocol
 
 from mesh.dataclass import dataclass
@@ -95,8 +96,13 @@ def _find_function(seen: Seen, text: str) -> int | None:
         raise SqlError("42725", f'more than one function named "{text}"')
     if found:
         return found[0]
-    # What no statement can call, such as `array_in`, is in no list but the system's own.
-    return next((_number(each) for each in system_records("pg_proc") if each["proname"] == name), None)
+    return next(iter(_internal_functions(name)), None)
+
+
+@lru_cache(maxsize=32)
+def _internal_functions(name: str) -> tuple[int, ...]:
+    """Find functions that no statement can call, such as `array_in`, which only pg_proc lists."""
+    return tuple(_number(each) for each in system_records("pg_proc") if each["proname"] == name)
 
 
 def _write_signature(seen: Seen, number: int) -> str:
@@ -118,7 +124,7 @@ def _find_signature(seen: Seen, text: str) -> int | None:
     for own in routines_named(seen, parts_of(name)):
         if list(own.signature) == wanted and (len(parts_of(name)) > 1 or is_visible(seen, own)):
             return own.oid
-    numbers = (int(fields[1]) for fields in table("functions").lines(named))
+    numbers = [int(fields[1]) for fields in table("functions").lines(named)] or _internal_functions(named)
     records = (record for number in numbers for record in system_records("pg_proc", number))
     return next((_number(each) for each in records if unpack(each["proargtypes"])[1] == wanted), None)
 

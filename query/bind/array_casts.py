@@ -8,12 +8,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 from query.bind.coercions import Coercions
-from query.bound.bound import Bound, Constant
+from query.bound.bound import Apply, Bound, Constant
 from query.parse import tree
+from query.resolution.casts import VECTORS, cast_refusal
 from query.resolution.casts import Context as Occasion
-from query.resolution.casts import cast_refusal
-from query.resolution.types import type_of
-from query.types import UNKNOWN, enum_of
+from query.resolution.types import format_type, type_of
+from query.types import TEXT, UNKNOWN, enum_of
 
 
 def with_cast_items(cast: tree.Cast) -> tree.Expression:
@@ -36,7 +36,8 @@ def with_cast_items(cast: tree.Cast) -> tree.Expression:
 def each_cast(coercions: Coercions, items: list[Bound], array: int) -> list[Bound]:
     """Those other items, once they are bound: if their types differ, the way through a common one would change them."""
     types = {item.type for item in items if item != Constant(UNKNOWN, None)}
-    if len(types) < 2 and not enum_of(array):  # labels are constants of the enum, and follow RENAME VALUE
+    # Labels are constants of the enum, and follow RENAME VALUE. No array can be cast to a vector as a whole.
+    if len(types) < 2 and not enum_of(array) and array not in VECTORS:
         return items
     target = array if any(type_of(type_).element for type_ in types) else type_of(array).element
     found = []
@@ -45,6 +46,13 @@ def each_cast(coercions: Coercions, items: list[Bound], array: int) -> list[Boun
             raise cast_refusal(item.type, target)
         found.append(cast)
     return found
+
+
+def as_vector(array: Bound, cast_to: int) -> Bound:
+    """Convert an ARRAY constructor that is cast to oidvector or int2vector; return any other one unchanged."""
+    if cast_to not in VECTORS or array.type == cast_to:
+        return array
+    return Apply(cast_to, "array_as_vector", (array, Constant(TEXT, format_type(cast_to))))
 
 
 def _are_single(items: tuple[tree.Expression, ...]) -> bool:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from query.bind.array_casts import each_cast, with_cast_items
+from query.bind.array_casts import as_vector, each_cast, with_cast_items
 from query.bind.blanks import PADDED, evened, width_of
 from query.bind.coercions import common_typmod, located
 from query.bind.collations import collated, note_collation
@@ -373,7 +373,7 @@ class Expressions(Equalities):
             return ArrayOfItems(type_, (), nested=False)
         written = with_cast_items(found) if type_of(type_).element else found.operand
         if isinstance(written, tree.Array) and isinstance(written.items, tuple) and type_of(type_).element:
-            operand = self._array(written, scope, type_)
+            operand = as_vector(self._array(written, scope, type_), type_)
         else:
             operand = self.bind(written, scope)
         # What a literal cannot be is the literal's fault.

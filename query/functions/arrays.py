@@ -10,6 +10,8 @@ Source: PostgreSQL 15, section 9.19; `arrayfuncs.c`, `array_userfuncs.c`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Any
 
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
@@ -49,6 +51,24 @@ for _name, _test in _TESTS.items():
 def compare(kinds: Kinds, first: bytes, second: bytes) -> int:
     key = array_key(ELEMENT_OF[kinds[0]])
     return (key(first) > key(second)) - (key(first) < key(second))
+
+
+def _compare_vectors(test: Callable[[Any, Any], bool], first: bytes, second: bytes) -> int:
+    """Compare two oidvectors by length, then by their elements."""
+    left, right = unpack(first)[1], unpack(second)[1]
+    return int(test((len(left), left), (len(right), right)))
+
+
+for _name, _test in _TESTS.items():
+    LIBRARY.add(_name.replace("array_", "oidvector"), Scalar(partial(_compare_vectors, _test)))
+
+
+@LIBRARY.scalar("array_as_vector")
+def as_vector(array: bytes, type_name: str) -> bytes:
+    dimensions, items = unpack(array)
+    if len(dimensions) > 1 or None in items:
+        raise SqlError("42804", f"array is not a valid {type_name}")
+    return array
 
 
 @LIBRARY.scalar("array_larger", typed=True)

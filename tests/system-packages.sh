@@ -1,9 +1,9 @@
 #!/bin/sh
 # Installs the Debian packages that some tests need. Without root or apt it says so and leaves; those tests then
-# skip by name. With the argument `soak`, it also installs what builds and runs the container image.
+# skip by name. With the argument `soak`, it also installs Rails, and what builds and runs the container image.
 set -u
 wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn varnish"
-[ "${1-}" != soak ] || wanted="$wanted podman buildah runc debootstrap"
+[ "${1-}" != soak ] || wanted="$wanted podman buildah runc debootstrap ruby-activerecord ruby-railties ruby-pg"
 # These programs are not in Debian. Their tests skip unless micromamba is there to install conda-forge's builds.
 from_conda_forge() {
     prefix="${XDG_CACHE_HOME:-$HOME/.cache}/freecloud-tests/$1"

@@ -1,0 +1,6 @@
+module.exports = {
+  dialect: "postgresql",
+  schema: "./schema.js",
+  out: process.env.OUT ?? "drizzle",
+  dbCredentials: { url: `postgres:///${process.env.PGDATABASE}` },
+};

@@ -1,0 +1,4 @@
+class Post < ActiveRecord::Base
+  belongs_to :author
+  enum state: { draft: "draft", published: "published" }
+end

@@ -25,7 +25,7 @@ FAMILIES: dict[str, str] = {
     "query.system.activity": "pg_settings pg_stat_activity pg_prepared_statements pg_cursors pg_stat_database",
     "query.system.views": "pg_tables pg_views pg_indexes pg_sequences pg_stat_user_tables pg_stat_sys_tables "
     "pg_stat_all_tables pg_statio_user_tables pg_statio_sys_tables pg_statio_all_tables freecloud_tables "
-    "pg_matviews",
+    "pg_matviews pg_stat_user_indexes pg_statio_user_indexes",
     "query.system.standard_tables": "information_schema_catalog_name schemata tables views view_table_usage columns "
     "column_column_usage element_types sequences",
     "query.system.standard_constraints": "table_constraints key_column_usage referential_constraints "

@@ -136,3 +136,17 @@ for _prefix in ("pg_stat", "pg_statio"):
     TABLES.table(f"{_prefix}_user_tables")(_statistics(with_system=False, with_own=True))
     TABLES.table(f"{_prefix}_sys_tables")(_statistics(with_system=True, with_own=False))
     TABLES.table(f"{_prefix}_all_tables")(_statistics(with_system=True, with_own=True))
+
+
+def _index_statistics(seen: Seen) -> Iterator[Record]:
+    """List the indexes of users' tables. Their use is not counted."""
+    for schema, table in _all(seen):
+        if isinstance(table, Table):
+            found: Record = {"relid": table.oid, "schemaname": schema, "relname": table.name}
+            yield from (found | {"indexrelid": key.oid, "indexrelname": key.name} for key in table.keys)
+            for index in seen.catalog.indexes(table.oid):
+                yield found | {"indexrelid": index.oid, "indexrelname": index.name}
+
+
+TABLES.table("pg_stat_user_indexes")(_index_statistics)
+TABLES.table("pg_statio_user_indexes")(_index_statistics)

@@ -17,3 +17,6 @@ SELECT (SELECT count(*) FROM visits WHERE id > ALL (SELECT id FROM visits WHERE 
 SELECT (WITH w AS (SELECT v.id AS n) SELECT count(*) FROM visits WHERE id > ALL (SELECT n FROM w)) FROM visits v ORDER BY id;
 SELECT * FROM pg_timezone_names WHERE name IN ('Asia/Kolkata', 'UTC', 'Nowhere') ORDER BY utc_offset;
 SELECT * FROM pg_timezone_abbrevs WHERE abbrev IN ('CEST', 'EST') AND utc_offset < interval '3 hours' ORDER BY 1;
+CREATE INDEX visits_by_day ON visits (day);
+SELECT schemaname, relname, indexrelname, conname FROM pg_stat_user_indexes LEFT JOIN pg_constraint ON conindid = indexrelid WHERE relid = 'visits'::regclass ORDER BY 3;
+SELECT indexrelid::regclass::text FROM pg_statio_user_indexes WHERE relname = 'visits' ORDER BY 1;

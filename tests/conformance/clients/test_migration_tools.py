@@ -167,7 +167,7 @@ def test_a_tool_prints_the_same_as_on_postgresql(
     assert ours == theirs
 
 
-@pytest.mark.soak_except("node_pg_migrate")
+@pytest.mark.soak
 @pytest.mark.parametrize("tool", GATED)
 def test_migrators_at_two_nodes_exclude_each_other(
     servers: Servers, installed: Callable[[str], Path], tmp_path: Path, tool: str
@@ -190,3 +190,19 @@ def test_migrators_at_two_nodes_exclude_each_other(
     again = run(f"{command}; psql -Atc 'SELECT count(*) FROM made_once'", folder, there)
     assert again.returncode == 0, again.stderr
     assert "migrating" not in again.stdout and again.stdout.endswith("0\n")
+
+
+@pytest.mark.soak
+def test_migrators_that_wait_for_each_other_apply_each_migration_once(
+    servers: Servers, installed: Callable[[str], Path], tmp_path: Path
+) -> None:
+    """Kysely waits for a transaction-level advisory lock, and then reads which migrations are left."""
+    packages = installed("kysely")
+    folder = copy_project("kysely", packages, tmp_path / "project")
+    here = create_database(servers.follower, "kysely_twice", packages)
+    there = here | {"PGPORT": servers.other_follower[1]}
+    assert run("node app.js migrateUp", folder, here).returncode == 0
+    with ThreadPoolExecutor() as pool:
+        both = list(pool.map(lambda node: run("node app.js migrateToLatest", folder, node), [here, there]))
+    assert [done.returncode for done in both] == [0, 0], both
+    assert sorted(done.stdout.count("2_extend") for done in both) == [0, 1]

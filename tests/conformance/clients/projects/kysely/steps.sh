@@ -6,4 +6,3 @@ node app.js introspect
 node app.js migrateDown
 schema
 node app.js migrateDown
-schema

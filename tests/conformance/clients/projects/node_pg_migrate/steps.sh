@@ -6,4 +6,3 @@ node-pg-migrate up
 node-pg-migrate down
 schema
 node-pg-migrate down
-schema

@@ -2,7 +2,7 @@ class ExtendBlog < ActiveRecord::Migration[6.1]
   def change
     enable_extension "citext"
     add_column :authors, :email, :citext
-    add_index :authors, "lower(name)", name: "authors_lower_name", where: "email IS NOT NULL"
+    add_index :authors, "lower((name)::text)", name: "authors_lower_name", where: "email IS NOT NULL"
     add_index :posts, :tags, using: :gin
     add_index :posts, [:title, :created_at], order: { created_at: :desc }
     add_check_constraint :posts, "price >= 0", name: "no_negative_price"

@@ -62,7 +62,9 @@ ORDER BY n.nspname, t.typname, e.enumsortorder"""
 FUNCTIONS = f"""\
 SELECT p.oid,
     quote_ident(n.nspname) || '.' || quote_ident(p.proname) || '(' || pg_get_function_identity_arguments(p.oid) || ')',
-    pg_get_functiondef(p.oid), obj_description(p.oid, 'pg_proc'), {_APP.format("p.proowner")}
+    pg_get_functiondef(p.oid), obj_description(p.oid, 'pg_proc'), {_APP.format("p.proowner")},
+    quote_ident(n.nspname) || '.' || quote_ident(p.proname) || '(', has_function_privilege('public', p.oid, 'EXECUTE'),
+    p.prosecdef AND p.proowner NOT IN (SELECT oid FROM pg_catalog.pg_roles WHERE rolsuper)
 FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
 WHERE p.oid IN ({KEPT_FUNCTIONS}) ORDER BY 2"""
 
@@ -90,6 +92,7 @@ class Definition:
     name: str  # with its kind, as ALTER and COMMENT take it
     statements: list[str]
     app: str | None  # the app's role, if it owns the object in its own schema
+    call: str = ""  # a function's qualified name and the opening parenthesis
 
 
 def extensions(ask: Ask) -> list[str]:
@@ -105,11 +108,19 @@ def enums(ask: Ask) -> Iterator[Definition]:
 
 
 def functions(ask: Ask) -> dict[str | None, Definition]:
-    """Return the functions by oid. They are made without OR REPLACE, so that a restore overwrites none."""
+    """Return the functions by oid. They are made without OR REPLACE, so that a restore overwrites none.
+
+    Everyone may execute a new function. That is revoked if it was not so, and from a SECURITY DEFINER function that
+    would gain privileges by passing to the restoring role.
+    """
     found = {}
-    for oid, name, definition, text, app in ask(FUNCTIONS) if list(ask(f"{KEPT_FUNCTIONS} LIMIT 1")) else ():
+    rows = ask(FUNCTIONS) if list(ask(f"{KEPT_FUNCTIONS} LIMIT 1")) else ()
+    for oid, name, definition, text, app, call, is_public, is_ordinary_definer in rows:
         create = str(definition).replace("CREATE OR REPLACE", "CREATE", 1).rstrip()
-        found[oid] = Definition(f"FUNCTION {name}", [f"{create};", *comment(f"FUNCTION {name}", text)], app)
+        statements = [f"{create};", *comment(f"FUNCTION {name}", text)]
+        if is_public == "f" or (is_ordinary_definer == "t" and not app):
+            statements.append(f"REVOKE EXECUTE ON FUNCTION {name} FROM PUBLIC;")
+        found[oid] = Definition(f"FUNCTION {name}", statements, app, str(call))
     return found
 
 

@@ -35,6 +35,10 @@ SET idle_in_transaction_session_timeout = 0;"""
 BEGIN = f"BEGIN ISOLATION LEVEL REPEATABLE READ; {SETTINGS}"
 """To be said before: all is of one moment."""
 
+BEFORE_ROWS = 'SET search_path = "$user", public;'
+"""Precedes the rows if the database has functions or materialized views, which a restore runs. The comments above it
+name what apps own, so that their code can run with their privileges."""
+
 END = "-- all of it"
 """To be written behind."""
 
@@ -141,6 +145,7 @@ class Dump:
         self._names: dict[str | None, str] = {}
         self._columns: dict[str | None, list[Row]] = {}
         self._order: dict[str, list[str]] = {}  # the views in the order of creation, and what each needs
+        self._calls: set[str] = set()  # the text with which a call of each function begins
         self.tables = self.rows = 0
 
     def lines(self, filled: Callable[[Contents], Iterator[str]] = between_statements) -> Iterator[str]:
@@ -150,6 +155,7 @@ class Dump:
         yield from dumped_objects.extensions(self._ask)
         enums, functions = list(dumped_objects.enums(self._ask)), dumped_objects.functions(self._ask)
         yield from (line for enum in enums for line in enum.statements)
+        self._calls = {each.call for each in functions.values()}
         relations = [each for each in self._ask(RELATIONS) if each[0] not in self._skipped]
         names = self._names = {oid: str(name) for oid, _, name in relations}
         self._columns = {oid: list(self._ask(COLUMNS.format(oid))) for oid, kind, _ in relations if kind != "S"}
@@ -179,7 +185,8 @@ class Dump:
         materialized = {name: oid for oid, kind, name in relations if kind == "m"}
         views = {names[oid]: oid for oid, kind, _ in relations if kind in ("v", "m")}
         yield from self._views(views, materialized, waiting, needs)
-        yield from ["SET search_path = public;"] if functions else []  # for the bodies that checks and views call
+        owners = list(self._of_apps({each[0] for each in sequences if each[7]}, [*enums, *functions.values()]))
+        yield from [*owners, BEFORE_ROWS] if functions or materialized else []
         for oid in tables:
             if oid in sharding:  # a later unique index on an expression would rewrite all rows in one transaction
                 yield from self._indexes(oid)
@@ -192,7 +199,7 @@ class Dump:
         yield from dumped_objects.triggers(self._ask, names) if functions else ()
         yield from self._refreshed(materialized)
         yield from self._comments(relations)
-        yield from self._of_apps({each[0] for each in sequences if each[7]}, [*enums, *functions.values()])
+        yield from owners
 
     def _schemas(self) -> Iterator[str]:
         for schema, remark in self._ask(SCHEMAS):
@@ -272,13 +279,21 @@ class Dump:
         table = self._names[oid]
         for name, kind, definition, remark, check in list(self._ask(CONSTRAINTS.format(oid))):
             text = f"CONSTRAINT {name} {definition}"
-            if kind == "c" and not text.endswith(" NOT VALID") and self._is_broken_by(f"{table} WHERE NOT ({check})"):
+            if kind == "c" and not text.endswith(" NOT VALID") and self._may_fail(table, str(check)):
                 text += " NOT VALID"
             if kind == "f" or text.endswith(" NOT VALID") or NAMES_A_RELATION in text:
                 later.append(f"ALTER TABLE {table} ADD {text};")
             else:
                 yield text
             later += comment(f"CONSTRAINT {name} ON {table}", remark)
+
+    def _may_fail(self, table: str, check: str) -> bool:
+        """Return whether a check could refuse a restored row.
+
+        A check that calls a user's function is not run. The function would get the privileges of whoever makes the
+        backup, and may need a search path, or rows that are restored later.
+        """
+        return any(call in check for call in self._calls) or self._is_broken_by(f"{table} WHERE NOT ({check})")
 
     def _is_broken_by(self, rows: str) -> bool:
         """The rows are asked, for the catalog does not remember that a check was added NOT VALID."""

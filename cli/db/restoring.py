@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 from cli import output
-from cli.db.dumping import AS_CSV, END, NO_ROWS_MORE, literal
+from cli.db.dumping import AS_CSV, BEFORE_ROWS, END, NO_ROWS_MORE, literal
 from cli.db.other_engines import is_freecloud, without_sharding
 from cli.db.row_batches import Batches, rows_in
 from cli.db.scripts import Statement, statements_in
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 ENDS = {END, "-- PostgreSQL database dump complete"}
 """Behind the last statement, also of what `pg_dump` writes: a file without it was cut short."""
 
-IS_DUMP = re.compile(r"\ASET search_path = '';|^-- PostgreSQL database dump\r?$", re.M)
+IS_DUMP = re.compile(r"^SET search_path = '';|^-- PostgreSQL database dump\r?$", re.M)
 """Matches the first statement of a file that must have such an end. A hand-written script has none."""
 
 FROM_FILE = re.compile(rf"(?:^-- (\d+) bytes\s+)?^\\copy (.*) FROM '([\w.-]+)' {re.escape(AS_CSV)};\Z", re.S | re.M)
@@ -39,6 +39,15 @@ UNCHANGED = "nothing was changed"
 IN_PART = "part of the backup was restored; drop the database, or the restored tables, before you try again"
 
 IS_SHARDED = "SELECT 1 FROM pg_catalog.pg_class WHERE oid = to_regclass({}) AND reloptions[1] LIKE 'shard_by=%'"
+
+INVOKERS = """\
+SELECT quote_ident(n.nspname) || '.' || quote_ident(proname) || '(' || pg_get_function_identity_arguments(p.oid) || ')'
+FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
+WHERE NOT prosecdef AND n.nspname = {0} AND pg_get_userbyid(proowner) = {0}"""
+"""An app's functions that run with the privileges of their caller."""
+
+NOT_COMPUTABLE = ("0A", "21", "22", "23", "2F", "3F", "42", "54", "55000", "P0")
+"""SQLSTATEs, and classes of them, with which the query of a materialized view fails by its own fault."""
 
 TAKEN = ("42P06", "42P07")
 """The SQLSTATEs of a schema and of a relation that is there already."""
@@ -60,6 +69,7 @@ def restore_from(file: IO[bytes], session: SqlSession, folder: Path | None = Non
 
 def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple[int, int]:
     tables, counts, last, is_dump = 0, [], "", None
+    confined: list[str] | None = None
     script.carry_out("BEGIN")
     for statement in statements_in(script.lines()):
         last, words = statement.text, statement.words
@@ -78,16 +88,54 @@ def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple
             counts.append(script.copy(last, plain[1] if plain else "", script.rows(), is_csv=False))
         elif words[:2] == ("create", "table") and not script.is_ours:
             script.carry_out(without_sharding(last))
+        elif is_dump and words[0] == "set" and (owned := _owners_before_rows(last)) and script.is_ours:
+            _give_back(owned, script, session)
+            confined = _confine({role for role, _ in owned}, script, session)
+            script.carry_out(last)
+        elif is_dump and words[0] == "refresh":
+            _refresh(last, script)
         elif (count := script.carry_out(last)) and not is_dump:
             counts.append(count)
     if is_dump is not False and (statement.words or ENDS.isdisjoint(last.splitlines())):
         raise _cut_short()
-    if script.is_ours:
+    if confined is not None:
+        for function in confined:
+            script.carry_out(f"ALTER FUNCTION {function} SECURITY INVOKER")
+    elif script.is_ours:
         _give_back(OWNS.findall(last), script, session)
     else:
         _note_app_schemas(OWNS.findall(last))
     script.carry_out("COMMIT")
     return len(counts) if is_dump else tables, sum(counts)
+
+
+def _owners_before_rows(text: str) -> list[tuple[str, str]]:
+    """Return what apps own, if this is the statement that precedes the rows."""
+    return OWNS.findall(text) if OWNS.sub("", text).strip() == BEFORE_ROWS else []
+
+
+def _confine(roles: set[str], script: _Script, session: SqlSession) -> list[str]:
+    """Make these apps' functions SECURITY DEFINER, and return those that were not.
+
+    Generated columns and indexes call them during the restore, and they must not get a superuser's privileges.
+    """
+    functions = [str(name) for role in sorted(roles) for (name,) in session.rows(INVOKERS.format(literal(role)))]
+    for function in functions:
+        script.carry_out(f"ALTER FUNCTION {function} SECURITY DEFINER")
+    return functions
+
+
+def _refresh(text: str, script: _Script) -> None:
+    """Compute a materialized view. If its query fails on the restored rows, leave it empty and go on."""
+    script.carry_out("SAVEPOINT refreshing")
+    try:
+        script.carry_out(text)
+    except FreecloudError as error:
+        if not error.stable_code.removeprefix("sql.").upper().startswith(NOT_COMPUTABLE):
+            raise
+        script.carry_out("ROLLBACK TO refreshing")
+        output.warn(f"a materialized view stays empty ({error.what}); run this later: {text.splitlines()[-1].strip()}")
+    script.carry_out("RELEASE refreshing")
 
 
 def _give_back(owned: list[tuple[str, str]], script: _Script, session: SqlSession) -> None:

@@ -77,6 +77,8 @@ def test_what_is_ambiguous_or_broken_is_named_and_changes_nothing(database, load
     for content, cause in [
         ("a,b\nx,01/02/2024\n", "--dates dmy"),
         ("a;b\nx;1,234\n", "--decimal"),
+        ("a;b\nx;(1,234)\ny;2,500\n", "--decimal"),
+        ('tags,kg\n"1,2",1.250\n', "--decimal"),
         ("1,ann\n2,bo\n", "--no-header"),
         ("a,b\nx,y\nx,y\nx,y,z\n", "line 4"),
         ('a,b\nx,"y\nx,y\n', "line 2"),
@@ -107,6 +109,16 @@ def test_restore_runs_a_hand_written_script_in_one_transaction(postgres, databas
             restore_from(io.BytesIO(broken.encode()), other)
     assert restore_from(io.BytesIO(script.encode()), database) == (1, 2)
     assert list(database.rows("SELECT * FROM notes")) == [("a;",), ("b",)]
+
+
+def test_parentheses_around_thousands_do_not_make_the_comma_a_decimal_point(database, load):
+    assert load('a,b\n"(1,234)",0.5\n"2,500",1\n"3,000-",1\n')[0] == 0
+    assert list(database.rows("SELECT a FROM my_guests")) == [("-1234",), ("2500",), ("-3000",)]
+
+
+def test_a_truncated_backup_with_a_note_on_top_is_refused(database):
+    with pytest.raises(FreecloudError, match="truncated"):
+        restore_from(io.BytesIO(b"-- Friday\nSET search_path = '';\nCREATE TABLE public.t (a int);\n"), database)
 
 
 def test_surprising_decisions_are_reported(database, load):

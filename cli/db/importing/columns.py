@@ -117,7 +117,7 @@ class Column:
             self.notes.append(f"two-digit years in column {self.name} are read as 1930 to 2029")
 
     def _choose(self, line: int, text: str, evidence: set[str | None], delimiter: str) -> str:
-        if len(evidence) == 1:
+        if len(evidence) == 1 and evidence != {delimiter}:  # between commas, "1,2" is more often a list
             return str(next(iter(evidence)))
         if "dmy" in self._readers:
             if re.match(r"\d+\.", text):  # no locale writes the month first with dots

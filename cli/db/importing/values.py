@@ -37,12 +37,12 @@ def read_number(text: str, point: str, *, is_known: bool = False) -> str | None:
     Args:
         is_known: The column is numeric. Otherwise a leading zero or plus sign marks a code or a phone number.
     """
-    sign = ""
+    sign, has_separator = "", "." in text or "," in text
     if text[0] in "-\u2212":
         sign, text = "-", text[1:]
-    elif text[0] == "(" and text[-1] == ")" and point in text:  # as accountants write it
+    elif text[0] == "(" and text[-1] == ")" and has_separator:  # as accountants write it
         sign, text = "-", text[1:-1]
-    elif text[-1] == "-" and point in text:
+    elif text[-1] == "-" and has_separator:
         sign, text = "-", text[:-1]
     elif is_known and text[0] == "+":
         text = text[1:]

@@ -28,12 +28,16 @@ async def populate(state: SessionState, transaction: Transaction, oid: int) -> i
     """Insert the result of the view's query, and return the number of rows.
 
     The query runs as the view's owner, as the body of a SECURITY DEFINER function would. Otherwise the owner's
-    functions would get the privileges of whoever refreshes the view.
+    functions would get the privileges of whoever refreshes the view. Settings that the query changes are undone.
     """
     view = transaction.catalog.table(oid)
     as_owner = Function(0, view.schema, view.name, view.owner, (), VOID, "sql", "", security_definer=True)
     with state.connection.host().calling(as_owner):
-        return await _insert(state, transaction, oid, state.place(transaction.catalog))
+        parameters = state.parameters
+        try:
+            return await _insert(state, transaction, oid, state.place(transaction.catalog))
+        finally:
+            state.set(parameters)
 
 
 async def _insert(state: SessionState, transaction: Transaction, oid: int, place: Place) -> int:

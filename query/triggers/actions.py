@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 
 from query.bind.actions import SET_DEFAULT
+from query.catalog.definitions import Function
 from query.emit.changes import WrittenChange
 from query.execution.cascades import Left, Moves, Wave, action_inputs, planned_action
 from query.execution.changed_rows import ChangedRow
@@ -19,6 +20,7 @@ from query.triggers.calls import Calls, Event
 from query.triggers.firing_state import one_level_deeper
 from query.triggers.rows import Applied, OldRows, RowWriter, by_column_number, old_values
 from query.triggers.steps import Steps
+from query.types import VOID
 
 
 class Actions:
@@ -75,7 +77,10 @@ class Actions:
             self._moves.note(left, row.number)
         if (proposed := _proposed(written)) is not None:
             found = await steps.compute(partial(self._propose, proposed, left, rows))
-            with one_level_deeper():  # in PostgreSQL an action is itself a trigger
+            table = left.referred.table
+            as_owner = Function(0, table.schema, table.name, table.owner, (), VOID, "sql", "", security_definer=True)
+            # In PostgreSQL an action is itself a trigger, and runs as the owner of the table that it changes.
+            with one_level_deeper(), steps.host.calling(as_owner):
                 return await RowWriter(steps, self._calls, written, ()).apply(found, old)
         rows = await steps.compute(partial(self._write, left, rows))
         for row in rows:

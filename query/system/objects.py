@@ -215,8 +215,6 @@ LIBRARY.inline("NULL", "shobj_description(oid,name)")  # databases and roles hav
 
 LIBRARY.inline(
     "NULL",
-    "pg_get_triggerdef",
-    "pg_get_triggerdef_ext",
     "pg_get_ruledef",
     "pg_get_ruledef_ext",
     "pg_get_partkeydef",
@@ -226,7 +224,6 @@ LIBRARY.inline(
     "pg_partition_root",
     "pg_statistics_obj_is_visible",
 )
-LIBRARY.inline("0", "pg_trigger_depth")
 
 
 @LIBRARY.scalar("row_security_active", "row_security_active_name", momentary=True)

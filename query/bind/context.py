@@ -66,6 +66,9 @@ class Context:
     variables: VariableBinder | None = None
     """Those of the function or DO block that executes the statement."""
 
+    called: dict[tuple[int, tuple[str, ...]], str] = field(default_factory=dict)
+    """The schema of the user-defined function that each call means, by the call's position and name."""
+
     lenient: bool = False
     """Whether the alias of a function in FROM is always a record, and names each of its unnamed columns."""
 

@@ -91,6 +91,8 @@ def resolve_call(
         values = _arguments(binder, match, arguments, call.at)
         shape = shape_for(context.catalog, function, tuple(each.type for each in values))
     context.privileges.add((function.oid, "X", 0))  # a view does not lend its owner's privilege
+    if not context.owner:
+        context.called[call.at, call.name] = context.catalog.schema_of(function).name
     is_hidden = not may_look_into(context.catalog, context.role, context.catalog.schema_of(function))
     if is_hidden and not is_stored:
         context.note(function.schema, "U")

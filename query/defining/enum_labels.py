@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from query.bound.bound import Bound, Constant
 from query.defining.draft import Draft
-from query.defining.expressions import binder
+from query.defining.expressions import binder, may_call_routines
 from query.defining.moments import Moments
 from query.parse import tree
 from query.parse.rewriting import rewritten
@@ -21,8 +21,9 @@ class _Labels(Moments):
 
 
 def with_label_oids(draft: Draft, query: tree.Query, *, lenient: bool) -> tree.Query:
-    """Replace the labels in a query that is known to be valid."""
-    if not any(draft.catalog.enums(schema.oid) for schema in draft.catalog.schemas(draft.context.database)):
+    """Replace the labels in a query that is known to be valid, and qualify its calls of user-defined functions."""
+    has_enums = any(draft.catalog.enums(schema.oid) for schema in draft.catalog.schemas(draft.context.database))
+    if not (has_enums or may_call_routines(draft, query)):
         return query
     labels = _Labels(binder(draft).context)
     labels.context.only_describes, labels.context.lenient = True, lenient

@@ -107,11 +107,18 @@ def bound_by(found: Binder, draft: Draft, expression: tree.Expression, table: Ta
 
 def stored(draft: Draft, expression: tree.Expression, table: Table | None = None) -> str:
     """The expression as the catalog keeps it."""
-    if any(isinstance(node, tree.Literal) and node.kind == "string" for node in nodes(expression)):
+    has_strings = any(isinstance(node, tree.Literal) and node.kind == "string" for node in nodes(expression))
+    if has_strings or may_call_routines(draft, expression):
         moments = Moments(binder(draft).context)
-        bound_by(moments, draft, expression, table, "definitions")
+        bound_by(moments, draft, expression, table, "check constraints")  # overloads resolve as in any stored clause
         expression = rewritten(expression, moments.fixed)
     return written(rewritten(expression, resolver(draft, table)))
+
+
+def may_call_routines(draft: Draft, found: tree.Expression | tree.Query) -> bool:
+    """Return whether an unqualified call has the name of a user-defined function."""
+    names = (node.name[0] for node in nodes(found) if isinstance(node, tree.Call) and len(node.name) == 1)
+    return any(draft.catalog.search_functions(draft.context.database, draft.path, name) for name in names)
 
 
 def resolver(draft: Draft, table: Table | None) -> Callable[[object], object]:

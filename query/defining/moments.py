@@ -1,6 +1,6 @@
 """Strings that mean a date or a time are kept so that no reader's TimeZone or DateStyle changes them.
 
-Likewise enum labels, which can be renamed.
+Likewise enum labels, which can be renamed, and calls of user-defined functions, which get their schema.
 """
 
 from __future__ import annotations
@@ -47,5 +47,7 @@ class Moments(Binder):
 
     def fixed(self, node: object) -> object:
         """For `rewriting.rewritten`. A string that is read in several ways stays."""
+        if isinstance(node, tree.Call) and (schema := self.context.called.get((node.at, node.name))):
+            return replace(node, name=(schema, node.name[-1]))
         texts = self._texts.get(id(node), ())
         return replace(node, text=min(texts)) if isinstance(node, tree.Literal) and len(texts) == 1 else node

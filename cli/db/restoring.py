@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 from cli import output
-from cli.db.dumping import AS_CSV, BEFORE_ROWS, END, NO_ROWS_MORE, literal
+from cli.db.dumping import AS_CSV, BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS, literal
 from cli.db.other_engines import is_freecloud, without_sharding
 from cli.db.row_batches import Batches, rows_in
 from cli.db.scripts import Statement, statements_in
@@ -96,6 +96,8 @@ def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple
             _refresh(last, script)
         elif (count := script.carry_out(last)) and not is_dump:
             counts.append(count)
+        if confined and words[0] in ("\\", "copy"):  # a generated column's function may have changed them
+            script.carry_out(f"{SETTINGS} {BEFORE_ROWS}")
     if is_dump is not False and (statement.words or ENDS.isdisjoint(last.splitlines())):
         raise _cut_short()
     if confined is not None:

@@ -49,3 +49,24 @@ def test_an_apps_code_runs_as_the_app(
         run(target, "SET ROLE app_x; INSERT INTO notes VALUES (3, 'b')")
     definers = "SELECT proname, has_function_privilege('app_x', oid, 'EXECUTE') FROM pg_proc WHERE prosecdef ORDER BY 1"
     assert run(target, definers) == [("as_clerk", "f"), ("private", "f"), ("shared", "t")]
+
+
+SETTER = """
+CREATE TABLE words (word text CHECK (length(word) > 0)); CREATE UNIQUE INDEX ON words (lower(word));
+CREATE ROLE app_x; CREATE SCHEMA AUTHORIZATION app_x; SET ROLE app_x;
+CREATE FUNCTION lower(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT $1';
+CREATE FUNCTION set_path() RETURNS text LANGUAGE plpgsql AS $$
+BEGIN RETURN set_config('search_path', 'app_x, pg_catalog', false); END $$;
+CREATE FUNCTION path(int) RETURNS text LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN app_x.set_path(); END';
+CREATE TABLE paths (id int, path text GENERATED ALWAYS AS (path(id)) STORED); INSERT INTO paths VALUES (1)
+"""
+
+
+def test_an_apps_function_does_not_change_the_settings_of_a_restore(
+    ours: tuple[Connect, Connect], tmp_path: Path
+) -> None:
+    source, target = ours
+    run(source, SETTER)
+    restore(target, back_up(source, tmp_path / "backup.sql"))
+    with pytest.raises(FreecloudError, match="duplicate key"):
+        run(target, "INSERT INTO words VALUES ('a'), ('A')")

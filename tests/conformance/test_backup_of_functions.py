@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from cli.db.restoring import restore_from
 from mesh.errors import FreecloudError
 from tests.conformance import test_backup_between_engines as backups
 from tests.conformance.test_backup_between_engines import Connect, back_up, restore, run
@@ -52,9 +54,7 @@ def test_an_apps_code_runs_as_the_app(
 
 
 SETTER = """
-CREATE TABLE words (word text CHECK (length(word) > 0)); CREATE UNIQUE INDEX ON words (lower(word));
 CREATE ROLE app_x; CREATE SCHEMA AUTHORIZATION app_x; SET ROLE app_x;
-CREATE FUNCTION lower(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT $1';
 CREATE FUNCTION set_path() RETURNS text LANGUAGE plpgsql AS $$
 BEGIN RETURN set_config('search_path', 'app_x, pg_catalog', false); END $$;
 CREATE FUNCTION path(int) RETURNS text LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN app_x.set_path(); END';
@@ -67,6 +67,6 @@ def test_an_apps_function_does_not_change_the_settings_of_a_restore(
 ) -> None:
     source, target = ours
     run(source, SETTER)
-    restore(target, back_up(source, tmp_path / "backup.sql"))
-    with pytest.raises(FreecloudError, match="duplicate key"):
-        run(target, "INSERT INTO words VALUES ('a'), ('A')")
+    with back_up(source, tmp_path / "backup.sql").open("rb") as file, closing(target()) as session:
+        restore_from(file, session)
+        assert list(session.rows("SHOW search_path")) == [('"$user", public',)]

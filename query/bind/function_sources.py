@@ -12,7 +12,7 @@ from query.bind.blanks import width_of
 from query.bind.calls import Calls
 from query.bind.coercions import located
 from query.bind.collations import check_collated
-from query.bind.extension_calls import function_called
+from query.bind.extension_calls import function_called, is_of_extension
 from query.bind.scope import Clause, Namespace, Scope
 from query.bound.bound import (
     Apply,
@@ -171,6 +171,10 @@ class FunctionSources(Calls):
         arguments = [self.bind(each, scope) for each in call.arguments]
         with located(call.at):
             types = [argument.type for argument in arguments]
+            if len(call.name) > 1 and not (
+                call.name[-1].startswith("_pg_") or is_of_extension(self.context, call.name)
+            ):
+                call = replace(call, name=("pg_catalog", call.name[-1]))  # in FROM, any schema finds a built-in one
             return function_called(self.context, call, types), arguments
 
     def _scan(

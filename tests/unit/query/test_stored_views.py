@@ -84,6 +84,7 @@ async def test_a_stored_view_can_be_written_through(tmp_path: Path) -> None:
         ("select * from lower('A') with ordinality x (s text, n)", ["a"]),
         ("select r::text from unnest(array[row(1, 2)]) x (r record)", ["(1,2)"]),
         ("select * from information_schema.generate_series(1, 1)", [1]),
+        ("select * from public.generate_series(1, 1)", [1]),
         ("select unnest(array[s]) from t where s = 'a' group by upper(s)", ["a"]),
         ("select distinct on (s) upper(s) from t where s = 'a' group by upper(s)", ["A"]),
         ("select count(unnest(array[s])) from t group by unnest(array[s])", [1, 1]),

@@ -13,6 +13,7 @@ OF_NO_USE = {"difflib", "pyarrow", "scheduler.runtimes.shim_run", "zipfile"}
 TO_KEEP_TABLES = {
     *("catalog", "catalog.definitions", "context", "context.settings", "context.function_context"),
     *("errors", "limits", "pgwire", "pgwire.limits", "types"),
+    *("catalog.referenced", "catalog.padded_references", "values", "values.letter_case"),
 }
 """Of `query`, beside its store and the channel to the sessions' process."""
 

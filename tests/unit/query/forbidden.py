@@ -46,7 +46,8 @@ select pg_read_file('x'); select pg_read_binary_file('x'); select pg_ls_dir('/')
 select lo_import('/etc/passwd'); select lo_export(1, 'x'); select pg_reload_conf(); select pg_rotate_logfile()
 pragma key = 'x'; select * from sqlite_dbpage; select * from fsdir('/'); select pg_ls_waldir(); begin exclusive
 create extension dblink; create function f() returns int language c as 'x'; create server s foreign data wrapper f
-alter system set data_directory = 'x'; do 'begin end'; create tablespace x location '/'; select "load_extension"('x')"""
+alter system set data_directory = 'x'; do language c 'x';
+create tablespace x location '/'; select "load_extension"('x')"""
 
 REFUSALS = {"0A000", "42601", "42P01", "42703", "42883", "3F000", "42501", "42704"}
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from query.errors import unsupported
@@ -66,7 +67,13 @@ def all_locks(state: SessionState) -> Sequence[Listed]:
         writers = (each for each in states if each.transaction is not None)
         written = [(each.process_number, table.oid) for each in writers for table in each.tools.overlay.tables]
         implied = (Listed(pid, 0, True, None, table, WRITING) for pid, table in written)
-        return list(dict.fromkeys((*rows, *implied)))
+        # A follower computes a statement's rows before it gets their locks, so a waiter would seem to hold them too.
+        awaited = {row for row in rows if row.advisory is None and not row.is_granted}
+        return [
+            row
+            for row in dict.fromkeys((*rows, *implied))
+            if replace(row, is_granted=False) not in awaited or not row.is_granted
+        ]
 
     return on_the_loop(listed)
 

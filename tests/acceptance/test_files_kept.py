@@ -133,7 +133,7 @@ def test_nobody_is_removed_with_the_last_copies_and_what_has_none_is_named(folde
         lose_pieces(first)
         done = first.run("storage", "check")
         assert done.status == 1 and "novel" in done.out
-        assert checked(first)["named"] == [{"bucket": BUCKET, "key": "novel", "version": None}]
+        assert checked(first)["named"] == [{"bucket": BUCKET, "key": "novel", "version": None, "is_upload": False}]
         assert any("storage check" in warning for warning in first.status()["warnings"])
         first.client.send_file("PUT", path_of(BUCKET, "novel"), io.BytesIO(content))
         assert first.run("storage", "check").status == 0

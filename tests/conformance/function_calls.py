@@ -23,7 +23,7 @@ from query.errors import SqlError
 from query.functions import all as functions
 from query.functions import keywords
 from query.functions.library import Inline, Rows, Scalar
-from query.system import object_rows, objects, privileges, sequences, session_facts, sizes
+from query.system import locks, object_rows, objects, privileges, sequences, session_facts, sizes
 from query.types import Value
 from query.values.codecs import codec_of
 from query.values.records import record_text
@@ -88,7 +88,7 @@ TYPE_NAMES = {
     **MORE_NAMES,
 }  # fmt: skip
 OF_SESSIONS = [
-    family.LIBRARY for family in (keywords, object_rows, objects, privileges, sequences, session_facts, sizes)
+    family.LIBRARY for family in (keywords, locks, object_rows, objects, privileges, sequences, session_facts, sizes)
 ]
 """Functions that answer from a catalog, of the session that asks, or in rows whose types are not known here."""
 

@@ -262,12 +262,17 @@ async def test_the_worker_ends_when_nobody_needs_it(tmp_path: Path) -> None:
 async def test_what_is_about_a_session_stays_with_it(tmp_path: Path) -> None:
     """Each name that is listed is one that statements have in SQLite."""
     (session,) = await sessions_at(tmp_path, 1)
-    await say(session, "CREATE TABLE t (id serial)")
+    for statement in ("CREATE TABLE t (id serial)", "CREATE EXTENSION pg_trgm", "CREATE EXTENSION pgcrypto"):
+        await say(session, statement)
     functions = """
         nextval('t_id_seq') | currval('t_id_seq') | lastval() | setval('t_id_seq', 4) | setval('t_id_seq', 4, true)
         setseed(0.5) | set_config('a.b', 'c', false) | pg_sleep(1) | pg_sleep_for('1 s') | pg_cancel_backend(1)
-        pg_terminate_backend(1)
+        pg_terminate_backend(1) | set_limit(0.5) | crypt('a', 'b') | pg_advisory_unlock_all()
+        pg_current_xact_id() | pg_current_xact_id_if_assigned() | age('3'::xid)
     """
+    locks = ("advisory_lock", "advisory_xact_lock", "try_advisory_lock", "try_advisory_xact_lock", "advisory_unlock")
+    for key in ("1", "1, 2"):
+        functions += " | ".join(f"pg_{lock}{mode}({key})" for lock in locks for mode in ("", "_shared")) + "\n"
     texts = [f"SELECT {call}" for line in functions.strip().splitlines() for call in line.split("|")]
     texts += ["SELECT * FROM t FOR UPDATE", "DELETE FROM t WHERE CURRENT OF c"]
     texts += [f"SELECT * FROM {name}" for name in sorted(TABLES_OF_THE_SESSION)]

@@ -12,7 +12,7 @@ from storage.s3.public_settings import PublicBuckets
 from storage.s3.request import AccessKey
 
 CHANGE_S = 10.0
-"""How long a change waits for the index once its bytes are stored."""
+"""The time that a change waits for the index once its bytes are stored."""
 
 
 @dataclass(frozen=True, slots=True)

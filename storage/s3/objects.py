@@ -208,7 +208,7 @@ async def get_object_tagging(request: S3Request) -> Response:
 async def remove(
     context: S3Context, bucket: str, key: str, version_id: str | None = None, if_match: tuple[str, ...] = ()
 ) -> dict[str, str]:
-    """Delete an object, or one version for good. It is not an error if there is none.
+    """Delete an object, or permanently one version. It is not an error if there is none.
 
     Returns:
         The headers x-amz-version-id and x-amz-delete-marker, where they apply.

@@ -175,7 +175,7 @@ def tables(draft: Draft) -> Iterator[Table]:
 
 
 def _on_relations(draft: Draft) -> Mapping[int, list[Dependent]]:
-    """What depends on each whole object. In one look at all of them, for a schema may go with thousands."""
+    """Find the dependents of each object in one pass, because a schema may have thousands."""
     found: dict[int, list[Dependent]] = defaultdict(list)
     for each in everything(draft):
         for part, oid in dict.fromkeys(used_by(draft.catalog, each)):

@@ -29,7 +29,7 @@ class OverlayTables:
         return "spill" if self.is_spilled(oid) else "main"
 
     def create(self, table: Table, types: Mapping[str, str]) -> None:
-        """What a statement that began anew has left behind is used again."""
+        """A restarted statement reuses what its earlier attempt left behind."""
         columns = "".join(f", {column} {type_}" for column, type_ in types.items())
         name = f"{self._schema(table.oid)}.x{table.oid}"
         self._writes.run(

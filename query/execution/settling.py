@@ -151,7 +151,7 @@ class Settling:
                 prefetch(self._connection, table, columns, values_in(table, columns, rows))
 
     def _find(self, written: WrittenChange, inputs: Sequence[Value]) -> tuple[Changed, dict[int, Row] | None]:
-        """What a statement does; and as `show` if its rows were shown already: ON CONFLICT has to see them."""
+        """Describe a statement's changes, as `show` does if ON CONFLICT already had to see its rows."""
         table = self._catalog.table(written.table)
         before: dict[int, Row] = {}
 

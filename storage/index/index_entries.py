@@ -297,7 +297,7 @@ class BucketRecord:
 
 
 def opened(record: object, expected: type[T], codec: Codec = INDEX) -> T:
-    """What a row of the index says, of which `codec` has written this column.
+    """Decode a column of an index row that `codec` wrote.
 
     Raises:
         DamagedError: `damaged.state`.

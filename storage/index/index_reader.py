@@ -98,7 +98,7 @@ class IndexReader:
 
     @property
     def weight(self) -> int:
-        """How much of `weight_max` is in use."""
+        """The part of `weight_max` that is in use."""
         return self._buckets.weight
 
     @property

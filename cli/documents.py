@@ -106,6 +106,19 @@ class Backup(TypedDict):
     rows: int  # total number of rows
 
 
+class MeshBackup(TypedDict):
+    """An archive of a whole mesh."""
+
+    location: str  # File or URL of the archive
+    id: str  # Random id of the archive
+    mesh: str  # Id of the mesh that was backed up
+    created_at: str  # Start of the backup (ISO 8601, UTC)
+    version: str  # Version of freecloud that wrote it
+    size_bytes: int  # Size of the archive
+    counts: dict[str, int]  # Totals by kind, such as apps, tables and objects
+    warnings: list[str]  # Anything that was left out or needs attention, one sentence each
+
+
 class ImportedColumn(TypedDict):
     """A column that was filled from a CSV file."""
 
@@ -244,6 +257,9 @@ PRINTED: dict[str, Any] = {
     "db shards pin": shards.ShardPinned,
     "db shards unpin": shards.ShardPinned,
     "db shards forget": shards.ShardsForgotten,
+    "backup create": MeshBackup,
+    "backup verify": MeshBackup,
+    "backup restore": MeshBackup,
     "secrets set": credentials.SecretChanged,
     "secrets list": credentials.Secrets,
     "secrets rm": credentials.SecretChanged,

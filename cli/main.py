@@ -29,6 +29,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "domains": ("cli.commands.domains", "manage the domains of apps and their certificates"),
     "storage": ("cli.storage.commands", "manage files and buckets"),
     "db": ("cli.db.commands", "query and manage the SQL database"),
+    "backup": ("cli.backup.commands", "back up the whole mesh, and restore it"),
     "secrets": ("cli.commands.secrets", "manage secrets for apps"),
     "status": ("cli.commands.status", "show the status of this node and the mesh"),
     "alerts": ("cli.commands.alerts", "list open and recent alerts"),

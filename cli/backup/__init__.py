@@ -1,0 +1,1 @@
+"""The `freecloud backup` commands: one encrypted archive of a whole mesh."""

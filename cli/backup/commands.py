@@ -1,0 +1,124 @@
+"""`freecloud backup create`, `verify` and `restore`."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cache, partial
+from typing import TYPE_CHECKING
+
+from cli import output
+from cli.backup import locations, passphrase
+from cli.options import LINUX_ONLY, home_of, is_linux, verb, verbs
+from mesh.errors import UsageError
+
+if TYPE_CHECKING:
+    from cli.backup.sections import Context
+    from cli.documents import MeshBackup
+
+
+def configure(parser: argparse.ArgumentParser, name: str) -> None:
+    place = verbs(parser, "freecloud backup create /mnt/backups/")
+    for word, summary, run in (
+        ("create", "write an encrypted archive of the whole mesh", create),
+        ("verify", "check that an archive is complete and unaltered", verify),
+        ("restore", "restore an archive into a new, empty mesh", restore),
+    ):
+        command = verb(place, word, summary, run, f"freecloud backup {word} mesh.fcbackup")
+        locations.add_flags(command, writing=run is create)
+        passphrase.add_flag(command)
+
+
+def create(options: argparse.Namespace) -> int:
+    from cli.backup import operations
+    from cli.backup.encryption import ArchiveKey
+
+    if options.location == "-" and options.json:
+        raise UsageError("--json needs a file", why="the backup itself goes to stdout")
+    with _context(options) as context:
+        name = operations.file_name(operations.mesh_id(context.client), time.time())
+        location = locations.destination(options, name)
+        try:
+            report = operations.create(location, ArchiveKey.new(passphrase.new(options)), context)
+        except BrokenPipeError as error:  # `main` would take it for a pager that has quit, and exit with 0
+            raise UsageError("the backup is incomplete", why="the program reading it has stopped") from error
+    return _print(options, report, "backed up to")
+
+
+def verify(options: argparse.Namespace) -> int:
+    from cli.backup import operations
+
+    with _Progress() as progress:
+        report = operations.verify(locations.source(options), partial(passphrase.existing, options), progress.show)
+    for warning in report["warnings"]:
+        output.warn(f"when this backup was made: {warning}")
+    return _print(options, report, "verified")
+
+
+def restore(options: argparse.Namespace) -> int:
+    from cli.backup import operations
+
+    if options.location == "-":
+        why = "the archive is verified first, so it is read twice"
+        raise UsageError("cannot restore from stdin", why=why, hint="save it to a file")
+    with _context(options) as context:
+        report = operations.restore(locations.source(options), cache(partial(passphrase.existing, options)), context)
+    return _print(options, report, "restored")
+
+
+class _Progress:
+    """A progress line that changes ten times a second on a terminal, and every ten seconds in a log."""
+
+    def __init__(self) -> None:
+        self._line = output.Progress()
+        self._interval_s = 0.1 if os.isatty(2) else 10.0
+        self._shown_at = time.monotonic()
+
+    def __enter__(self) -> _Progress:
+        return self
+
+    def __exit__(self, *details: object) -> None:
+        self._line.end()
+
+    def show(self, text: str) -> None:
+        if (now := time.monotonic()) - self._shown_at >= self._interval_s:
+            self._shown_at = now
+            self._line.show(text)
+
+    def warn(self, text: str) -> None:
+        self._line.end()
+        output.warn(text)
+
+
+@contextmanager
+def _context(options: argparse.Namespace) -> Iterator[Context]:
+    from cli.backup.sections import Context
+    from daemon.client import Client
+
+    command, hint = f"`freecloud backup {options.verb}`", "run it on a trusted node's machine, for example over SSH"
+    if options.node or (os.environ.get("FREECLOUD_NODE") and not options.home):
+        why = "FREECLOUD_NODE is set" if not options.node else ""
+        raise UsageError(f"{command} does not work with a remote node", why=why, hint=hint)
+    if not is_linux():
+        raise UsageError(f"cannot run {command} on this system", why=LINUX_ONLY, hint=hint)
+    home = home_of(options)
+    with _Progress() as progress:
+        yield Context(Client(home / "run" / "daemon.sock"), home, progress.show, progress.warn)
+
+
+def _print(options: argparse.Namespace, report: MeshBackup, done: str) -> int:
+    from cli.storage.paths import size
+
+    if options.json:
+        output.result(report)
+    elif options.verb == "create" and options.location == "-":
+        output.note(f"backed up {size(report['size_bytes'])}")
+    else:
+        output.line(f"{done} {report['location']}")
+        counts = {name.replace("_", " "): str(count) for name, count in report["counts"].items() if count}
+        facts = {"created": report["created_at"], "mesh": report["mesh"], "size": size(report["size_bytes"])}
+        output.fields(facts | counts)
+    return 0

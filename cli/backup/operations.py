@@ -1,0 +1,125 @@
+"""Create, verify and restore an archive. The commands and the schedule's child process call these."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from itertools import groupby
+from typing import TYPE_CHECKING, Any
+
+from cli.backup import sections, target
+from cli.backup.archive import Reader, SectionWriter, Writer
+from cli.backup.encryption import ArchiveKey
+from cli.backup.locations import Location
+from cli.backup.sections import Context, Counts
+from daemon.version import FEATURE_LEVEL, VERSION
+from mesh.errors import ConflictError, NoQuorumError, UpgradeNeeded
+
+if TYPE_CHECKING:
+    from cli.documents import MeshBackup
+    from daemon.client import Client
+
+SUFFIX = ".fcbackup"
+WARNINGS_MAX = 1000
+LEVEL = 21
+"""The feature level of the first daemons that have the backup routes."""
+
+
+def mesh_id(client: Client) -> str:
+    """Return the id of the node's mesh, or raise if it cannot make or take a backup now."""
+    status = client.get("/v1/status")
+    if not status["quorum"]["has_quorum"]:
+        raise NoQuorumError("the mesh has no quorum", hint="see `freecloud status`")
+    if (level := status["mesh"]["feature_level"]) < LEVEL:
+        why = f"they need feature level {LEVEL}, and the mesh is at {level}"
+        hint = "upgrade every node; until then, use `freecloud db backup` and `freecloud storage sync --down`"
+        raise UpgradeNeeded("this mesh does not support whole-mesh backups", why=why, hint=hint)
+    return str(status["mesh"]["id"])
+
+
+def file_name(mesh: str, now: float) -> str:
+    """Name an archive so that those of one mesh sort by time."""
+    return f"freecloud-{mesh[:8]}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}{SUFFIX}"
+
+
+def create(location: Location, key: ArchiveKey, context: Context) -> MeshBackup:
+    manifest = {
+        "id": secrets.token_hex(16),
+        "mesh": mesh_id(context.client),
+        "created_at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
+        "version": VERSION,
+        "feature_level": FEATURE_LEVEL,
+    }
+    warnings: list[str] = []
+    context = replace(context, archive_id=str(manifest["id"]), warn=_recording(context.warn, warnings))
+    counts: Counts = {}
+    with location.create() as write:
+        writer = Writer(write, key, manifest)
+        for name in sections.SECTIONS:
+            counts |= sections.load(name).save(SectionWriter(writer, name), context)
+        summary = {"counts": counts, "warnings": warnings}
+        writer.finish(summary)
+    return _report(location, manifest, summary, writer.size_bytes)
+
+
+def verify(location: Location, passphrase: Callable[[], str], progress: Callable[[str], None]) -> MeshBackup:
+    """Read and authenticate a whole archive. This needs no node."""
+    with location.open() as source:
+        reader = Reader(source, passphrase)
+        if (level := reader.manifest["feature_level"]) > FEATURE_LEVEL:
+            why = f"it was written at feature level {level}, and this version supports {FEATURE_LEVEL}"
+            raise UpgradeNeeded("cannot read this backup", why=why, hint="upgrade freecloud")
+        for entry in reader.entries():
+            if entry.section not in sections.SECTIONS:
+                raise sections.unknown_entry(entry)
+            while True:
+                progress(f"verifying: {reader.size_bytes >> 20} MiB")
+                if not entry.body.read(1 << 20):
+                    break
+    return _report(location, reader.manifest, reader.summary, reader.size_bytes)
+
+
+def restore(location: Location, passphrase: Callable[[], str], context: Context) -> MeshBackup:
+    """Verify the archive and check the mesh, and only then restore. The archive is read twice."""
+    mesh_id(context.client)
+    report = verify(location, passphrase, context.progress)
+    for warning in report["warnings"]:
+        context.warn(f"when this backup was made: {warning}")
+    resuming = target.is_resuming(context.client, report["id"])
+    warn = _recording(context.warn, report["warnings"])
+    context = replace(context, archive_id=report["id"], resuming=resuming, warn=warn)
+    for name in sections.SECTIONS:
+        sections.load(name).check_target(context, resuming=resuming)
+    with location.open() as source:
+        reader = Reader(source, passphrase)
+        if reader.manifest["id"] != report["id"]:
+            raise ConflictError(f"{location.name} was replaced while it was being verified")
+        target.begin(context)
+        for name, entries in groupby(reader.entries(), lambda entry: entry.section):
+            sections.load(name).restore(entries, context)
+    target.finish(context)
+    return report
+
+
+def _recording(warn: Callable[[str], None], warnings: list[str]) -> Callable[[str], None]:
+    def record(text: str) -> None:
+        if len(warnings) < WARNINGS_MAX:
+            warnings.append(text)
+        warn(text)
+
+    return record
+
+
+def _report(location: Location, manifest: dict[str, Any], summary: dict[str, Any], size_bytes: int) -> MeshBackup:
+    return {
+        "location": location.name,
+        "id": manifest["id"],
+        "mesh": manifest["mesh"],
+        "created_at": manifest["created_at"],
+        "version": manifest["version"],
+        "size_bytes": size_bytes,
+        "counts": summary["counts"],
+        "warnings": summary["warnings"],
+    }

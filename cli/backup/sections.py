@@ -1,0 +1,59 @@
+"""The sections of a backup, and the interface that each one implements."""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol, cast
+
+from cli.backup.archive import Entry, SectionWriter
+from daemon.client import Client
+from mesh.errors import UpgradeNeeded
+
+SECTIONS: tuple[str, ...] = (
+    # settings
+
+    # databases
+
+    # files
+
+    # apps
+)  # fmt: skip
+"""Modules of this package, in the order of saving and restoring. An archive stores these names.
+
+Files follow databases, so that a file that a saved row refers to is saved too. Apps start last, with their data.
+"""
+
+Counts = dict[str, int]
+"""Totals by plural noun, such as {"tables": 3, "rows": 120}."""
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    client: Client  # over the node's unix socket
+    home: Path  # the node's state directory
+    progress: Callable[[str], None]  # may be called often
+    warn: Callable[[str], None]
+    archive_id: str = ""
+    resuming: bool = False  # an earlier restore of this archive was interrupted
+
+
+class Section(Protocol):
+    def save(self, archive: SectionWriter, context: Context) -> Counts: ...
+
+    def check_target(self, context: Context, *, resuming: bool) -> None:
+        """Raise if a restore would overwrite anything. Change nothing."""
+
+    def restore(self, entries: Iterator[Entry], context: Context) -> None:
+        """Restore the entries, also over the result of an interrupted attempt."""
+
+
+def load(name: str) -> Section:
+    return cast(Section, importlib.import_module(f"cli.backup.{name}"))
+
+
+def unknown_entry(entry: Entry) -> UpgradeNeeded:
+    why = f"a newer version wrote it, with entries of the kind {entry.section}/{entry.kind}"
+    return UpgradeNeeded("cannot restore this backup", why=why, hint="upgrade freecloud")

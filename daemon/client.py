@@ -10,17 +10,16 @@ import hashlib
 import hmac
 import http.client
 import json
-import os
 import re
 import socket
 import ssl
-import sys
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, BinaryIO
 from urllib.parse import quote, urlsplit
 
+from daemon import client_environment as environment
 from daemon.sending import body_of
 from mesh.errors import FailedError, FreecloudError, Kind, ProtocolError, UnreachableError, UsageError, rebuild
 
@@ -219,7 +218,7 @@ class Client:
         connection = self._connection()
         if self._token is not None and self._node is not None:
             headers["Authorization"] = f"Bearer {self._token}"
-        if traceparent := _traceparent():
+        if traceparent := environment.traceparent():
             headers["traceparent"] = traceparent
         try:
             connection.connect()
@@ -286,6 +285,16 @@ class Client:
         if len(content) > ANSWER_BYTES_MAX:
             raise ProtocolError("the daemon's response is too large", why=f"the limit is {ANSWER_BYTES_MAX} bytes")
         return _parsed(content) if content else None
+
+
+def connect(node: str | None = None, token: str | None = None, *, home: str | Path | None = None) -> Client:
+    """Return a client of a remote node, or of the daemon in a local state directory. No request is sent yet.
+
+    The defaults come from the same environment variables as the CLI's. An explicit `home` overrides FREECLOUD_NODE.
+    """
+    if node := environment.node(node, home):
+        return Client(Path(), node=node, token=environment.token(token))
+    return Client(environment.home(home) / "run" / "daemon.sock")
 
 
 def _unreachable_elsewhere(node: str, error: Exception) -> FreecloudError:
@@ -437,12 +446,3 @@ def _pin_of(token: str) -> bytes:
             "invalid API token", hint="API tokens start with fct_; create one with `freecloud auth tokens create`"
         )
     return bytes.fromhex(found[1])
-
-
-def _traceparent() -> str:
-    """Return the context of the program's current OpenTelemetry span, or else the one in TRACEPARENT, or ""."""
-    trace = sys.modules.get("opentelemetry.trace")
-    if trace is not None and (span := trace.get_current_span().get_span_context()).is_valid:
-        return f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}"
-    inherited = os.environ.get("TRACEPARENT", "").strip()
-    return inherited if re.fullmatch("[0-9a-f-]{55}", inherited) else ""

@@ -146,6 +146,7 @@ OPERATIONS = (
         QueryResult,
         QUERY,
         LINES,
+        also_json=True,
     ),
     Operation("GET", "/v1/db/url", "data", "Get connection URLs for PostgreSQL clients", get_url, DatabaseUrl),
 )

@@ -82,6 +82,7 @@ class Operation(Generic[D]):
         query: A schema of what may stand after the `?`, made by `schema`; nothing else may.
         media_type: JSON, LINES for a streamed answer, or CONTENT for an object's bytes, of which `answer` tells.
         adds: Whether it puts something into the ledger or on this disk that stays; refused where room is short.
+        also_json: Whether a streamed answer is one JSON document for a client that accepts only that.
     """
 
     method: str
@@ -94,6 +95,7 @@ class Operation(Generic[D]):
     media_type: str = JSON
     adds: bool = False
     query: dict[str, Any] = field(default_factory=lambda: schema())
+    also_json: bool = False
 
     @property
     def template(self) -> str:
@@ -167,4 +169,5 @@ def _done(operation: Operation[Any]) -> dict[str, Any]:
         told, shape = "The content, with its stored content type", dict(ARCHIVE)
     else:
         told, shape = "Success", reference(operation.answer)
-    return {"description": told, "content": {operation.media_type: {"schema": shape}}}
+    whole = {JSON: {"schema": reference(operation.answer)}} if operation.also_json else {}
+    return {"description": told, "content": whole | {operation.media_type: {"schema": shape}}}

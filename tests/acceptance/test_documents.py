@@ -274,7 +274,7 @@ class Asker:
     def _check(self, method: str, template: str, status: int, media_type: str, documents: list[Any]) -> Any:
         responses = self.paths[template][method.lower()]["responses"]
         described = responses["200" if status == 200 else "default"]["content"]
-        assert [media_type] == list(described), template
+        assert media_type in described, template
         for document in documents:
             assert not list(self.check.misfits(document, described[media_type]["schema"])), (template, document)
             check_aliases(document)

@@ -64,6 +64,32 @@ class Findings(TypedDict):
     findings: list[Finding]  # local checks first
 
 
+class ServiceUnit(TypedDict):
+    """A systemd unit that was not installed."""
+
+    path: str  # where it would be installed
+    text: str  # content of the unit file
+
+
+class ServiceRemoved(TypedDict):
+    """A systemd service that was removed."""
+
+    unit: str  # name of the unit
+    path: str  # path of the unit file
+    user: bool  # whether it is a user unit
+    home: str  # state directory of the node
+
+
+class ServiceInstalled(TypedDict):
+    """A systemd service that is running."""
+
+    unit: str  # name of the unit
+    path: str  # path of the unit file
+    user: bool  # whether it is a user unit
+    home: str  # state directory of the node
+    addresses: status.Addresses  # listening addresses of the node
+
+
 class BucketExpiry(TypedDict):
     """A bucket's expiry rules."""
 
@@ -171,6 +197,9 @@ class Demo(TypedDict):
 PRINTED: dict[str, Any] = {
     "up": system.Ready,
     "down": system.StopLine,
+    "service install": ServiceInstalled,
+    "service install --print": ServiceUnit,
+    "service uninstall": ServiceRemoved,
     "invite": nodes.Invite,
     "join": system.Ready,
     "nodes list": nodes.Nodes,

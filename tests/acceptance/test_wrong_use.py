@@ -28,7 +28,7 @@ NARROW = 60
 PARSERS = list(all_parsers())
 LEAVES = [(words, parser) for words, parser in PARSERS if not verbs_of(parser) or words == ("db", "shards")]
 
-NEEDS_NO_DAEMON = {"init", "up", "join", "doctor", "demo", "version", "completion"}
+NEEDS_NO_DAEMON = {"init", "up", "join", "service", "doctor", "demo", "version", "completion"}
 """The only commands that do something without a daemon; each of them is tried by itself below or in another file."""
 
 ALSO_NEEDED = {"freecloud db attach": ["--database"], "freecloud db shards forget": ["--yes"]}

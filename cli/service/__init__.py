@@ -1,0 +1,1 @@
+"""`freecloud service`: run this node as a systemd service."""

@@ -633,4 +633,5 @@ def test_every_command_prints_what_its_page_says(
     words = ("recover", "--json", "--yes", first.status()["mesh"]["id"])
     recovered = wait_until("nobody leads", lambda: (done := first.run(*words)).status == 0 and done)
     assert not misfits_printed("recover", recovered.out)
+    run |= {name for name in PRINTED if name.startswith("service ")}  # test_systemd.py checks these in a VM
     assert set(PRINTED) - run == {"join", "recover", "demo"}, "the demo is played elsewhere"

@@ -148,3 +148,7 @@ def comment(about: str, text: str | None) -> list[str]:
 def literal(text: str) -> str:
     quoted = "'" + text.replace("'", "''") + "'"
     return quoted if "\\" not in text else "E" + quoted.replace("\\", "\\\\")
+
+
+def identifier(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'

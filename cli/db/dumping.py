@@ -7,7 +7,7 @@ with their table, whatever speaks of other tables after all rows.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Container, Generator, Iterator, Mapping
+from collections.abc import Callable, Container, Generator, Iterator
 from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 
@@ -102,7 +102,7 @@ WHERE n.nspname ~ '^app_[a-z0-9_]+$' AND n.nspname = pg_get_userbyid(n.nspowner)
 
 KINDS = {"r": "TABLE", "v": "VIEW", "m": "MATERIALIZED VIEW", "S": "SEQUENCE"}
 
-ESCAPED = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r", "\b": "\\b", "\f": "\\f", "\v": "\\v"})
+ESCAPES = (("\\", "\\\\"), ("\t", "\\t"), ("\n", "\\n"), ("\r", "\\r"), ("\b", "\\b"), ("\f", "\\f"), ("\v", "\\v"))
 
 NO_ROWS_MORE = "\\."
 """The line that ends those of a COPY."""
@@ -125,9 +125,20 @@ class Contents:
 def between_statements(contents: Contents) -> Iterator[str]:
     """The lines that fill a table, its rows among them."""
     yield f"COPY {contents.table} ({', '.join(contents.columns)}) FROM stdin;"
-    for row in contents.rows:
-        yield "\t".join("\\N" if value is None else value.translate(ESCAPED) for value in row)
+    yield from map(copy_line, contents.rows)
     yield NO_ROWS_MORE
+
+
+def copy_line(row: Row) -> str:
+    """Write a row in the text format of COPY, without the line end."""
+    return "\t".join(["\\N" if value is None else _escaped(value) for value in row])
+
+
+def _escaped(value: str) -> str:
+    if "\\" in value or not value.isprintable():
+        for character, escape in ESCAPES:  # far faster than `str.translate`
+            value = value.replace(character, escape)
+    return value
 
 
 class Dump:
@@ -146,60 +157,79 @@ class Dump:
         self._columns: dict[str | None, list[Row]] = {}
         self._order: dict[str, list[str]] = {}  # the views in the order of creation, and what each needs
         self._calls: set[str] = set()  # the text with which a call of each function begins
+        self._relations: list[Row] = []
+        self._sequences: list[Row] = []
+        self._tables: list[str] = []  # their oids
+        self._sharded: dict[str | None, str] = {}
+        self._materialized: dict[str | None, str | None] = {}
+        self._enums: list[Definition] = []
+        self._functions: Functions = {}
+        self._later: list[str] = []  # statements that wait for all tables and rows
         self.tables = self.rows = 0
 
     def lines(self, filled: Callable[[Contents], Iterator[str]] = between_statements) -> Iterator[str]:
         """The statements, and between them what `filled` makes of each table's rows."""
         yield SETTINGS
+        yield from self.definitions()
+        owned_sequences = {each[0] for each in self._sequences if each[7]}
+        owners = list(self._of_apps(owned_sequences, [*self._enums, *self._functions.values()]))
+        yield from [*owners, BEFORE_ROWS] if self._functions or self._materialized else []
+        for oid in self._tables:
+            if oid in self._sharded:  # a later unique index on an expression would rewrite all rows in one transaction
+                yield from self._indexes(oid)
+            yield from self._contents(oid, filled)
+        yield from self._positions()
+        for oid in self._tables:
+            if oid not in self._sharded:
+                yield from self._indexes(oid)
+        yield from self._later
+        yield from self._triggers()
+        yield from self._refreshed()
+        yield from self._comments()
+        yield from owners
+
+    def definitions(self) -> Iterator[str]:
+        """Read the catalog, and yield the statements that create everything up to the empty tables and the views."""
         yield from self._schemas()
-        yield from dumped_objects.extensions(self._ask)
-        enums, functions = list(dumped_objects.enums(self._ask)), dumped_objects.functions(self._ask)
-        yield from (line for enum in enums for line in enum.statements)
-        self._calls = {each.call for each in functions.values()}
-        relations = [each for each in self._ask(RELATIONS) if each[0] not in self._skipped]
+        yield from self._extensions()
+        self._enums, self._functions = list(dumped_objects.enums(self._ask)), dumped_objects.functions(self._ask)
+        yield from (line for enum in self._enums for line in enum.statements)
+        self._calls = {each.call for each in self._functions.values()}
+        relations = self._relations = [each for each in self._ask(RELATIONS) if each[0] not in self._skipped]
         names = self._names = {oid: str(name) for oid, _, name in relations}
         self._columns = {oid: list(self._ask(COLUMNS.format(oid))) for oid, kind, _ in relations if kind != "S"}
-        sequences = [each for each in self._ask(SEQUENCES) if each[0] in names]
+        sequences = self._sequences = [each for each in self._ask(SEQUENCES) if each[0] in names]
         for each in sequences:
             if each[7] != "i":
                 yield f"CREATE SEQUENCE {names[each[0]]} AS {each[1]} {_counting(each, each[1])};"
         needs = dumped_objects.needs(self._ask)
-        waiting = yield from self._first_functions(functions, needs)
+        waiting = yield from self._first_functions(self._functions, needs)
         identities = {each[8:]: each for each in sequences if each[7] == "i"}
-        later: list[str] = []
-        tables = [str(oid) for oid, kind, _ in relations if kind == "r"]
-        sharding = self._sharding()
-        for oid in tables:
+        later = self._later = []
+        self._tables = [str(oid) for oid, kind, _ in relations if kind == "r"]
+        self._sharded = self._sharding()
+        for oid in self._tables:
             parts = [self._column(oid, each, identities.get((oid, each[0])), later) for each in self._columns[oid]]
             parts += self._constraints(oid, later)
             yield (
                 f"CREATE TABLE {names[oid]} ("
                 + ",".join(f"\n    {part}" for part in parts)
-                + f"\n){sharding.get(oid, '')};"
+                + f"\n){self._sharded.get(oid, '')};"
             )
         yield from (
             f"ALTER SEQUENCE {names[sequence]} OWNED BY {names[table]}.{column};"
             for sequence, *_, kind, table, column in sequences
             if kind == "a"
         )
-        materialized = {name: oid for oid, kind, name in relations if kind == "m"}
+        self._materialized = {name: oid for oid, kind, name in relations if kind == "m"}
         views = {names[oid]: oid for oid, kind, _ in relations if kind in ("v", "m")}
-        yield from self._views(views, materialized, waiting, needs)
-        owners = list(self._of_apps({each[0] for each in sequences if each[7]}, [*enums, *functions.values()]))
-        yield from [*owners, BEFORE_ROWS] if functions or materialized else []
-        for oid in tables:
-            if oid in sharding:  # a later unique index on an expression would rewrite all rows in one transaction
-                yield from self._indexes(oid)
-            yield from self._contents(oid, filled)
-        yield from (self._position(names[sequence]) for sequence, *_ in sequences)
-        for oid in tables:
-            if oid not in sharding:
-                yield from self._indexes(oid)
-        yield from later
-        yield from dumped_objects.triggers(self._ask, names) if functions else ()
-        yield from self._refreshed(materialized)
-        yield from self._comments(relations)
-        yield from owners
+        yield from self._views(views, self._materialized, waiting, needs)
+
+    def _extensions(self) -> Iterator[str]:
+        return iter(dumped_objects.extensions(self._ask))
+
+    def _triggers(self) -> Iterator[str]:
+        return dumped_objects.triggers(self._ask, self._names) if self._functions else iter(())
 
     def _schemas(self) -> Iterator[str]:
         for schema, remark in self._ask(SCHEMAS):
@@ -217,22 +247,28 @@ class Dump:
         yield from (line for oid, each in functions.items() if oid not in waiting for line in each.statements)
         return waiting
 
-    def _position(self, sequence: str) -> str:
-        ((value, is_called),) = self._ask(f"SELECT last_value, is_called FROM {sequence}")
-        return f"SELECT pg_catalog.setval({literal(sequence)}, {value}, {'true' if is_called == 't' else 'false'});"
+    def _positions(self) -> Iterator[str]:
+        for name in (self._names[sequence] for sequence, *_ in self._sequences):
+            ((value, is_called),) = self._ask(f"SELECT last_value, is_called FROM {name}")
+            yield f"SELECT pg_catalog.setval({literal(name)}, {value}, {'true' if is_called == 't' else 'false'});"
 
-    def _refreshed(self, materialized: Mapping[str | None, str | None]) -> Iterator[str]:
-        """Index the materialized views, and compute the populated ones, each after those that it reads."""
+    def _refreshed(self) -> Iterator[str]:
+        """Index the materialized views, and compute the populated ones."""
+        for name, is_populated in self._refresh_order():
+            yield from self._indexes(str(self._materialized[name]))
+            yield from [f"REFRESH MATERIALIZED VIEW {name};"] if is_populated else []
+
+    def _refresh_order(self) -> Iterator[tuple[str, bool]]:
+        """Yield each materialized view after those that it reads, and whether to compute it."""
         empty = {self._names.get(oid) for (oid,) in self._ask(UNPOPULATED)}
         for name, needed in self._order.items():
             if not empty.isdisjoint(needed):  # REFRESH would fail
                 empty.add(name)
-            if name in materialized:
-                yield from self._indexes(str(materialized[name]))
-                yield from [] if name in empty else [f"REFRESH MATERIALIZED VIEW {name};"]
+            if name in self._materialized:
+                yield name, name not in empty
 
-    def _comments(self, relations: list[Row]) -> Iterator[str]:
-        for number, letter, name in relations:
+    def _comments(self) -> Iterator[str]:
+        for number, letter, name in self._relations:
             for text, column in self._ask(COMMENTS.format(number)):
                 yield from comment(f"COLUMN {name}.{column}" if column else f"{KINDS[str(letter)]} {name}", text)
 

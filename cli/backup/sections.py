@@ -15,7 +15,7 @@ from mesh.errors import UpgradeNeeded
 SECTIONS: tuple[str, ...] = (
     # settings
 
-    # databases
+    "databases",
 
     # files
 

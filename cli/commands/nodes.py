@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.commands.hosted import add_remove_flags, add_verbs, remove_node
 from cli.options import Run, about, client_of, verb, verbose, verbs
+from cli.versions import are_mixed, upgrade_text, version_text
 from daemon.client import segment
 from mesh.errors import FreecloudError, Kind, UnavailableError, UpgradeNeeded, UsageError
 
@@ -50,7 +51,10 @@ LABELS = {
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud nodes list")
-    verb(place, "list", "list all nodes", list_nodes, "freecloud nodes list")
+    listing = verb(place, "list", "list all nodes", list_nodes, "freecloud nodes list")
+    listing.add_argument(
+        "-v", "--verbose", action="store_true", help="show versions even if all nodes run the same one"
+    )
     verbose(_named(place, "show", "show the details of a node", show_node, "laptop"))
     _named(place, "why", "explain a node's state and how it is reached", why_node, "pi")
     links = verb(place, "links", "list the connections between nodes", list_links, "freecloud nodes links")
@@ -96,7 +100,15 @@ def list_nodes(options: argparse.Namespace) -> int:
         ]
         for node in answer["nodes"]
     ]
-    output.table(["name", "state", "role", "zone", "address", "replicas", "last seen", "link"], rows)
+    headings = ["name", "state", "role", "zone", "address", "replicas", "last seen", "link"]
+    if options.verbose or are_mixed(answer["nodes"]):
+        headings.append("version")
+        for row, node in zip(rows, answer["nodes"], strict=True):
+            row.append(version_text(node["version"], node.get("feature_level")))
+    output.table(headings, rows)
+    if upgrade := answer.get("upgrade"):
+        states = {node["name"]: "asleep" if node["asleep"] else node["state"] for node in answer["nodes"]}
+        output.note(f"upgrade: {upgrade_text(upgrade, states)}")
     return 0
 
 

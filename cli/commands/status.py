@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of, common, verbose
+from cli.versions import mismatch_warning, version_fields
 
 if TYPE_CHECKING:
     from daemon.documents.status import NodeCounts, Quorum, SeenNode, Status
@@ -32,6 +33,7 @@ def run(options: argparse.Namespace) -> int:
                 "address": node["addresses"]["mesh"],
                 "mesh": mesh["id"][:8] if mesh["id"] is not None else "-",
                 "links": f"{status['links']} to trusted nodes",
+                **version_fields(status),
             }
         )
         return _warn(status)
@@ -43,6 +45,7 @@ def run(options: argparse.Namespace) -> int:
             "quorum": _quorum(quorum),
             "nodes": _counts(status["nodes"], sum(each.get("asleep", False) for each in status["sees"])),
             "peers": _sees(status["sees"]),
+            **version_fields(status),
             "apps": f"{apps['total']} ({apps['healthy']} of {apps['replicas']} replicas healthy{output.asleep(apps)})",
             "database": f"{output.count(status['database']['connections'], 'connection')} to this node",
         }
@@ -52,6 +55,8 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _warn(status: Status) -> int:
+    if mismatch := mismatch_warning(status):
+        output.warn(mismatch)
     for alert in status.get("alerts", []):
         advice = (
             "the problem is gone, and the alert is about to resolve" if alert["state"] == "clearing" else alert["hint"]

@@ -9,6 +9,7 @@ from daemon.api.body import json_of
 from daemon.api.clock import deadline_in, when
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
+from daemon.api.upgrade import upgrade_document
 from daemon.api.views import by_name, find_member, node_document, replica_document, state_of
 from daemon.cluster.invites import check_invite, make_invite
 from daemon.config.reachability import invite_notices
@@ -41,9 +42,10 @@ LABELS = schema(("labels",), labels="string[]")
 
 
 async def list_nodes(call: Call) -> Nodes:
-    members = call.services.ledger.state.active_members().values()
+    state = call.services.ledger.state
+    members = state.active_members().values()
     rows = [node_document(call.services, member) for member in sorted(members, key=lambda member: member.name)]
-    return {"nodes": rows, "index": call.services.ledger.state.applied}
+    return {"nodes": rows, "upgrade": upgrade_document(state), "index": state.applied}
 
 
 async def show_node(call: Call) -> Node:

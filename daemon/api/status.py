@@ -12,15 +12,17 @@ from consensus.ledger.records import Member, MemberStatus, ReleaseState
 from consensus.raft.quorum import is_quorum
 from consensus.replica.epochs import epoch_number
 from daemon.api.operations import Call, Operation
+from daemon.api.upgrade import reported_level, upgrade_document
 from daemon.api.views import app_summary, living_in, observed, state_of
 from daemon.discovery.address_book import has_moved
 from daemon.documents.apps import AppSummary
-from daemon.documents.status import DatabaseUse, Quorum, SandboxProblem, SeenNode, Status
+from daemon.documents.nodes import NodeState
+from daemon.documents.status import DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
 from daemon.hosted.notices import hosted_warnings
 from daemon.services import Services
 from daemon.sleep.documents import sleep_warnings
 from daemon.storage_wiring import LIED
-from daemon.version import VERSION
+from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART
 
@@ -37,7 +39,6 @@ def status_document(services: Services) -> Status:
     state = services.ledger.state
     members = state.active_members()
     me = members.get(services.identity.node_id)
-    states = Counter(state_of(services, member) for member in members.values())
     apps = [app_summary(services, name) for name in sorted(state.apps)]
     status: Status = {
         "node": {
@@ -45,6 +46,7 @@ def status_document(services: Services) -> Status:
             "name": me.name if me is not None else services.config.name,
             "zone": me.zone if me is not None else services.config.zone,
             "version": VERSION,
+            "feature_level": FEATURE_LEVEL,
             "uptime_s": round(trio.current_time() - services.started_at, 1),
             "addresses": services.addresses,
             "sandbox": services.sandbox,
@@ -60,17 +62,9 @@ def status_document(services: Services) -> Status:
             "feature_level": state.mesh.feature_level if state.mesh else None,
         },
         "quorum": quorum_document(services),
-        "nodes": {
-            "total": len(members),
-            "alive": states["alive"],
-            "draining": states["draining"],
-            "suspect": states["suspect"],
-            "down": states["down"],
-            "left": states["left"],
-            "away": states["away"],
-            "unknown": states["unknown"],
-        },
+        "nodes": _node_counts(Counter(state_of(services, member) for member in members.values())),
         "sees": _sees(services, members.values()),
+        "upgrade": upgrade_document(state),
         "apps": {
             "total": len(apps),
             "replicas": sum(app["replicas"] for app in apps),
@@ -93,6 +87,19 @@ def status_document(services: Services) -> Status:
     return status
 
 
+def _node_counts(states: Counter[NodeState]) -> NodeCounts:
+    return {
+        "total": states.total(),
+        "alive": states["alive"],
+        "draining": states["draining"],
+        "suspect": states["suspect"],
+        "down": states["down"],
+        "left": states["left"],
+        "away": states["away"],
+        "unknown": states["unknown"],
+    }
+
+
 def _sandbox_problems(services: Services) -> list[SandboxProblem]:
     return [{"part": each.part, "reason": each.reason, "cure": each.cure} for each in services.sandbox_report.problems]
 
@@ -108,9 +115,16 @@ def _sees(services: Services, members: Iterable[Member]) -> list[SeenNode]:
     for member in sorted(members, key=lambda member: member.name):
         if member.node_id != services.identity.node_id:
             seen = observed(services, member.node_id)
-            state, asleep = state_of(services, member), services.sleep.is_resting(member.node_id)
             rows.append(
-                {"name": member.name, "state": state, "asleep": asleep, "direct": seen.direct, "heard_s": seen.heard_s}
+                {
+                    "name": member.name,
+                    "state": state_of(services, member),
+                    "version": seen.record.program_version if seen.record else None,
+                    "feature_level": reported_level(services.ledger.state, member),
+                    "asleep": services.sleep.is_resting(member.node_id),
+                    "direct": seen.direct,
+                    "heard_s": seen.heard_s,
+                }
             )
     return rows
 

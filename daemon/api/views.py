@@ -17,6 +17,7 @@ from daemon.api.domains import domain_urls
 from daemon.api.link_views import link_document
 from daemon.api.run_views import cron_documents, latest_runs
 from daemon.api.sites import site_documents
+from daemon.api.upgrade import reported_level
 from daemon.cluster.views import with_names
 from daemon.documents.apps import App, AppSummary, AutoscaleSettings, Health, Release, Replica
 from daemon.documents.nodes import Node, NodeState
@@ -138,6 +139,7 @@ def node_document(services: Services, member: Member) -> Node:
         "api_url": (record.api_url or None) if record else None,
         "link": link_document(services.peers.path_status(member.node_id), state.members) if is_linked else None,
         "version": record.program_version if record else None,
+        "feature_level": reported_level(state, member),
         "sandbox": record.sandbox if record else None,
         "takes_apps": record.takes_apps if record else None,
         "cpus": record.cpus if record else None,

@@ -69,6 +69,7 @@ class Node(TypedDict):
     api_url: str | None  # Where browsers reach its API and dashboard; null while any node runs an older version
     link: NodeLink | None  # The responding node's connection to it; null if none is open
     version: str | None  # Version of freecloud that it runs
+    feature_level: int | None  # Highest feature level that it supports; null until it has connected
     sandbox: str | None  # App sandbox: bubblewrap, uid, landlock or none; may end in ", open network"
     takes_apps: bool | None  # Whether it accepts apps
     cpus: float | None  # Number of CPUs of its machine
@@ -84,10 +85,20 @@ class Node(TypedDict):
     source: Literal["itself", "gossip", "link"]  # Where the information about its state comes from
 
 
+class Upgrade(TypedDict):
+    """An unfinished upgrade of the mesh."""
+
+    feature_level: int  # Current feature level of the mesh
+    target_level: int  # Highest feature level that a trusted node supports
+    waiting_for: list[str]  # Names of the nodes that hold the level back, including offline ones
+    outdated: list[str]  # Names of untrusted and hosted nodes below the target that do not hold it back
+
+
 class Nodes(TypedDict):
     """A list of all nodes."""
 
     nodes: list[Node]  # Sorted by name
+    upgrade: Upgrade | None  # Null unless an upgrade is unfinished
     index: int  # Last Raft log index that this response reflects
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.alerts import Alert
-from daemon.documents.nodes import NodeState
+from daemon.documents.nodes import NodeState, Upgrade
 
 RefusalKind = Literal[
     "host",
@@ -55,6 +55,7 @@ class ThisNode(TypedDict):
     name: str  # Node name, unique in the mesh
     zone: str  # Failure domain; may be empty
     version: str  # Version of freecloud that it runs
+    feature_level: NotRequired[int]  # Highest feature level that it supports; absent from older versions
     uptime_s: float  # Seconds since the daemon started
     addresses: Addresses  # Its listening addresses
     sandbox: str  # App sandbox: bubblewrap, uid, landlock or none; may end in ", open network"
@@ -108,6 +109,8 @@ class SeenNode(TypedDict):
 
     name: str  # Node name
     state: NodeState  # Its state
+    version: str | None  # Version of freecloud that it runs; null until this node has its report
+    feature_level: int | None  # Highest feature level that it supports; null until it has connected
     asleep: bool  # Whether it is a hosted node that is asleep or waking; its state is then away
     direct: bool  # False if only other nodes can reach it
     heard_s: float | None  # Seconds since the last direct message from it; null for never
@@ -138,6 +141,7 @@ class Status(TypedDict):
     quorum: Quorum  # State of the quorum
     nodes: NodeCounts  # Number of nodes in each state
     sees: list[SeenNode]  # The other nodes
+    upgrade: NotRequired[Upgrade | None]  # Null unless an upgrade is unfinished; absent on an untrusted node
     apps: AppCounts  # Totals for the apps
     database: DatabaseUse  # The SQL database on this node
     links: int  # Number of nodes that it is connected to

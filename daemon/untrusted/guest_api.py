@@ -15,7 +15,7 @@ from daemon.documents.system import StopLine
 from daemon.telemetry.headroom import MIB, Headroom
 from daemon.telemetry.refusals import Refusals
 from daemon.untrusted.local_apps import LocalApps
-from daemon.version import VERSION
+from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId
 from storage.chunks.lazy_store import Shelf
@@ -107,6 +107,7 @@ class GuestApi:
                 "name": self._known.name,
                 "zone": "",
                 "version": VERSION,
+                "feature_level": FEATURE_LEVEL,
                 "uptime_s": round(trio.current_time() - self._started_at, 1),
                 "addresses": self.addresses,
                 "sandbox": self._apps.sandbox,

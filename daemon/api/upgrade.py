@@ -1,0 +1,30 @@
+"""The progress of a rolling upgrade, from the feature level that each member has reported."""
+
+from __future__ import annotations
+
+from consensus.ledger.apply_members import has_to_know
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Member
+from daemon.documents.nodes import Upgrade
+
+
+def reported_level(state: LedgerState, member: Member) -> int | None:
+    """Return the highest feature level that a member supports. A hosted node reports it when it first connects."""
+    return None if member.node_id in state.hosted and not member.seen_alive else member.feature_level
+
+
+def upgrade_document(state: LedgerState) -> Upgrade | None:
+    """Describe the unfinished upgrade, or return None if there is none. Untrusted nodes cannot set the target."""
+    if state.mesh is None:
+        return None
+    level = state.mesh.feature_level
+    members = sorted(state.active_members().values(), key=lambda member: member.name)
+    target = max([level, *(member.feature_level for member in members if member.trusted)])
+    older = [member for member in members if member.feature_level < target]
+    waiting_for = [member.name for member in older if has_to_know(member, level)]
+    outdated = [
+        member.name for member in older if not has_to_know(member, level) and reported_level(state, member) is not None
+    ]
+    if target == level and not outdated:
+        return None
+    return {"feature_level": level, "target_level": target, "waiting_for": waiting_for, "outdated": outdated}

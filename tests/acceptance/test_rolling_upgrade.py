@@ -1,0 +1,111 @@
+"""Three nodes of the released version are upgraded by the steps of the operations guide while clients use them."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from daemon.config.home import Home
+from daemon.version import FEATURE_LEVEL, VERSION
+from tests.acceptance.test_released_mesh import upgrade, use_released_version
+from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
+from tests.e2e.filer import BUCKETS, Filer
+from tests.e2e.inserter import Inserter
+from tests.e2e.steady import MIXED, copy_with
+from tests.e2e.steady_client import Shot, SteadyClient
+from tests.e2e.teller import connect
+
+pytestmark = pytest.mark.soak
+
+RELEASED_LEVEL = 12
+OLD, NEW = f"0.1.0 (level {RELEASED_LEVEL})", f"{VERSION} (level {FEATURE_LEVEL})"
+
+
+@pytest.fixture
+def mesh() -> Iterator[Cluster]:
+    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
+    with cluster(folder) as made:
+        yield made
+    shutil.rmtree(folder, ignore_errors=True)
+
+
+def wait_for_writes(inserters: Sequence[Inserter], filers: Sequence[Filer]) -> None:
+    """Wait until every client has had more writes acknowledged."""
+    rows, changes = [each.done for each in inserters], sum(each.changes for each in filers)
+    wait_until("more rows", lambda: all(each.done > count + 20 for each, count in zip(inserters, rows, strict=True)))
+    wait_until("more uploads", lambda: sum(each.changes for each in filers) > changes + 10, limit_s=120)
+
+
+def check_progress(new: Sequence[Daemon], old: Sequence[Daemon]) -> None:
+    """Check what both versions of the command print about both versions of the daemon."""
+    waiting = [node.name for node in old]
+    expected = {"feature_level": RELEASED_LEVEL, "target_level": FEATURE_LEVEL, "waiting_for": waiting, "outdated": []}
+    for node in new:
+        wait_until("the upgrade is shown", lambda node=node: node.status()["upgrade"] == expected)
+    sentence = f"the mesh is at feature level {RELEASED_LEVEL}; to reach {FEATURE_LEVEL}, upgrade {waiting[0]}"
+    done = new[0].run("status")
+    assert f"{NEW} on {', '.join(node.name for node in new)}; {OLD} on {', '.join(waiting)}" in done.out, done
+    assert sentence in done.out and "this command" not in done.err, done
+    done = new[0].run("nodes", "list")
+    assert (done.out.count(NEW), done.out.count(OLD), sentence in done.err) == (len(new), len(old), True), done
+    done = freecloud("status", home=old[0].home)
+    assert f"the mesh is at feature level {RELEASED_LEVEL}" in done.out and "runs an older daemon" in done.err, done
+    assert freecloud("nodes", "list", "-v", home=old[0].home).out.count("0.1.0") == 3
+    for words in (("status",), ("nodes", "list"), ("nodes", "show", old[0].name)):
+        for node in (new[0], old[0]):
+            done = freecloud(*words, home=node.home, extra=old[0].environment)
+            assert done.status == 0, done
+
+
+def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh: Cluster, tmp_path: Path) -> None:
+    use_released_version(mesh, tmp_path)
+    nodes = mesh.start(3)
+    mesh.wait_voters()
+    done = nodes[0].run("deploy", "--manifest", copy_with(tmp_path, 3))
+    assert done.status == 0, done.err
+    with connect(nodes[0]) as connection:
+        connection.execute("CREATE TABLE stream (node text, number int)")
+    for bucket in BUCKETS:
+        nodes[0].client.call("PUT", f"/v1/buckets/{bucket}")
+    inserters, filers = [Inserter(node) for node in nodes], [Filer(number, nodes) for number in range(2)]
+    shots: list[Shot] = []
+    with ExitStack() as load:
+        for client in (*inserters, *filers):
+            load.enter_context(client)
+        wait_for_writes(inserters, filers)
+        for count, node in enumerate(nodes, 1):
+            with SteadyClient("steady", [each for each in nodes if each is not node], 20, MIXED) as visitors:
+                visitors.go_on(20)
+                upgrade(node)
+                wait_until("every node is alive", lambda: all(mesh.alive(each) == 3 for each in nodes))
+                wait_for_writes(inserters, filers)
+                if count < len(nodes):
+                    check_progress(nodes[:count], nodes[count:])
+                else:
+                    wait_until("the upgrade is over", lambda: all(each.status()["upgrade"] is None for each in nodes))
+                    wait_for_writes(inserters, filers)
+            shots += visitors.shots
+    for node in nodes:
+        assert node.status()["mesh"]["feature_level"] == FEATURE_LEVEL
+        done = node.run("status")
+        assert NEW in done.out and "upgrade" not in done.out + done.err, done
+        with connect(node) as connection:
+            rows = Counter(connection.execute("SELECT node, number FROM stream").fetchall())
+        assert not [wrong for inserter in inserters for wrong in inserter.wrong(rows)]
+        assert not list((node.home / "lost+found").iterdir())
+        assert "Traceback" not in Home(node.home).daemon_log.read_text()
+    assert not [wrong for filer in filers for wrong in filer.wrong(nodes)]
+    failed = [shot for shot in shots if not shot.served]
+    print(
+        f"{sum(each.done for each in inserters)} inserts and {sum(each.changes for each in filers)} file changes were "
+        f"acknowledged; {rows.total()} rows are stored; {len(failed)} of {len(shots)} app requests failed"
+    )
+    print(*failed, sep="\n")
+    # A stopping daemon cuts the responses that pass through it. The ingress cannot repeat those, nor a POST.
+    assert not [str(shot) for shot in failed if shot.wish.method == "GET" and not shot.torn]

@@ -17,7 +17,7 @@ SECTIONS: tuple[str, ...] = (
 
     "databases",
 
-    # files
+    "files",
 
     # apps
 )  # fmt: skip

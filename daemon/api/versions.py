@@ -5,14 +5,15 @@ from __future__ import annotations
 from daemon.api.body import json_of
 from daemon.api.buckets import limit_of
 from daemon.api.clock import when
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import ARCHIVE, Call, Operation, schema
 from daemon.api.patience import change_deadline
-from daemon.documents.files import ObjectRestored, ObjectVersion, VersionPage
+from daemon.documents.files import ExportPage, ObjectRestored, ObjectVersion, VersionImported, VersionPage
 from storage.index.index_entries import StoredObject, Version
 from storage.index.index_rules import version_name
 from storage.objects.conditions import refuse_conditions
 
 PLACE = "/v1/versions/{bucket}"
+BACKUP = "/v1/backup/files/{bucket}"
 
 LIST = schema((), prefix="string", after="string", limit="integer")
 RESTORE = schema(("key", "version"), key="string", version="string")
@@ -48,7 +49,21 @@ async def restore_version(call: Call) -> ObjectRestored:
     return {"bucket": bucket, "key": key, "version": version}
 
 
+async def export_versions(call: Call) -> ExportPage:
+    from daemon.api import version_transfer
+
+    return await version_transfer.export_page(call)
+
+
+async def import_version(call: Call) -> VersionImported:
+    from daemon.api import version_transfer
+
+    return await version_transfer.import_version(call)
+
+
 OPERATIONS = (
+    Operation("GET", BACKUP, "admin", "Export object versions for a backup", export_versions, ExportPage, query=LIST),
+    Operation("POST", BACKUP, "admin", "Import an object version", import_version, VersionImported, ARCHIVE, adds=True),
     Operation("GET", PLACE, "data", "List the object versions in a bucket", list_versions, VersionPage, query=LIST),
     Operation(
         "POST",

@@ -84,6 +84,34 @@ class VersionPage(TypedDict):
     after: str  # Cursor for the next page; empty on the last page
 
 
+class ExportedVersion(TypedDict):
+    """One version of an object, with everything that a backup needs."""
+
+    key: str  # Object key
+    version: str  # Version id
+    number: int  # Orders the versions of a key, and determines the version id
+    is_newest: bool  # Whether this is the current version
+    modified_ms: int  # Time of the upload or removal, in milliseconds since 1970
+    size_bytes: int | None  # Size of the content; null for a delete marker
+    etag: str  # As for an object; empty for a delete marker
+    content_type: str  # Empty for a delete marker
+    headers: dict[str, str]  # Stored headers, including user metadata and checksums
+    content: str | None  # The content in base64; null if it has to be downloaded separately
+
+
+class ExportPage(TypedDict):
+    """One page of a bucket's versions for a backup."""
+
+    versions: list[ExportedVersion]  # Sorted by key, then newest first
+    after: str  # Cursor for the next page; empty on the last page
+
+
+class VersionImported(TypedDict):
+    """The result of importing a version from a backup."""
+
+    imported: bool  # False if the bucket had the version already
+
+
 class ObjectRestored(TypedDict):
     """The result of restoring a version."""
 

@@ -219,6 +219,22 @@ class ChangeUpload:
     entry: bytes
 
 
+@FILES.message("files.import-version")
+@dataclass(frozen=True, slots=True)
+class ImportVersion:
+    """Add a version from a backup, with its original number and time. Changes nothing if the key has it already."""
+
+    bucket: str
+    bucket_id: str
+    key: str
+    version: int
+    modified_ms: int
+    etag: str
+    content_type: str
+    fields: Fields
+    content: Content | None  # None for a delete marker
+
+
 Change = (
     MakeBucket
     | RemoveBucket
@@ -234,6 +250,7 @@ Change = (
     | ResealVersion
     | SetMetadata
     | ChangeUpload
+    | ImportVersion
 )
 
 
@@ -284,6 +301,14 @@ class BucketSettings:
     versioning: Versioning = Versioning.NEVER
     expiry: tuple[Expiry, ...] = ()
     reached_ms: int = 0  # the time at the last `Expire`: a leader whose clock is behind it does not know better
+
+
+@INDEX.message("files.imported-bucket-settings")
+@dataclass(frozen=True, slots=True)
+class ImportedSettings(BucketSettings):
+    """The settings of a bucket with versions from another mesh. Other buckets keep the record that older nodes read."""
+
+    version_offset: int = 0  # added to log indexes, so that new versions sort after the imported ones
 
 
 @INDEX.message("files.bucket")

@@ -7,7 +7,7 @@ import re
 from consensus.ledger.ledger_entries import Refused
 from consensus.ledger.ledger_facts import conflict, usage
 from mesh.errors import Kind
-from storage.index.index_entries import Past, StoredObject, Versioning
+from storage.index.index_entries import BucketSettings, ImportedSettings, Past, StoredObject, Versioning
 
 PART = "files"
 """Of the ledger; that of a group has its slot behind it (`part_of`)."""
@@ -33,6 +33,12 @@ SIZE_MAX = 2**63 - 1
 
 S3_INDEX_LEVEL = 19
 """The feature level of the entries for multipart uploads, and of `SetMetadata`."""
+
+IMPORT_LEVEL = 21
+"""The feature level of `ImportVersion`."""
+
+IMPORTED_NUMBER_MAX = 2**48
+"""Leaves half of the 12-digit version ids for later versions."""
 
 
 def part_of(slot: int) -> str:
@@ -114,6 +120,15 @@ def version_number(versioning: Versioning, index: int) -> int:
     An even number has no name of its own: an object has at most one such version, and the next one takes its place.
     """
     return 0 if versioning is Versioning.NEVER else 2 * index + (versioning is Versioning.ON)
+
+
+def version_offset(settings: BucketSettings) -> int:
+    return settings.version_offset if isinstance(settings, ImportedSettings) else 0
+
+
+def next_version(settings: BucketSettings, index: int) -> int:
+    """Return the number of the version that the entry at this log index makes in a bucket."""
+    return version_number(settings.versioning, version_offset(settings) + index)
 
 
 def is_nameless(number: int) -> bool:

@@ -25,6 +25,7 @@ from storage.index.index_entries import (
     DeleteObject,
     DeleteVersion,
     Expire,
+    ImportVersion,
     MakeBucket,
     Past,
     PutObject,
@@ -48,13 +49,13 @@ from storage.index.index_rules import (
     WEIGHT_MAX,
     another_by_now,
     is_over_quota,
+    next_version,
     no_bucket,
     no_version,
     not_empty,
     over_quota,
     too_many,
     unmet_condition,
-    version_number,
     was_removed,
     weight_of,
     wrong_bucket_name,
@@ -170,6 +171,10 @@ class IndexTables(IndexReader):
                 return self._set_metadata(change, context)
             case ResealObject() | ResealVersion():
                 return self._reseal(change)
+            case ImportVersion():
+                from storage.index.index_imports import apply_import
+
+                return apply_import(change, self._buckets, self._objects, self._weight_max)
         return refused("unreadable", f"a {type(change).__name__} changes nothing")
 
     def _run_first(self, payload: bytes, context: Context) -> Result | None:
@@ -290,7 +295,7 @@ class IndexTables(IndexReader):
         if not has_room and grown > 0 and self.weight + grown > self._weight_max:
             return too_many(self._weight_max)
         self._make_way(bucket, stored.key)
-        self._objects.put(bucket, stored, version_number(bucket.settings.versioning, context.index))
+        self._objects.put(bucket, stored, next_version(bucket.settings, context.index))
         self._buckets.count(bucket, gone, stored, objects=int(known is None))
         return done(stored.etag)
 
@@ -308,7 +313,7 @@ class IndexTables(IndexReader):
         self._make_way(bucket, change.key)
         self._objects.delete(bucket, change.key)
         if marker is not None:
-            self._objects.put_old(bucket, marker, version_number(versioning, context.index))
+            self._objects.put_old(bucket, marker, next_version(bucket.settings, context.index))
         self._buckets.count(bucket, gone, marker, objects=-1)
         return done()
 

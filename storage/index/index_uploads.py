@@ -24,11 +24,11 @@ from storage.index.index_entries import INDEX, WITHIN, ChangeUpload, Content, Fi
 from storage.index.index_rules import (
     OBJECT_OVERHEAD_BYTES,
     is_over_quota,
+    next_version,
     no_bucket,
     over_quota,
     too_many,
     unmet_condition,
-    version_number,
     weight_of,
     wrong_key,
 )
@@ -358,7 +358,7 @@ class UploadTables:
         stored = StoredObject(
             entry.key, entry.etag, start.content_type, start.fields, entry.content, time_in(bucket, context)
         )
-        version = version_number(bucket.settings.versioning, context.index)
+        version = next_version(bucket.settings, context.index)
         place = bucket.number, context.index, upload.upload_id, _encoded(entry.key)
         self._state.run(_REMEMBER, (*place, entry.etag, version))
         self._state.run(_FORGET, (bucket.number, COMPLETED_KEPT))

@@ -29,7 +29,7 @@ from consensus.proposals.refusal_texts import error_of
 from consensus.raft.quorum import is_quorum
 from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError, UsageError
 from storage.index.index_buckets import FOUND_MAX, BucketFacts
-from storage.index.index_entries import FILES, Change, ChangeUpload, MakeBucket, PutObject, SetMetadata
+from storage.index.index_entries import FILES, Change, ChangeUpload, ImportVersion, MakeBucket, PutObject, SetMetadata
 from storage.index.index_rules import PART, no_bucket
 from storage.index.index_tables import IndexTables
 from storage.replication.redundancy import Log, Redundancy
@@ -56,7 +56,7 @@ def slot_of(bucket_name: str) -> int:
 def _adds_data(change: Change) -> bool:
     if isinstance(change, ChangeUpload):
         return change.adds_data
-    return isinstance(change, PutObject | MakeBucket | SetMetadata)
+    return isinstance(change, PutObject | MakeBucket | SetMetadata | ImportVersion)
 
 
 def _has_no_quorum(log: Log, *, is_late: bool) -> bool:

@@ -48,9 +48,9 @@ from storage.index.index_objects import Page
 from storage.index.index_rules import (
     S3_INDEX_LEVEL,
     WEIGHT_MAX,
+    next_version,
     unmet_condition,
     version_name,
-    version_number,
     wrong_key,
 )
 from storage.index.index_tables import KEYS_MAX, IndexTables
@@ -237,7 +237,7 @@ class Files:
     async def _put(
         self, bucket_name: str, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
     ) -> Put:
-        if upload.size_bytes <= WITHIN_BYTES_MAX and await self._has_room_within(bucket_name):
+        if upload.size_bytes <= WITHIN_BYTES_MAX and await self.has_room_within(bucket_name):
             first, pieces = await beginning(pieces, WITHIN_BYTES_MAX + 1)
             if 0 < len(first) <= WITHIN_BYTES_MAX:
                 with suppress(MissingError):  # else this copy may not know the bucket yet, or know the one before it
@@ -315,7 +315,7 @@ class Files:
             raise redundancy.explain(error) from None
         return written
 
-    async def _has_room_within(self, bucket_name: str) -> bool:
+    async def has_room_within(self, bucket_name: str) -> bool:
         """Whether small objects may lie in this bucket's index itself."""
         mesh = self._ledger.state.mesh
         if mesh is None or mesh.feature_level < WITHIN_LEVEL:
@@ -359,7 +359,7 @@ class Files:
         bucket = self._if_known(bucket_name)
         if bucket is None or bucket.settings.versioning is Versioning.NEVER:
             return ""
-        return version_name(version_number(bucket.settings.versioning, done.index))
+        return version_name(next_version(bucket.settings, done.index))
 
     def as_indexed(self, bucket: BucketFacts, stored: StoredObject) -> StoredObject:
         """Return an object that was just committed, with its time if this node's index has it."""

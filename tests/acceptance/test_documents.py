@@ -519,6 +519,8 @@ def _files(ask: Asker) -> None:
     assert ask("GET", "/v1/" + url.partition("/v1/")[2]) == {"taken": "at the sea"}
     ask("PATCH", "/v1/buckets/photos", {"quota_bytes": 1_000, "versioning": "on", "expiry": [{"after_s": 60}]})
     ask("POST", "/v1/versions/photos", {"key": "one.json", "version": "null"})
+    assert ask("GET", "/v1/backup/files/photos")["versions"][0]["headers"] == {"x-amz-meta-place": "sea"}
+    assert ask("POST", "/v1/backup/files/photos", b'{"key": "one.json", "number": 1, "modified_ms": 1}\n')["imported"]
     ask("GET", "/v1/buckets")
     ask("GET", "/v1/files/check")
     ask("POST", "/v1/files/rekey", {})

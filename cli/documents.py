@@ -297,6 +297,7 @@ PRINTED: dict[str, Any] = {
     "top": metrics.Top,
     "events": system.Event,
     "jobs": system.Jobs,
+    "health": system.Health,
     "auth login": logins.LoggedIn,
     "auth logout": logins.LoggedOut,
     "auth status": logins.LoginChecks,

@@ -39,9 +39,10 @@ def main(arguments: Sequence[str]) -> int:
         # A copy of our own: the node closes the given one when it is ready, and its number may then be any file's.
         ready = None if given is None else os.dup(int(given))
         token = _read_token(flags.pop("join_descriptor", None))
+        key = _read_token(flags.pop("key_descriptor", None))
         hosted = _take_hosted_variables()
         load = load_config if hosted is None else hosted.configure
-        config = load({**flags, "join_token": token, "ready_descriptor": given}, os.environ)
+        config = load({**flags, "join_token": token, "join_key": key, "ready_descriptor": given}, os.environ)
         _check_certificate(config)
         _run(config, hosted)
         return 0
@@ -98,7 +99,7 @@ def _run(config: Config, hosted: HostedStart | None) -> None:
 
 
 def _flags(arguments: Sequence[str]) -> dict[str, str]:
-    known = {*SETTINGS, "home", "ready-descriptor", "join-descriptor"}
+    known = {*SETTINGS, "home", "ready-descriptor", "join-descriptor", "key-descriptor"}
     flags = {}
     for argument in arguments:
         name, separator, value = argument.removeprefix("--").partition("=")
@@ -109,7 +110,7 @@ def _flags(arguments: Sequence[str]) -> dict[str, str]:
 
 
 def _read_token(descriptor: str | None) -> str:
-    """The invite token, from the pipe that `freecloud join` left open; never from argv (attack 3)."""
+    """Read an invite token or a join key from the pipe that the CLI left open. Other users could see an argument."""
     if descriptor is None:
         return ""
     with os.fdopen(int(descriptor), "rb") as pipe:

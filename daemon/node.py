@@ -29,7 +29,7 @@ from daemon.api.clock import wall_ms
 from daemon.cluster.eviction import Hearsay
 from daemon.cluster.fencing import NotTrusted
 from daemon.cluster.founding import founding_entry, new_mesh_id
-from daemon.cluster.join_handler import Desk
+from daemon.cluster.join_handler import Desk, secret_handler
 from daemon.cluster.joining import belong, identity_of, renamed_notice
 from daemon.cluster.ledger_sync import InStep
 from daemon.cluster.membership import MeshFile, others_in, trusted_peers
@@ -143,14 +143,13 @@ class Node:
         self._store = await trio.to_thread.run_sync(
             lambda: open_store(home.parts / SQL_PART, self._part_key(SQL_PART), has_others=self._has_others)
         )
-        mesh_address = self._listeners.addresses["mesh"]
-        portrait = portrait_of(self._config, home, mesh_address)
+        portrait = portrait_of(self._config, home, self._listeners.addresses["mesh"])
         self._registration = await trio.to_thread.run_sync(
             Registration, home, self.identity.node_id, self._log, portrait
         )
-        self._boot = self._registration.boot
+        self._boot, remembers = self._registration.boot, not self._log.is_empty
         self._belongs: MeshFile | None = await belong(
-            self._config, home, self.identity, self._boot, mesh_address, self._ready, remembers=not self._log.is_empty
+            self._config, home, self.identity, self._boot, self._listeners, self._ready, remembers=remembers
         )
         if self._belongs is not None and self._belongs.is_guest:
             self._log.close()
@@ -267,6 +266,7 @@ class Node:
         self._refusals.ask_limits(lambda: {"limit.loop-lag": self._ledger.statistics().stood_still})
         self._refusals.ask_reached(lambda: self._ledger.status().reached)
         self._peers.desk = Desk(self._ledger, self.identity, self._keys)
+        self._peers.by_secret = secret_handler(self._ledger, self.identity, self._config.join_key)
         self._hearsay = Hearsay(self._ledger, self._trust, self._registration.standing, self._stop_with)
         self._secrets = SealedSecrets(self._ledger, self._keys)
         self._in_step = InStep(

@@ -25,8 +25,8 @@ READ_BYTES = 2048
 
 LOOKUPS_MAX = 8
 NAMES_MAX = 1024
-NAME_KEPT_S = 60.0
-"""How long a resolved host name is believed: home links change their address about once a day."""
+NAME_KEPT_S = 5.0
+"""How long the result of a look-up is used. A container gets a new address, under its old name, at each restart."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from typing import IO, TYPE_CHECKING, Any
 from cli import output
 from cli.options import home_of, require_linux, text_of
 from daemon.child_env import child_env
+from daemon.config.join_secret import read_join_key
 from mesh.errors import FailedError, UsageError
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ FLAGS = (
     *("name", "zone", "provider", "listen", "advertise", "http", "ingress", "sql", "s3", "trusted_proxies"),
     *("domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle"),
     *("names", "s3_url", "tls_cert", "tls_key"),
-    *("public_url", "stun", "webrtc", "discovery"),
+    *("public_url", "stun", "webrtc", "discovery", "peers"),
 )
 
 
@@ -58,6 +59,11 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     )
     parser.add_argument(
         "--advertise", metavar="HOST:PORT", help="address that other nodes connect to, if it differs from --listen"
+    )
+    parser.add_argument(
+        "--peers",
+        metavar="HOST[:PORT][,...]",
+        help="join these nodes with the secret in FREECLOUD_JOIN_SECRET_FILE; the first of them creates the mesh",
     )
     parser.add_argument("--http", metavar="HOST:PORT", help="address of the HTTP API (default: 127.0.0.1:6780)")
     parser.add_argument("--ingress", metavar="HOST:PORT", help="address that serves apps (default: 127.0.0.1:6781)")
@@ -125,12 +131,12 @@ def _configure_api(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     require_linux(f"freecloud {options.command}")
-    token = _token(options)
+    piped = {"join": _token(options), "key": read_join_key(os.environ).hex()}
     arguments = _daemon_arguments(options)
     _make_private_if_new(home_of(options))
     if options.detach:
-        return _detached(options, arguments, token)
-    return _in_the_foreground(arguments, token)
+        return _detached(options, arguments, piped)
+    return _in_the_foreground(arguments, piped)
 
 
 def _token(options: argparse.Namespace) -> str:
@@ -172,28 +178,30 @@ def _command(arguments: list[str]) -> list[str]:
     return [sys.executable, "-P", "-m", "daemon", *arguments]
 
 
-def _in_the_foreground(arguments: list[str], token: str) -> int:
-    """Turn into the daemon, so that signals and memory are its own; the token goes by a pipe, never by argv."""
-    if token:
-        reader, writer = os.pipe()
-        os.write(writer, token.encode() + b"\n")
-        os.close(writer)
-        os.set_inheritable(reader, True)
-        arguments = [*arguments, f"--join-descriptor={reader}"]
-    command = _command(arguments)
+def _pipes(piped: dict[str, str]) -> dict[int, str]:
+    """Put each secret into a pipe, because other users can see arguments. Return the daemon's flag for each pipe."""
+    flags = {}
+    for name, text in piped.items():
+        if text:
+            reader, writer = os.pipe()
+            os.write(writer, text.encode() + b"\n")
+            os.close(writer)
+            os.set_inheritable(reader, True)
+            flags[reader] = f"--{name}-descriptor={reader}"
+    return flags
+
+
+def _in_the_foreground(arguments: list[str], piped: dict[str, str]) -> int:
+    """Turn into the daemon, so that signals and memory are its own."""
+    command = _command([*arguments, *_pipes(piped).values()])
     os.execve(command[0], command, child_env(os.environ))
 
 
-def _detached(options: argparse.Namespace, arguments: list[str], token: str) -> int:
+def _detached(options: argparse.Namespace, arguments: list[str], piped: dict[str, str]) -> int:
     home = Path(home_of(options))
     ready_reader, ready_writer = os.pipe()
-    token_reader, token_writer = os.pipe()
-    os.write(token_writer, token.encode() + b"\n")
-    os.close(token_writer)
-    inherited = [ready_writer] + ([token_reader] if token else [])
-    arguments = [*arguments, f"--ready-descriptor={ready_writer}"]
-    if token:
-        arguments.append(f"--join-descriptor={token_reader}")
+    inherited = {ready_writer: f"--ready-descriptor={ready_writer}", **_pipes(piped)}
+    arguments = [*arguments, *inherited.values()]
     try:
         home.mkdir(mode=0o700, parents=True, exist_ok=True)
         # The home may have to let an app's own user pass through; what the daemon says is not for it.
@@ -208,12 +216,12 @@ def _detached(options: argparse.Namespace, arguments: list[str], token: str) -> 
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
-            pass_fds=inherited,
+            pass_fds=list(inherited),
             start_new_session=True,
             env=child_env(os.environ),
         )
-    os.close(ready_writer)
-    os.close(token_reader)
+    for descriptor in inherited:
+        os.close(descriptor)
     return _wait_until_ready(options, process, ready_reader, home)
 
 

@@ -1,7 +1,7 @@
 """The API as one ASGI application: check Host and Origin, find the operation, ask who is calling, run it.
 
-Every path but the dashboard's files goes through `_serve`; an operation that is not in a table does not exist. Errors
-become problem documents here and nowhere else.
+Every path but the dashboard's files and the health checks goes through `_serve`; an operation that is not in a table
+does not exist. Errors become problem documents here and nowhere else.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from daemon.api import (
     domains,
     events,
     groups,
+    health,
     hosted,
     ingress,
     leaving,
@@ -169,6 +170,8 @@ class Api:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "websocket":
             await self._websocket(scope, receive, send)
+        elif health.is_probe(scope):  # a probe may use any Host header
+            await health.respond(scope, health.why_not_ready(self._services))(scope, receive, send)
         elif self.tracer is None:
             await self._respond(scope, receive, send)
         else:

@@ -9,7 +9,7 @@ from consensus.ledger.records import Invite, Labels, Member
 from daemon.services import Services
 from gossip.members import MemberState
 from mesh.errors import UnavailableError, UsageError
-from mesh.names import MeshId
+from mesh.names import MeshId, NodeId
 from mesh.security.invite import (
     ADDRESSES_MAX,
     GATEWAYS_MAX,
@@ -43,8 +43,7 @@ def make_invite(services: Services, *, uses: int, labels: Labels, trusted: bool 
         UnavailableError: This node's copy of the ledger does not know it: nobody could be pointed to it. Or a member's
             program does not know yet what is not trusted.
     """
-    secret = secrets.token_bytes(SECRET_BYTES)
-    token_id = secrets.token_hex(8)
+    secret, invite = new_invite(services.identity.node_id, uses=uses, labels=labels, trusted=trusted)
     state = services.ledger.state
     mesh_id = state.mesh.mesh_id if state.mesh else MeshId("")
     if not trusted and state.mesh is not None and state.mesh.feature_level < GUESTS_LEVEL:
@@ -56,19 +55,25 @@ def make_invite(services: Services, *, uses: int, labels: Labels, trusted: bool 
         )
     # An untrusted node has no links to other untrusted nodes, so it could join through one but never connect.
     gateways = _untrusted_gateways(services) if trusted else ()
-    token = shortened(InviteToken(mesh_id, token_id, secret, tuple(_pins(services)), gateways))
+    token = shortened(InviteToken(mesh_id, invite.token_id, secret, tuple(_pins(services)), gateways))
+    return encode_token(token), invite
+
+
+def new_invite(issuer: NodeId, *, uses: int, labels: Labels, trusted: bool) -> tuple[bytes, Invite]:
+    """Return a random secret, and the invite that it proves."""
+    secret = secrets.token_bytes(SECRET_BYTES)
     invite = Invite(
-        token_id=token_id,
+        token_id=secrets.token_hex(8),
         public_key=bytes(invite_signing_key(secret).verify_key),
         uses_max=uses,
         expires_ms=0,
-        issuer=services.identity.node_id,
+        issuer=issuer,
         trusted=trusted,
         labels=labels,
         used_by=(),
         voided=False,
     )
-    return encode_token(token), invite
+    return secret, invite
 
 
 def _pins(services: Services) -> list[InvitePin]:

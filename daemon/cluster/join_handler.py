@@ -2,23 +2,31 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import trio
 
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_entries import Admit
+from consensus.ledger.ledger_entries import AddInvite, Admit
 from consensus.ledger.records import BootMark, Member, MemberStatus
 from daemon.cluster.membership import WELCOME, Welcome, own_shares, told_to_guests
 from daemon.gateway.addresses import addresses_at_level
 from daemon.secrets.keys import KeyHolder
-from mesh.errors import RefusedError
+from mesh.errors import RefusedError, UnavailableError
 from mesh.names import MeshId, NodeId
-from mesh.peers.join import JoinProfile, VerifiedJoin
+from mesh.peers.join import ANSWER_S, JoinProfile, SecretHandler, SecretRequest, VerifiedJoin
 from mesh.security.identity import Identity
+
+if TYPE_CHECKING:
+    from mesh.peers.join_secret import InviteOffer
 
 SPENT = frozenset({"invite.voided", "invite.expired", "invite.used-up"})
 """What the ledger says of a token for good."""
+
+SECRET_INVITE_MS = 120_000
+"""The lifetime of the invite that a node gets for proving the join secret. It uses the invite at once."""
 
 
 class Desk:
@@ -92,6 +100,29 @@ class Desk:
     def _members_for(self, joiner: NodeId) -> tuple[Member, ...]:
         joined, members = self._ledger.state.members[joiner], self._ledger.state.active_members().values()
         return tuple(members) if joined.trusted else (joined, *told_to_guests(members))
+
+
+def secret_handler(ledger: Ledger, identity: Identity, key: bytes) -> SecretHandler | None:
+    """Return the handler that gives an invite to each node that proves the join secret, or None without a secret."""
+
+    async def offer() -> InviteOffer:
+        from daemon.cluster.invites import new_invite
+        from mesh.peers.join_secret import InviteOffer
+
+        if (mesh := ledger.state.mesh) is None:
+            raise UnavailableError("the node has not loaded the cluster state yet")
+        deadline = trio.current_time() + ANSWER_S - 1  # so that the joiner hears the reason for a failure
+        secret, invite = new_invite(identity.node_id, uses=1, labels=(), trusted=True)
+        committed = await ledger.propose(AddInvite(invite, life_ms=SECRET_INVITE_MS), deadline=deadline)
+        await ledger.wait_index(committed.index, deadline=deadline)
+        return InviteOffer(mesh.mesh_id, invite.token_id, secret)
+
+    async def handle(request: SecretRequest, nonce: bytes, proved: Callable[[], None]) -> bytes:
+        from mesh.peers.join_secret import answer_secret
+
+        return await answer_secret(key, identity.certificate, offer, request, nonce, proved)
+
+    return handle if key else None
 
 
 def member_of(profile: JoinProfile, node_id: NodeId) -> Member:

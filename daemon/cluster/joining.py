@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 import trio
 
@@ -12,6 +13,7 @@ from daemon.cluster.fencing import removed
 from daemon.cluster.membership import MeshFile, check_token, from_welcome, load_mesh_file, save_mesh_file
 from daemon.config.config import Config
 from daemon.config.home import Home
+from daemon.config.listeners import Listeners
 from daemon.config.reachability import check_within_reach, explained
 from daemon.gateway.addresses import own_addresses
 from daemon.telemetry.ready import Ready, say
@@ -51,16 +53,23 @@ def check_home(config: Config, home: Home) -> None:
 
 
 async def belong(
-    config: Config, home: Home, identity: Identity, boot: BootMark, mesh_address: str, ready: Ready, *, remembers: bool
+    config: Config,
+    home: Home,
+    identity: Identity,
+    boot: BootMark,
+    listeners: Listeners,
+    ready: Ready,
+    *,
+    remembers: bool,
 ) -> MeshFile | None:
-    """The mesh that this home belongs to, joining one if a token was given.
+    """The mesh that this home belongs to, joining one if a token or peers were given.
 
     Args:
         config: May hold a token.
         home: Holds the mesh file.
         identity: Of this node.
         boot: This start.
-        mesh_address: Where it listens.
+        listeners: Bound, and not served yet.
         ready: Told whom a joiner asks.
         remembers: The log holds something: a damaged mesh file is written anew from what it says.
 
@@ -81,16 +90,37 @@ async def belong(
             raise
         say(f"{error.what}: rebuilding it from the Raft log")
         known = None
-    if not config.join_token:
-        return known
-    token = decode_token(config.join_token)
+    mesh_address = listeners.addresses["mesh"]
     profile = profile_of(config, identity, boot, mesh_address)
-    if not token.urls:  # the member may be too old for URLs; a gateway records its own after it has joined
-        profile = replace(profile, addresses=profile.addresses[:1])
-    if known is not None:
+    join_with = partial(_join, config, home, identity, profile, mesh_address, ready)
+    if config.join_token:
+        token = decode_token(config.join_token)
+        if known is None:
+            return await join_with(token)
         check_token(known, token.mesh_id, home)
-        await _ask_whether_removed(token, identity, profile)
-        return known
+        await _ask_whether_removed(token, identity, _profile_for(token, profile))
+    elif config.peers and known is None and not remembers:
+        from daemon.cluster.auto_join import AutoJoin
+
+        return await AutoJoin(config, identity, listeners, ready).run(join_with)
+    return known
+
+
+def _profile_for(token: InviteToken, profile: JoinProfile) -> JoinProfile:
+    """Omit a gateway's URL if the member may be too old for URLs. The gateway records it after it has joined."""
+    return profile if token.urls else replace(profile, addresses=profile.addresses[:1])
+
+
+async def _join(
+    config: Config,
+    home: Home,
+    identity: Identity,
+    profile: JoinProfile,
+    mesh_address: str,
+    ready: Ready,
+    token: InviteToken,
+) -> MeshFile:
+    profile = _profile_for(token, profile)
     await trio.to_thread.run_sync(check_within_reach, config, mesh_address, token)
     ready.waits(f"joining the mesh through {' and '.join(_places(token))}")
     deadline = trio.current_time() + (GATEWAY_JOIN_TIMEOUT_S if token.urls else JOIN_TIMEOUT_S)

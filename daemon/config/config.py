@@ -34,6 +34,8 @@ DEFAULT_ADDRESS = {
 }
 """Ports of the contract. Loopback unless told otherwise."""
 
+PEERS_MAX = 64
+
 SANDBOXES = ("auto", "bubblewrap", "uid", "landlock", "none")
 
 CREDENTIAL = "freecloud-passphrase"
@@ -45,6 +47,7 @@ SETTINGS = (
     "provider",
     "listen",
     "advertise",
+    "peers",
     "http",
     "ingress",
     "sql",
@@ -78,6 +81,7 @@ class Config:
     labels: tuple[tuple[str, str], ...] = ()
     listen: str | None = None
     advertise: str | None = None
+    peers: tuple[str, ...] = ()  # where a node without state asks to join; the first may create the mesh
     http: str | None = None
     ingress: str | None = None
     sql: str | None = None
@@ -92,6 +96,7 @@ class Config:
     hosted: bool = False  # started from FREECLOUD_IDENTITY and FREECLOUD_MEMBERS
     ready_descriptor: int | None = None
     join_token: str = field(default="", repr=False)
+    join_key: bytes = field(default=b"", repr=False)  # derived from the join secret
     passphrase: bytes = field(default=b"", repr=False)  # of the key file
     raw_passphrase: bytes = field(default=b"", repr=False)  # with the file's byte order mark and carriage return
 
@@ -137,6 +142,7 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
         labels=_labels(setting("labels")),
         listen=_address("listen", setting("listen")),
         advertise=_address("advertise", setting("advertise")),
+        peers=_peers(setting("peers")),
         http=_address("http", setting("http")),
         ingress=_address("ingress", setting("ingress")),
         sql=_address("sql", setting("sql")),
@@ -150,6 +156,7 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
         limits=limits_of(toml.get(LIMITS)),
         ready_descriptor=_number(flags.get("ready_descriptor")),
         join_token=str(flags.get("join_token") or ""),
+        join_key=bytes.fromhex(str(flags.get("join_key") or "")),
         passphrase=passphrase,
         raw_passphrase=raw_passphrase,
     )
@@ -284,6 +291,17 @@ def _address(setting: str, value: object) -> str | None:
     if setting == "advertise" and checked == 0:
         raise UsageError("--advertise cannot use port 0", hint="give the port that other nodes connect to")
     return f"{host}:{checked}"
+
+
+def _peers(value: object) -> tuple[str, ...]:
+    """Read addresses, given as a list or separated by commas. A host without a port has the default mesh port."""
+    items = value if isinstance(value, list | tuple) else str(value or "").split(",")
+    hosts = [text for item in items if (text := str(item).strip().lower())]
+    if len(hosts) > PEERS_MAX:
+        raise UsageError(f"--peers has {len(hosts)} addresses", why=f"the limit is {PEERS_MAX}")
+    port = split_address(DEFAULT_ADDRESS["mesh"])[1]
+    addresses = (host if ":" in host.rpartition("]")[2] else f"{host}:{port}" for host in hosts)
+    return tuple(dict.fromkeys(str(_address("peers", address)) for address in addresses))
 
 
 def _port(setting: str, text: str) -> int:

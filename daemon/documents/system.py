@@ -15,6 +15,12 @@ class Ready(TypedDict):
     notices: list[str]  # Notices for the operator, one sentence each
 
 
+class Health(TypedDict):
+    """A health check that passed."""
+
+    status: str  # Always ok; a check that fails is an error
+
+
 class StopLine(TypedDict):
     """One progress line of a daemon shutdown."""
 

@@ -73,9 +73,12 @@ class GuestApi:
         await response(scope, receive, send)
 
     async def _answer(self, scope: Scope) -> Response:
+        from daemon.api import health
         from daemon.api.answers import Lines, document
 
         principal_of_socket(scope.get("extensions", {}).get("freecloud.peer", {}).get("uid"))
+        if health.is_probe(scope):  # a hosted node is dialled on demand, and must get requests before that
+            return health.respond(scope, "" if self._is_hosted or self._linked() else health.UNLINKED)
         match scope["type"], scope.get("method"), scope["path"]:
             case "http", "GET", "/v1/status":
                 return document(await self._status())

@@ -12,6 +12,8 @@ signed for one server and connection is worth nothing to another.
 
 Whether the token is worth anything is decided by the ledger alone, behind `AdmissionDesk`. The same joiner asking
 again gets the same answer there, so a joiner whose connection broke simply asks the next member.
+
+A node with a join secret first obtains a token by answering the challenge with a SecretRequest; see `join_secret.py`.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import secrets
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from math import inf
@@ -164,6 +166,17 @@ class JoinRequest:
     by_node: bytes
 
 
+@_REQUEST.message("join.secret-request")
+@dataclass(frozen=True, slots=True)
+class SecretRequest:
+    nonce: bytes
+    proof: bytes
+
+
+SecretHandler = Callable[[SecretRequest, bytes, Callable[[], None]], Awaitable[bytes]]
+"""Answers a request. It also gets the challenge's nonce, and a function to call once the proof is verified."""
+
+
 @_REPLY.message("join.welcome")
 @dataclass(frozen=True, slots=True)
 class JoinWelcome:
@@ -187,21 +200,28 @@ def _statement(token_mesh: MeshId, token_id: str, profile: JoinProfile, server_k
     return b"".join(len(field).to_bytes(4, "big") + field for field in fields)
 
 
-async def serve_join(tls: TlsStream, desk: AdmissionDesk, identity: Identity, proved: Callable[[], None]) -> bool:
+async def serve_join(
+    tls: TlsStream,
+    desk: AdmissionDesk | None,
+    identity: Identity,
+    proved: Callable[[], None],
+    by_secret: SecretHandler | None = None,
+) -> bool:
     """Answer one joiner; the handshake is over, everything else is judged here.
 
     Args:
         tls: Its connection, not authenticated.
-        desk: See there.
+        desk: None on a node that is not in a mesh yet.
         identity: Ours, which the token pins.
         proved: Called once the joiner has proved to hold the secret of a token that may be worth something: it leaves
             the budget of strangers.
+        by_secret: None on a node without a join secret.
 
     Returns:
-        Whether it was admitted.
+        Whether its request was granted.
     """
     try:
-        welcome = await _admit(tls, desk, identity, proved)
+        welcome = await _admit(tls, desk, identity, proved, by_secret)
     except trio.BrokenResourceError:
         return False
     except FreecloudError as error:
@@ -212,10 +232,27 @@ async def serve_join(tls: TlsStream, desk: AdmissionDesk, identity: Identity, pr
     return True
 
 
-async def _admit(tls: TlsStream, desk: AdmissionDesk, identity: Identity, proved: Callable[[], None]) -> bytes:
+async def _admit(
+    tls: TlsStream,
+    desk: AdmissionDesk | None,
+    identity: Identity,
+    proved: Callable[[], None],
+    by_secret: SecretHandler | None,
+) -> bytes:
+    nonce, proved_by = secrets.token_bytes(32), trio.current_time() + HANDSHAKE_S
     try:
-        with trio.fail_after(HANDSHAKE_S):
-            verified = await _verify(tls, desk, identity)
+        with trio.fail_at(proved_by):
+            await _send(tls, _REPLY.encode(Challenge(nonce)))
+            request: JoinRequest | SecretRequest = _REQUEST.decode(await _receive(tls, REQUEST_BYTES_MAX))
+        if isinstance(request, SecretRequest):
+            if by_secret is None:
+                raise RefusedError("the node was started without a join secret", code="join.secret")
+            with trio.fail_after(ANSWER_S):
+                return await by_secret(request, nonce, proved)
+        if desk is None:
+            raise UnreachableError("the node is not in a mesh yet")
+        with trio.fail_at(proved_by):
+            verified = await _verify(request, nonce, desk, identity)
         proved()
         with trio.fail_after(ANSWER_S):
             return await desk.admit(verified, trio.current_time() + ANSWER_S)
@@ -223,10 +260,7 @@ async def _admit(tls: TlsStream, desk: AdmissionDesk, identity: Identity, proved
         raise DeadlineError("the join request timed out", hint="try again") from None
 
 
-async def _verify(tls: TlsStream, desk: AdmissionDesk, identity: Identity) -> VerifiedJoin:
-    nonce = secrets.token_bytes(32)
-    await _send(tls, _REPLY.encode(Challenge(nonce)))
-    request = _REQUEST.decode(await _receive(tls, REQUEST_BYTES_MAX), JoinRequest)
+async def _verify(request: JoinRequest, nonce: bytes, desk: AdmissionDesk, identity: Identity) -> VerifiedJoin:
     if request.mesh_id != desk.mesh_id:
         raise InviteRefused("this invite token is for another mesh", code="invite.foreign")
     invite_key = await desk.invite_key(request.token_id, trio.current_time() + HANDSHAKE_S)
@@ -278,15 +312,22 @@ async def join(
 
     @asynccontextmanager
     async def connect(route: Route) -> AsyncIterator[Ask]:
-        stream = await _dial(route.address, dial)
-        try:
-            tls = await _secure(stream, route)
+        async with open_unpinned(route.address, dial) as tls:
+            _check_pin(tls, route.pin, describe_route(route.address))
             yield partial(_ask, tls, route, token, identity, profile)
-        finally:
-            with trio.move_on_after(1.0, shield=True):
-                await stream.aclose()
 
     return await JoinRace(token.routes, connect, ask_s=HANDSHAKE_S + ANSWER_S, progress=progress).run(deadline)
+
+
+@asynccontextmanager
+async def open_unpinned(address: str, dial: Dialler) -> AsyncIterator[TlsStream]:
+    """Connect for the join protocol. The caller must authenticate the server's certificate."""
+    stream = await _dial(address, dial)
+    try:
+        yield await _secure(stream, describe_route(address))
+    finally:
+        with trio.move_on_after(1.0, shield=True):
+            await stream.aclose()
 
 
 async def _dial(address: str, dial: Dialler) -> Stream:
@@ -295,9 +336,7 @@ async def _dial(address: str, dial: Dialler) -> Stream:
     raise UnreachableError(f"cannot connect to {address}", why="the connection timed out")
 
 
-async def _secure(stream: Stream, route: Route) -> TlsStream:
-    """Complete the TLS handshake and check that the server is the pinned member."""
-    place = describe_route(route.address)
+async def _secure(stream: Stream, place: str) -> TlsStream:
     tls = TlsStream(stream, join_context(), server_side=False)
     try:
         with trio.fail_after(HANDSHAKE_S):
@@ -306,29 +345,38 @@ async def _secure(stream: Stream, route: Route) -> TlsStream:
         raise UnreachableError(f"{place} is not responding", why="the TLS handshake timed out") from None
     except FreecloudError as error:
         raise UnreachableError(f"cannot join through {place}", why=str(error)) from error
-    _check_pin(tls, route.pin, place)
     return tls
 
 
 async def _ask(tls: TlsStream, route: Route, token: InviteToken, identity: Identity, profile: JoinProfile) -> bytes:
+    def request(nonce: bytes) -> JoinRequest:
+        statement = _statement(token.mesh_id, token.token_id, profile, route.pin.public_key, nonce)
+        by_invite = invite_signing_key(token.secret).sign(statement).signature
+        return JoinRequest(token.mesh_id, token.token_id, profile, by_invite, identity.sign(SIGNING_DOMAIN, statement))
+
+    return await exchange(tls, route.address, request, WELCOME_BYTES_MAX)
+
+
+async def exchange(
+    tls: TlsStream,
+    address: str,
+    request: Callable[[bytes], JoinRequest | SecretRequest],
+    reply_bytes_max: int = REQUEST_BYTES_MAX,
+) -> bytes:
+    """Answer the server's challenge with a request for its nonce, and return the welcome or raise the refusal."""
     try:
         challenge = _REPLY.decode(await _receive(tls, REQUEST_BYTES_MAX), Challenge)
-        statement = _statement(token.mesh_id, token.token_id, profile, route.pin.public_key, challenge.nonce)
-        by_invite = invite_signing_key(token.secret).sign(statement).signature
-        request = JoinRequest(
-            token.mesh_id, token.token_id, profile, by_invite, identity.sign(SIGNING_DOMAIN, statement)
-        )
-        await _send(tls, _REQUEST.encode(request))
-        reply: object = _REPLY.decode(await _receive(tls, WELCOME_BYTES_MAX))
+        await _send(tls, _REQUEST.encode(request(challenge.nonce)))
+        reply: object = _REPLY.decode(await _receive(tls, reply_bytes_max))
     except (trio.BrokenResourceError, ProtocolError, UnreachableError) as error:
-        raise UnreachableError(f"cannot join through {describe_route(route.address)}", why=str(error)) from error
+        raise UnreachableError(f"cannot join through {describe_route(address)}", why=str(error)) from error
     match reply:
         case JoinWelcome(welcome=welcome):
             return welcome
         case JoinRefusal():
             raise _rebuilt(reply)
         case _:
-            raise UnreachableError(f"{describe_route(route.address)} sent an invalid response")
+            raise UnreachableError(f"{describe_route(address)} sent an invalid response")
 
 
 def _check_pin(tls: TlsStream, pin: InvitePin, address: str) -> None:

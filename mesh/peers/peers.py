@@ -29,7 +29,7 @@ from mesh.loop.batch import Batch
 from mesh.names import NodeId
 from mesh.peers.dialer import Dialer
 from mesh.peers.handshake import Greeter
-from mesh.peers.join import AdmissionDesk, serve_join
+from mesh.peers.join import AdmissionDesk, SecretHandler, serve_join
 from mesh.peers.join_tunnels import JoinTunnels
 from mesh.peers.link_runner import LinkRunner
 from mesh.peers.listener import Port
@@ -89,6 +89,7 @@ class Peers:
         self._server = server
         self._hello = hello
         self.desk = desk
+        self.by_secret: SecretHandler | None = None
         self._on_stranger = on_stranger
         self._on_last_word = on_last_word
         self._config = config or MuxConfig()
@@ -412,7 +413,7 @@ class Peers:
     async def _serve_joiner(self, tls: TlsStream, proved: Callable[[], None]) -> None:
         if self.desk is None:
             return
-        if await serve_join(tls, self.desk, self._identity, proved):
+        if await serve_join(tls, self.desk, self._identity, proved, self.by_secret):
             self._joins_admitted += 1
         else:
             self._joins_refused += 1

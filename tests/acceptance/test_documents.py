@@ -51,6 +51,7 @@ COMMANDS = (
     "completion",
     "doctor",
     "jobs",
+    "health",
     "top",
     "dashboard",
     "nodes links",

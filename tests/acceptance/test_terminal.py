@@ -51,6 +51,7 @@ SHOWING = (
     ["apps", "why", "whereami"],
     ["events"],
     ["jobs"],
+    ["health"],
     ["secrets", "list"],
     ["auth", "tokens", "list"],
     ["auth", "status"],

@@ -29,6 +29,7 @@ LONGER_FILES: dict[str, str] = {
 MACHINES = (
     "gossip/*.py",
     "daemon/cdn/purge_queue.py",
+    "daemon/cluster/bootstrap.py",
     "storage/maintenance/remote_plan.py",
     "storage/replication/read_order.py",
     "consensus/raft/*.py",

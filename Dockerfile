@@ -36,5 +36,6 @@ RUN python3 -m pip --python /opt/freecloud/bin/python install --no-cache-dir --n
 ENV FREECLOUD_HOME=/data/node LANG=C.UTF-8
 # A hosted node listens here unless PORT is set.
 EXPOSE 8080
+HEALTHCHECK --interval=30s --timeout=10s --start-period=60s CMD freecloud health || exit 1
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["freecloud", "up"]

@@ -3,7 +3,7 @@
 # skip by name. With the argument `soak`, it also installs Rails, and what builds and runs the container image.
 set -u
 wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn varnish"
-[ "${1-}" != soak ] || wanted="$wanted podman buildah runc debootstrap ruby-activerecord ruby-railties ruby-pg"
+[ "${1-}" != soak ] || wanted="$wanted podman netavark aardvark-dns buildah runc debootstrap ruby-activerecord ruby-railties ruby-pg"
 # These programs are not in Debian. Their tests skip unless micromamba is there to install conda-forge's builds.
 from_conda_forge() {
     prefix="${XDG_CACHE_HOME:-$HOME/.cache}/freecloud-tests/$1"
@@ -17,6 +17,11 @@ if [ "${1-}" = soak ] && command -v micromamba >/dev/null 2>&1; then
     from_conda_forge rclone rclone
     from_conda_forge restic restic
     from_conda_forge garage garage
+    from_conda_forge docker-compose docker-compose
+    from_conda_forge actionlint actionlint
+    from_conda_forge etcd etcd
+    from_conda_forge kubectl kubernetes-client
+    from_conda_forge kube-apiserver kubernetes-server
 fi
 command -v npm >/dev/null 2>&1 || wanted="$wanted npm"
 missing=""

@@ -123,6 +123,8 @@ class MessageReader:
         return buffer[at + 4 : self._at]
 
     def _wait(self, needed: int) -> None:
+        if self._partial:  # its length may be known; forgetting that would copy it again for every piece
+            return
         if self._at < len(self._buffer):
             self._partial = bytearray(self._buffer[self._at :])
         self._buffer = b""

@@ -67,3 +67,20 @@ def test_any_body_is_a_message_or_an_sql_error(kind: int, body: bytes) -> None:
         read_message(kind, body)
     except SqlError as error:
         assert error.sqlstate in ("08P01", "22021", "22023")
+
+
+def test_a_long_message_is_not_copied_for_each_of_its_pieces() -> None:
+    body, piece = bytes(4_000_000), 1_000
+    raw, long = message(b"D", body), MessageReader({ord("D"): len(body)})
+    long.receive(raw[: -3 * piece])
+    assert long.next() is None
+    tracemalloc.start()
+    try:
+        for at in (-3 * piece, -2 * piece):
+            assert long.next() is None
+            long.receive(raw[at : at + piece])
+        assert tracemalloc.get_traced_memory()[1] < 1.5 * len(body)  # the buffer may grow once
+    finally:
+        tracemalloc.stop()
+    long.receive(raw[-piece:])
+    assert long.next() == (ord("D"), body)

@@ -263,11 +263,25 @@ def _text_fields(options: CopyOptions) -> Callable[[bytes, str], Fields]:
             match = field.match(line, at)
             assert match is not None  # a field may be empty
             raw, at = match[0], match.end() + 1
-            found.append(None if raw == null else decoded(ESCAPED.sub(_unescaped, raw)))
+            found.append(None if raw == null else decoded(_without_escapes(raw)))
             if at > len(line):
                 return found
 
     return cut
+
+
+def _without_escapes(raw: bytes) -> bytes:
+    """Resolve a field's escapes. The ones that COPY TO writes cost no memory each, as they would in `re.sub`."""
+    if b"\\" not in raw:
+        return raw
+    if b"\0" not in raw:
+        plain = raw.replace(b"\\\\", b"\0")
+        if b"\\" in plain:
+            for letter, meant in LETTERS.items():
+                plain = plain.replace(b"\\" + letter, meant)
+        if b"\\" not in plain:
+            return plain.replace(b"\0", b"\\")
+    return ESCAPED.sub(_unescaped, raw)
 
 
 def _unescaped(match: re.Match[bytes]) -> bytes:

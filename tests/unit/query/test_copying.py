@@ -6,10 +6,13 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from query import types
 from query.catalog.definitions import Column
 from query.context.settings import DEFAULT_SETTINGS
+from query.copying import rows_in
 from query.copying.binary import END, HEADER, BinaryReader, binary_writer
 from query.copying.options import CopyOptions
 from query.copying.rows_in import LineReader
@@ -148,3 +151,8 @@ async def test_rows_bring_their_identities_and_may_refer_to_later_ones(tmp_path:
     assert await load(1, parent=rows) == f"COPY {rows}"
     with pytest.raises(SqlError, match="violates foreign key constraint"):
         await load(1000, parent=-1)
+
+
+@given(st.lists(st.sampled_from([b"\\", b"\\", b"n", b"t", b"x", b"4", b"q", b"\0"])).map(b"".join))
+def test_the_usual_escapes_mean_the_same_on_the_short_way(raw: bytes) -> None:
+    assert rows_in._without_escapes(raw) == rows_in.ESCAPED.sub(rows_in._unescaped, raw)

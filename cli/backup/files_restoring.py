@@ -35,10 +35,10 @@ def check_target(context: Context, *, resuming: bool) -> None:
     if used and not resuming:
         names = ", ".join(used[:NAMES_SHOWN]) + (", ..." if len(used) > NAMES_SHOWN else "")
         raise ConflictError(
-            "cannot restore into a mesh that has files",
+            "cannot restore into this mesh",
             why=f"these buckets are not empty: {names}",
-            hint="restore into a fresh mesh",
-            code="backup.target-not-empty",
+            hint="start a new mesh with `freecloud up` in an empty state directory",
+            code="backup.not-fresh",
         )
 
 

@@ -179,6 +179,7 @@ def daemon_with_nginx(folder: Path, core: int) -> Iterator[tuple[Daemon, Daemon]
     changes = {"command": "sh start.sh", "replicas": 1, "resources": {"cpu": 1}}
     with mesh(folder, 2) as nodes:
         node, member = nodes.nodes
+        node.run("nodes", "drain", member.name)  # or it would keep its vote, and take the quorum along
         member.run("down")
         deploy(node, manifest_with(folder, "web", changes, {"start.sh": script}))
         subprocess.run(["taskset", "-apc", str(core), str(node.pid)], check=True, capture_output=True)

@@ -50,6 +50,8 @@ def run(options: argparse.Namespace) -> int:
         progress.end()
         output.note(f"interrupted: {'the daemon is still stopping' if last['stopped'] else _what_became(client)}")
         raise
+    for warning in last.get("warnings", []):
+        output.warn(warning)
     if options.json:
         output.result(last)
     else:

@@ -12,7 +12,7 @@ from collections.abc import Container, Iterator
 from consensus.groups.directory import SLOTS
 from consensus.layout.table import PARTITIONS
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.voters import is_eligible, voter_count
+from consensus.ledger.voters import VOTERS_KEPT, is_eligible, may_keep_vote, voter_count
 from mesh.names import NodeId
 
 ARC = PARTITIONS // len(SLOTS)
@@ -20,7 +20,10 @@ ARC = PARTITIONS // len(SLOTS)
 
 
 def wished_voters(slot: int, ledger: LedgerState, voters: Container[NodeId] = ()) -> frozenset[NodeId]:
-    """As this copy of the ledger has it. Who is out stays one of the present `voters` where nobody else could be."""
+    """As this copy of the ledger has it. Who is out stays one of the present `voters` where nobody else could be.
+
+    So does a node that is stopped with `freecloud down`, if fewer than `VOTERS_KEPT` would remain.
+    """
     members = {node_id: member for node_id, member in ledger.active_members().items() if is_eligible(member)}
     left: dict[NodeId, None] = {}
     for node_id in _along_the_ring(slot, ledger):
@@ -36,7 +39,9 @@ def wished_voters(slot: int, ledger: LedgerState, voters: Container[NodeId] = ()
         del left[best]
         chosen.add(best)
         zones[members[best].zone] += 1
-    return frozenset(chosen)
+    stopped = [node_id for node_id, member in ledger.members.items() if node_id in voters and may_keep_vote(member)]
+    stopped.sort(key=lambda node_id: (node_id in ledger.outs, node_id))
+    return frozenset(chosen.union(stopped[: max(0, VOTERS_KEPT - len(chosen))]))
 
 
 def _along_the_ring(slot: int, ledger: LedgerState) -> Iterator[NodeId]:

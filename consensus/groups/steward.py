@@ -3,6 +3,7 @@
     another memory, or removed  → out of the configuration
     wished for                  → enrolled → learner → voter, in place of one that is not wished for
     the leader itself is not    → it hands over, and its successor takes it out
+    the leader is stopping      → it hands over, even if it stays a voter
 
 The group works all the while; every trusted node has a copy already, so a move sends next to nothing.
 A machine: it feeds the group, and says when to look again.
@@ -18,6 +19,7 @@ from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import Enrol, Seals, for_group
 from consensus.ledger.ledger_entries import LEDGER, Proposal
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.voters import is_stopping
 from consensus.proposals.messages import NO_SESSION
 from consensus.raft.messages import Configuration
 from consensus.raft.outputs import RaftStatus
@@ -67,6 +69,7 @@ def next_step(
     stores: Mapping[NodeId, bytes],
     enrolled: Mapping[NodeId, bytes],
     ready: frozenset[NodeId],
+    hands_over: bool = False,
 ) -> Step | None:
     """One step towards the wish; None: it is fulfilled.
 
@@ -77,6 +80,7 @@ def next_step(
         stores: The memory of each trusted member, as the ledger has it.
         enrolled: The same as the group has it.
         ready: Those who live and have caught up.
+        hands_over: Another voter should lead, even if this one is wished for.
     """
     voters, learners = configuration.voters, configuration.learners
     void = {node for node in voters | learners if node != me and stores.get(node) != enrolled.get(node)}
@@ -95,7 +99,15 @@ def next_step(
         return Change(chosen, learners - chosen)
     if me not in wish and voters != {me} and voters - {me} <= wish:
         return HandOver()
-    return Wait() if missing else None
+    if missing:
+        return Wait()
+    return HandOver() if hands_over else None
+
+
+def should_hand_over(me: NodeId, voters: frozenset[NodeId], ledger: LedgerState) -> bool:
+    """Check whether the leader is stopping and the other running voters are not, so that none would hand it back."""
+    running = [member for node, member in ledger.active_members().items() if node in voters and node not in ledger.outs]
+    return len(running) > 1 and [member.node_id for member in running if is_stopping(member)] == [me]
 
 
 class Steward:
@@ -147,6 +159,7 @@ class Steward:
             stores={node: member.boot.store_id for node, member in ledger.active_members().items() if member.trusted},
             enrolled=state.stores,
             ready=frozenset(peer.node_id for peer in raft.progress if peer.may_vote),
+            hands_over=should_hand_over(me.node_id, configuration.voters, ledger),
         )
 
     def _take(self, now: float, step: Step, raft: RaftStatus, wall_ms: int) -> bool:

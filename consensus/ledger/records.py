@@ -15,6 +15,9 @@ from mesh.names import MeshId, NodeId
 Labels = tuple[tuple[str, str], ...]
 """Sorted (key, value) pairs."""
 
+UNTIL_RESTARTED = 2**53 - 1
+"""The `away_until_ms` of a member that was drained only to be stopped, and is expected back."""
+
 
 class MemberStatus(Enum):
     ACTIVE = "active"
@@ -49,7 +52,7 @@ class Member:
     joined_ms: int
     seen_alive: bool  # ever; one that never was is reaped after ten minutes, or an hour if it is hosted
     feature_level: int
-    away_until_ms: int  # 0: not away; planned absence
+    away_until_ms: int  # 0, or `UNTIL_RESTARTED` if `freecloud down` drained it
     relearn: bool  # its log is new since it was last a voter: learner first, and its votes do not count
 
 

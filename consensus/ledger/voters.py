@@ -3,6 +3,9 @@
 At most five voters (1, 2, 3, 5); eligible are trusted members with a durable disk that neither are metered nor sleep.
 A majority never stands in one zone if that can be avoided. A voter that was down for ten seconds is replaced, if
 somebody can take its place: to drop it alone would make no decision easier.
+
+A voter that is stopped with `freecloud down` keeps its vote if fewer than three voters would remain. Otherwise a mesh
+that is shut down node by node would end with one voter, and could not restart without that machine.
 """
 
 from __future__ import annotations
@@ -10,11 +13,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-from consensus.ledger.records import Member, MemberStatus
+from consensus.ledger.records import UNTIL_RESTARTED, Member, MemberStatus
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 
 VOTER_REPLACED_AFTER_S = 10.0
+
+VOTERS_KEPT = 3
+"""Stopping nodes never brings a Raft group below this many voters, the fewest that tolerate the loss of one."""
+
+STOPS_LEVEL = 21
+"""The feature level from which every leader, of any Raft group, keeps the votes of stopped nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +99,10 @@ def _wanted(me: NodeId, candidates: Mapping[NodeId, Candidate], voters: frozense
     for node in dead[: max(0, len(spare) - room)]:
         kept.remove(node)
     chosen = _spread(me, kept, spare, eligible, count)
-    return frozenset(_without_zone_majority(me, chosen, spare, eligible))
+    chosen = _without_zone_majority(me, chosen, spare, eligible)
+    stopped = [node for node in voters if node in candidates and may_keep_vote(candidates[node].member)]
+    stopped.sort(key=lambda node: (node != me, not candidates[node].alive, node))
+    return frozenset(chosen + stopped[: max(0, VOTERS_KEPT - len(chosen))])
 
 
 def _spread(
@@ -132,6 +144,16 @@ def is_eligible(member: Member) -> bool:
         and member.seen_alive
         and not member.relearn
     )
+
+
+def is_stopping(member: Member) -> bool:
+    """Check whether `freecloud down` drained this member. It may still be running."""
+    return member.status is MemberStatus.DRAINING and member.away_until_ms == UNTIL_RESTARTED
+
+
+def may_keep_vote(member: Member) -> bool:
+    """Check whether a stopping member stays a voter where it is one and fewer than `VOTERS_KEPT` would remain."""
+    return is_stopping(member) and member.trusted and member.may_vote and not member.relearn
 
 
 def _must_leave(one: Candidate | None) -> bool:

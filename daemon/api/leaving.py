@@ -13,6 +13,7 @@ from consensus.groups.placement import wished_voters
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger_entries import RemoveMember
 from consensus.ledger.records import Member, MemberStatus
+from consensus.ledger.voters import is_stopping
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
@@ -187,10 +188,17 @@ async def _leave_a_quorum(services: Services, member: Member) -> tuple[NodeId, .
         return ()  # the ledger refuses to lose its last trusted member
     alive = [voter for voter in others if observed(services, voter).state in ("alive", "suspect")]
     if len(alive) < len(others) // 2 + 1:
+        members = services.ledger.state.members
+        stopped = sorted(members[voter].name for voter in others if voter not in alive and is_stopping(members[voter]))
+        first = (
+            f"first start {stopped[0]}, or release its vote with `freecloud nodes drain {stopped[0]}`; "
+            if stopped
+            else ""
+        )
         raise RefusedError(
             f"removing {member.name} would leave the mesh without a quorum",
             why=f"{len(alive)} of the other {len(others)} voters are alive",
-            hint=f"to remove it anyway, add --force {member.node_id}",
+            hint=f"{first}to remove it anyway, add --force {member.node_id}",
             code="member.quorum",
         )
     if len(voters) == 1 or len(alive) < len(voters) // 2 + 1:

@@ -195,8 +195,9 @@ async def _find_at(services: Services, member: Member, address: str) -> None:
 
 
 def change_of(node_id: NodeId, *, labels: Labels = (), draining: bool | None = None) -> ChangeMember:
-    """The entry that changes this and nothing else."""
-    return ChangeMember(node_id, None, None, draining, None, None, None, None, None, labels)
+    """The entry that changes this and nothing else. A drain by hand releases the vote that `down` would keep."""
+    away_until_ms = None if draining is None else 0
+    return ChangeMember(node_id, None, None, draining, None, None, away_until_ms, None, None, labels)
 
 
 OPERATIONS = (

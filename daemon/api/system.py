@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import trio
 
-from consensus.groups.directory import SLOTS
-from consensus.groups.placement import wished_voters
 from consensus.ledger.ledger_entries import ChangeMember
-from consensus.ledger.records import MemberStatus
+from consensus.ledger.records import UNTIL_RESTARTED, MemberStatus
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
 from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import CHANGE_S, change_deadline
-from daemon.api.views import living_in, observed
+from daemon.api.stopping import keeps_votes, stop_warnings, until_votes_moved
+from daemon.api.views import observed
 from daemon.cluster.rejoin import forget_drained, note_drained
 from daemon.documents.system import Job, Jobs, StopLine
 from daemon.services import Services
@@ -44,7 +43,10 @@ async def _stop(services: Services, drain: bool, emit: Emit[StopLine]) -> None:
     """
     try:
         await _hand_over(services, drain, emit)
-        await emit(_line("stopping", stopped=True))
+        last = _line("stopping", stopped=True)
+        if warnings := stop_warnings(services):
+            last["warnings"] = warnings
+        await emit(last)
     except BaseException:
         if not services.is_ending():  # by another's word: then its next start takes it back
             await _take_back(services)
@@ -70,7 +72,8 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> N
             # Whom somebody drained by hand stays drained at the next start.
             if services.ledger.state.members[me].status is MemberStatus.ACTIVE:
                 await trio.to_thread.run_sync(note_drained, services.home)
-            await _set_draining(services, True, change_deadline(services, CHANGE_S if drain else AT_ONCE_S))
+            if services.home.drained.exists():
+                await _set_draining(services, True, change_deadline(services, CHANGE_S if drain else AT_ONCE_S))
         except FreecloudError as error:
             await emit(_line(f"cannot drain: {error}"))
         else:
@@ -83,18 +86,13 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> N
         except FreecloudError as error:
             await emit(_line(f"cannot transfer leadership: {error}"))
     deadline = deadline_in(VOTERS_S)
-    await _leave_one_voter(services, deadline)
-    if others and services.ledger.leader is not None and wished_voters(SLOTS[0], services.ledger.state) - {me}:
-        await services.groups.until_others_lead(deadline=deadline)
-        if slots := await services.groups.until_free_of(me, lambda: living_in(services), deadline=deadline):
-            await emit(
-                _line(f"the buckets in index group {', '.join(map(str, slots))} have no quorum until this node returns")
-            )
+    await until_votes_moved(services, deadline)
 
 
 async def _set_draining(services: Services, on: bool, deadline: float) -> None:
     """Wait for the end of it whoever leaves meanwhile: what takes an entry back must not overtake it."""
-    entry = ChangeMember(services.identity.node_id, None, None, on, None, None, None, None, None)
+    away_until_ms = UNTIL_RESTARTED if on and keeps_votes(services) else 0
+    entry = ChangeMember(services.identity.node_id, None, None, on, None, None, away_until_ms, None, None)
     with trio.CancelScope(deadline=deadline + LEDGER_GONE_S, shield=True) as scope:
         await services.ledger.propose(entry, deadline=deadline)
     if scope.cancelled_caught:
@@ -114,14 +112,6 @@ async def _take_back(services: Services) -> None:
         )
     else:
         forget_drained(services.home)
-
-
-async def _leave_one_voter(services: Services, deadline: float) -> None:
-    """Of two voters the other needs this one's word to decide alone from now on. With more, they do without."""
-    ledger, me = services.ledger, services.identity.node_id
-    with trio.move_on_at(deadline):
-        while ledger.quorum().has_leader and me in ledger.quorum().voters and len(ledger.quorum().voters) == 2:
-            await services.pulse.wait_after(services.pulse.count)
 
 
 async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]) -> None:

@@ -58,7 +58,7 @@ class Succession:
             UnavailableError: It still is one; it goes on draining.
             NoQuorumError: Nothing was changed.
         """
-        drain = ChangeMember(member.node_id, None, None, True, None, None, None, None, None)
+        drain = ChangeMember(member.node_id, None, None, True, None, None, 0, None, None)
         await self._ledger.propose(drain, deadline=deadline)
         why = "timed out changing the voters"
         with trio.move_on_at(deadline):

@@ -40,14 +40,15 @@ def as_admitted(portrait: SelfPortrait) -> SelfPortrait:
 def news(member: Member, portrait: SelfPortrait) -> ChangeMember | None:
     """What has to change in the ledger, or None."""
     known = dict(member.labels)
+    is_back = portrait.is_back and member.status is MemberStatus.DRAINING
     change = ChangeMember(
         member.node_id,
         labels=None,
         zone=portrait.zone if portrait.zone not in ("", member.zone) else None,
-        draining=False if portrait.is_back and member.status is MemberStatus.DRAINING else None,
+        draining=False if is_back else None,
         may_invite=None,
         may_vote=None,
-        away_until_ms=None,
+        away_until_ms=0 if is_back else None,
         addresses=portrait.addresses if portrait.addresses not in ((), member.addresses) else None,
         feature_level=FEATURE_LEVEL if member.feature_level != FEATURE_LEVEL else None,
         set_labels=tuple((key, value) for key, value in portrait.labels if known.get(key) != value),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from daemon.documents.status import Addresses
 
@@ -26,6 +26,7 @@ class StopLine(TypedDict):
 
     text: str  # Progress message
     stopped: bool  # True in the last line
+    warnings: NotRequired[list[str]]  # In the last line: what the remaining nodes cannot do without this one
 
 
 class Job(TypedDict):

@@ -91,12 +91,13 @@ def test_groups_go_to_their_places_on_the_ring_while_they_work_and_leave_a_node_
     check_all_work(nodes, b"moved")
 
 
-def test_nodes_that_are_stopped_one_after_the_other_leave_each_group_a_quorum(mesh: Cluster) -> None:
+def test_nodes_that_are_drained_and_stopped_one_after_the_other_leave_each_group_a_quorum(mesh: Cluster) -> None:
     *others, last = founded(mesh, 4)
     ids = {node.name: node.status()["node"]["id"] for node in others}
     for bucket in BUCKETS.values():
         put(last, bucket, "word", b"four")
     for node in others:
+        assert last.run("nodes", "drain", node.name).status == 0
         assert node.run("down").status == 0
     for bucket in BUCKETS.values():  # a delete needs the group's quorum, but no second copy
         last.client.delete(f"/v1/buckets/{bucket}/word")

@@ -59,12 +59,14 @@ def test_one_of_two_is_removed_and_the_other_decides_alone(two: Cluster, is_lead
 
 
 def test_the_only_voter_is_removed_and_who_has_just_started_takes_its_place(two: Cluster) -> None:
-    """While one of two is stopped the other votes alone; removed at once, it would take the ledger along."""
+    """While one of two is drained and stopped the other votes alone; removed at once, it would take the ledger along."""
     first, second = two.nodes
+    assert first.run("nodes", "drain", "n1").status == 0
     assert first.run("down").status == 0
     wait_until("the other votes alone", lambda: voters_of(second) == ["n2"])
     assert second.run("nodes", "drain", "n2").status == 0
     assert first.up().status == 0
+    assert first.run("nodes", "drain", "n1", "--off").status == 0
     done = first.run("nodes", "remove", "n2")
     assert done.status == 0, done.err
     assert voters_of(first) == ["n1"]
@@ -97,10 +99,11 @@ def test_two_that_are_removed_at_the_same_moment_leave_a_mesh_that_decides() -> 
 
 
 @pytest.mark.parametrize("is_leader", [False, True], ids=["the-follower", "the-leader"])
-def test_one_of_two_is_stopped_at_once_and_the_other_decides_alone(two: Cluster, is_leader: bool) -> None:
+def test_one_of_two_is_drained_and_stopped_at_once_and_the_other_decides_alone(two: Cluster, is_leader: bool) -> None:
     leader = two.leader()
     (follower,) = (node for node in two.nodes if node is not leader)
     gone, stays = (leader, follower) if is_leader else (follower, leader)
+    assert gone.run("nodes", "drain", gone.name).status == 0
     assert gone.run("down", "--now").status == 0
     written = stays.run("nodes", "label", stays.name, "left=alone")
     assert written.status == 0, written.err
@@ -113,7 +116,7 @@ def test_the_last_one_to_stop_waits_for_nobody_to_take_its_apps(two: Cluster) ->
     assert (moved.status, "moving apps" in moved.err) == (0, True), moved
     last = first.run("down")
     assert (last.status, "moving apps" in last.err) == (0, False), last
-    assert first.up().status == 0
+    assert first.up().status == second.up().status == 0
     wait_until("its apps are back", lambda: first.get("whereami")[0] == 200)
 
 

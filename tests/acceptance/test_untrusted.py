@@ -95,6 +95,7 @@ def test_it_joins_comes_back_and_goes_and_has_no_part_in_the_mesh(mesh: Cluster)
         "where it is now is known", lambda: seen_by(second, "guest")["addresses"]["mesh"] == guest.addresses["mesh"]
     )
 
+    assert first.run("nodes", "drain", "n2").status == 0
     assert second.run("down").status == 0
     assert first.run("nodes", "remove", "n2").status == 0
     wait_until("it lets in one fewer", lambda: lets_in(guest) == {first.status()["node"]["id"]})

@@ -1,0 +1,137 @@
+"""Nodes are stopped one after the other as `freecloud down` stops them, and not all of them come back."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from consensus.groups.directory import SLOTS, FoundGroup, for_directory
+from consensus.ledger.ledger_entries import ChangeMember, Entry
+from consensus.ledger.records import UNTIL_RESTARTED
+from tests.sim.client import Answer
+from tests.sim.cluster import Cluster
+from tests.sim.cut_graphs import BOOTSTRAP_S, options
+from tests.sim.history import Outcome
+from tests.sim.identities import node_id
+from tests.sim.node import Node
+
+SLOT = SLOTS[0]
+WITHIN_S = 10.0
+DRAIN_S = 3.0
+"""Simulated seconds between a node's drain and its exit: enough for any change of the voters."""
+
+
+class Mesh:
+    """Voters on a calm network, with one index group beside the ledger."""
+
+    def __init__(self, seed: int, size: int) -> None:
+        self.cluster = Cluster(replace(options(seed), nodes=size, voters=size, slots=(SLOT,)))
+        self.cluster.bootstrap(BOOTSTRAP_S)
+        self.world = self.cluster.world
+        self.names = list(self.world.hosts)
+        members = self.node("n1").state.members
+        founders = tuple((node, members[node].boot.store_id) for node in sorted(members))
+        assert self.agrees("n1", for_directory(FoundGroup(SLOT, founders)))
+        self.run_for(DRAIN_S)
+
+    def node(self, name: str) -> Node:
+        node = self.cluster.node(name)
+        assert node is not None
+        return node
+
+    def run_for(self, seconds: float) -> None:
+        self.world.agenda.run_until(self.world.agenda.now + seconds)
+
+    def succeeds(self, request: Callable[[Callable[[Answer], None]], None]) -> bool:
+        answers: list[Answer] = []
+        request(answers.append)
+        self.world.agenda.run_until(self.world.agenda.now + 2 * WITHIN_S, lambda: bool(answers))
+        return answers[0].outcome is Outcome.DONE
+
+    def agrees(self, name: str, entry: Entry) -> bool:
+        return self.succeeds(lambda done: self.node(name).propose(entry, WITHIN_S, done))
+
+    def drain(self, name: str, *, on: bool = True, away_until_ms: int = 0, through: str = "") -> bool:
+        entry = ChangeMember(node_id(name), None, None, on, None, None, away_until_ms, None, None)
+        return self.agrees(through or name, entry)
+
+    def down(self, name: str) -> None:
+        self.drain(name, away_until_ms=UNTIL_RESTARTED)  # the last node has no quorum for it
+        self.run_for(DRAIN_S)
+        self.world.kill(self.world.hosts[name], "stopped")
+        self.run_for(DRAIN_S)
+
+    def up(self, names: list[str]) -> None:
+        for name in names:
+            self.world.start(self.world.hosts[name])
+        self.run_for(DRAIN_S)
+
+    def has_quorum(self, name: str) -> bool:
+        """Check whether a linearizable read works, in the ledger and in the group."""
+        logs = self.node(name), self.node(name).of_slot(SLOT)
+        return all(self.succeeds(lambda done, log=log: log.read(WITHIN_S, done)) for log in logs)  # type: ignore[misc]
+
+    def voters(self, name: str) -> set[frozenset[str]]:
+        group = self.node(name).of_slot(SLOT).groups.hosted[SLOT]
+        return {*self.node(name).configurations(), *group.configurations()} - {frozenset()}
+
+
+@pytest.mark.parametrize(("size", "lost"), [(3, "n1"), (3, "n2"), (3, "n3"), (5, "n3"), (5, "n5")])
+@pytest.mark.parametrize("is_reversed", [False, True])
+def test_a_stopped_mesh_restarts_without_any_one_node(size: int, lost: str, is_reversed: bool) -> None:
+    mesh = Mesh(size + is_reversed, size)
+    for name in sorted(mesh.names, reverse=is_reversed):
+        mesh.down(name)
+    mesh.up(rest := [name for name in mesh.names if name != lost])
+    for name in rest:
+        assert mesh.drain(name, on=False)
+        assert mesh.has_quorum(name)
+
+
+def test_five_voters_become_three_and_no_fewer() -> None:
+    mesh = Mesh(0, 5)
+    for name in ("n1", "n2", "n3"):
+        mesh.down(name)
+        assert mesh.has_quorum("n5")
+    assert mesh.voters("n5") == {frozenset({"n3", "n4", "n5"})}
+    mesh.up(["n1"])
+    assert mesh.drain("n1", on=False)
+    mesh.run_for(WITHIN_S)
+    assert mesh.voters("n5") == {frozenset({"n1", "n4", "n5"})}, "a running node takes the stopped one's vote"
+
+
+def test_a_stopping_leader_of_a_group_hands_over_and_stays_a_voter() -> None:
+    mesh = Mesh(0, 3)
+
+    def leaders() -> list[str]:
+        return [name for name in mesh.names if mesh.node(name).of_slot(SLOT).groups.hosted[SLOT].group.is_leader]
+
+    assert mesh.has_quorum("n1")
+    (first,) = leaders()
+    assert mesh.drain(first, away_until_ms=UNTIL_RESTARTED)
+    mesh.run_for(DRAIN_S)
+    (second,) = leaders()
+    assert second != first and mesh.voters(second) == {frozenset(mesh.names)}
+
+
+@pytest.mark.parametrize("is_drained_first", [False, True])
+def test_one_of_two_goes_on_alone_only_after_a_drain_by_hand(is_drained_first: bool) -> None:
+    mesh = Mesh(0, 2)
+    if is_drained_first:
+        assert mesh.drain("n2")
+        mesh.run_for(DRAIN_S)
+        mesh.world.kill(mesh.world.hosts["n2"], "stopped")
+    else:
+        mesh.down("n2")
+    assert mesh.has_quorum("n1") is is_drained_first
+
+
+def test_a_drain_by_hand_releases_the_vote_of_a_stopped_node() -> None:
+    mesh = Mesh(0, 3)
+    mesh.down("n3")
+    assert mesh.voters("n1") == {frozenset(mesh.names)}
+    assert mesh.drain("n3", through="n1")
+    mesh.run_for(WITHIN_S)
+    assert mesh.voters("n1") == {frozenset({"n1", "n2"})}

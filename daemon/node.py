@@ -58,6 +58,7 @@ from gossip.seal import GossipKey, KeyRing
 from gossip.service import Gossip, GossipConfig
 from mesh.errors import FencedError, FreecloudError
 from mesh.link.hello import Hello
+from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
 from mesh.security.trust import TrustStore
@@ -96,11 +97,11 @@ class Node:
         self._failure: FreecloudError | None = None
         self.identity = identity_of(home, config.passphrase)
 
-    async def run(self) -> None:
-        """Everything, in the order in which it can be: memory, mesh, agreement, apps, API."""
+    async def run(self, learned: dict[NodeId, str]) -> None:
+        """Everything, in the order in which it can be: memory, mesh, agreement, apps, API. See `AddressBook`."""
         await self._open_memory()
         self._make_mesh()
-        self._make_ledger()
+        self._make_ledger(learned)
         self._make_groups()
         webrtc = make_webrtc(self.identity.node_id, self._config.network, self._peers, self._server, self._ledger)
         async with trio.open_nursery() as nursery:
@@ -243,7 +244,7 @@ class Node:
 
     # --- agreement ------------------------------------------------------------------------------------------
 
-    def _make_ledger(self) -> None:
+    def _make_ledger(self, learned: dict[NodeId, str]) -> None:
         self._ledger_story = LedgerStory(self._events.add, wall_ms())
         self._ledger = Ledger(
             self.identity.node_id,
@@ -282,6 +283,7 @@ class Node:
             pulse=self._pulse,
             standing=self._registration.standing,
             stop_with=self._stop_with,
+            learned=learned,
         )
         self._duties = DutyLoop(
             self._ledger,
@@ -350,6 +352,7 @@ class Node:
 
     def _reach_out(self) -> None:
         """Whoever decides names this start, or tells that it was removed; any member may hear another start of it."""
+        self._in_step.addresses.resume(self._belongs.members if self._belongs else ())
         voters = () if self._registration.is_unsure else self._ledger.quorum().voters
         for node_id in voters or self._trust.members():
             self._peers.reach(node_id)

@@ -22,6 +22,7 @@ from daemon.hosted import IDENTITY, LIST_FILE, MEMBERS
 from daemon.telemetry.ready import Ready, say
 from mesh.errors import DamagedError, FailedError, FencedError, FreecloudError, UsageError
 from mesh.loop.allocator import use_one_arena
+from mesh.names import NodeId
 
 if TYPE_CHECKING:
     from daemon.hosted.startup import HostedStart
@@ -86,11 +87,12 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
     """
     story = mended = ""
     number = 0
+    learned: dict[NodeId, str] = {}
     damaged: set[str] = set()  # what was said of files; to meet one for the first time costs no life
     while number < LIVES_MAX + len(damaged):
         began = time.monotonic()
         try:
-            return await _live(config, home, ready, story or mended)
+            return await _live(config, home, ready, learned, story or mended)
         except StartOver as error:
             if story and not error.is_given_up:
                 break
@@ -127,7 +129,7 @@ def _mend(config: Config, home: Home, error: DamagedError, stamp: str) -> str:
     return f"{error}: fetching a new copy from the other nodes"
 
 
-async def _live(config: Config, home: Home, ready: Ready, story: str = "") -> None:
+async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, str], story: str = "") -> None:
     """One start. What ended it comes out of its nurseries as one error."""
     known = guest_in(home)
     listeners = open_listeners(config, home) if known is None else open_guest_listeners(config, home)
@@ -141,7 +143,7 @@ async def _live(config: Config, home: Home, ready: Ready, story: str = "") -> No
         else:
             from daemon.node import Node
 
-            await Node(config, home, listeners, ready, story).run()
+            await Node(config, home, listeners, ready, story).run(learned)
     except BaseExceptionGroup as group:
         if not home.lock.exists():
             what, why = (

@@ -4,17 +4,27 @@ from __future__ import annotations
 
 import argparse
 import sys
+import time
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of, common, verbose
-from mesh.errors import RefusedError
+from mesh.errors import RefusedError, UnreachableError
 
 if TYPE_CHECKING:
+    from daemon.client import Client
+    from daemon.documents.nodes import Node
     from daemon.documents.recovery import Recovered, RecoveryPlan
+    from daemon.documents.status import Status
 
 RECOVER_TIMEOUT_S = 60.0
 """Twice what the daemon takes at most."""
+
+REJOIN_S = 60.0
+POLL_S = 0.2
+HERE = ("alive", "draining")
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -46,12 +56,51 @@ def run(options: argparse.Namespace) -> int:
     wanted: dict[str, object] = {"mesh_id": mesh_id, "epoch": plan["next_epoch"]}
     if "groups" in plan:  # a daemon that was not restarted since an upgrade knows none
         wanted["groups"] = plan["groups"]
-    result: Recovered = client.post("/v1/recover", wanted, timeout=RECOVER_TIMEOUT_S)
+    result: Recovered
+    try:
+        result = client.post("/v1/recover", wanted, timeout=RECOVER_TIMEOUT_S)
+    except UnreachableError as error:  # unless the mesh continues from this node's log, it may restart to resync
+        result = _outcome(client, plan["next_epoch"], error)
+    if missing := _wait_for_survivors(client, {survivor["name"] for survivor in plan["survivors"]}):
+        output.warn(f"not back in the mesh yet: {', '.join(sorted(missing))}; see `freecloud status`")
     if options.json:
         output.result(result)
     else:
         output.line(result["text"])
     return 0
+
+
+def _statuses(client: Client) -> Iterator[Status]:
+    """Poll the daemon for `REJOIN_S`, across its restarts. Yield each status in which the mesh has a leader."""
+    limit = time.monotonic() + REJOIN_S
+    while time.monotonic() < limit:
+        with suppress(UnreachableError):
+            status: Status = client.get("/v1/status")
+            if status["quorum"]["has_quorum"]:
+                yield status
+        time.sleep(POLL_S)
+
+
+def _outcome(client: Client, epoch: int, error: UnreachableError) -> Recovered:
+    """Find the result of a recovery whose response was lost. Raise `error` if the new epoch does not show."""
+    for status in _statuses(client):
+        opened, leader = status["mesh"]["epoch"], status["quorum"]["leader"]
+        if opened is not None and opened >= epoch and leader is not None:
+            return {"epoch": opened, "leader": leader, "text": f"recovered the mesh; it is now in epoch {opened}"}
+    raise error
+
+
+def _wait_for_survivors(client: Client, names: set[str]) -> set[str]:
+    """Wait until the survivors take part again, which copied nodes do only after a resync. Return those that do not."""
+    missing = names
+    for _ in _statuses(client):
+        with suppress(UnreachableError):
+            nodes: list[Node] = client.get("/v1/nodes")["nodes"]
+            # A node publishes its ingress address only when the mesh has readmitted it.
+            back = {node["name"] for node in nodes if node["state"] in HERE and node["addresses"]["ingress"]}
+            if not (missing := names - back):
+                break
+    return missing
 
 
 def _ask(mesh_id: str) -> str:

@@ -164,7 +164,9 @@ async def register(
             if error.stable_code == "fenced.store" and ledger.is_leader and not new_store:
                 new_store = True  # of an earlier start that found no quorum; it leads by its owner's word alone
                 continue
-            raise _what_to_do(error, is_alone=ledger.quorum().voters == (node_id,)) from error
+            # The former only voter still names itself after a recovery from another node, whose leader has refused it.
+            is_alone = ledger.is_leader and ledger.quorum().voters == (node_id,)
+            raise _what_to_do(error, is_alone=is_alone) from error
         else:
             return
 

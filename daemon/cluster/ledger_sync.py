@@ -62,6 +62,7 @@ class InStep:
         pulse: Pulse,
         standing: Standing,
         stop_with: Callable[[FreecloudError], None],
+        learned: dict[NodeId, str] | None = None,
     ) -> None:
         self._identity = identity
         self._home = home
@@ -77,7 +78,7 @@ class InStep:
         self._stop_with = stop_with
         self._ring: tuple[tuple[int, bytes], ...] = ()
         self._known: dict[NodeId, MemberStatus] = {}
-        self.addresses = AddressBook(self._call_at)
+        self.addresses = AddressBook(self._call_at, learned)
         self._leader: NodeId | None = None
         self._saved: MeshFile | None = None
 

@@ -160,7 +160,8 @@ class Registration:
         if self.doubt.doubted:
             return (
                 "this state directory was copied, moved or restored: the node does not vote or run apps until the "
-                "mesh has readmitted it (if all other nodes are lost, run `freecloud recover`)"
+                "mesh has readmitted it (if all other nodes are lost, run `freecloud recover`; if they are copies "
+                "too, start them all first)"
             )
         if self._has_forgotten:
             kept = f"; the last damaged Raft state is kept in {self._damaged[-1]}" if self._damaged else ""

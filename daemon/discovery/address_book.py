@@ -31,15 +31,35 @@ class _Entry:
 
 
 class AddressBook:
-    """Calls `publish` with a member's addresses, in the order to try them, whenever they change."""
+    """Calls `publish` with a member's addresses, in the order to try them, whenever they change.
 
-    def __init__(self, publish: Callable[[NodeId, tuple[str, ...]], None]) -> None:
+    Args:
+        learned: The TCP address that each member last gave in its hello or gossip record. The caller keeps it when
+            the node restarts to resync, because the cluster state that it replays may have only former addresses.
+    """
+
+    def __init__(
+        self, publish: Callable[[NodeId, tuple[str, ...]], None], learned: dict[NodeId, str] | None = None
+    ) -> None:
         self._publish = publish
         self._entries: dict[NodeId, _Entry] = {}
+        self._learned = {} if learned is None else learned
+        self._inherited = dict(self._learned)
+
+    def resume(self, members: Iterable[Member]) -> None:
+        """Dial these members also where the previous run found them, before the cluster state names any."""
+        for member in members:
+            if member.node_id in self._inherited and member.node_id not in self._entries:
+                self.set_recorded(member.node_id, member.addresses)
+
+    def _entry(self, node_id: NodeId) -> _Entry:
+        if node_id not in self._entries:
+            self._entries[node_id] = _Entry(hints=(self._inherited[node_id],) if node_id in self._inherited else ())
+        return self._entries[node_id]
 
     def set_recorded(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
         """Take a member's addresses from the cluster state. They replace others only when they have changed."""
-        entry = self._entries.setdefault(node_id, _Entry())
+        entry = self._entry(node_id)
         if addresses != entry.recorded:
             entry.recorded = addresses
             entry.tcp, entry.urls = _split(addresses)
@@ -47,8 +67,10 @@ class AddressBook:
 
     def set_announced(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
         """Take the TCP addresses that a member gave in its gossip record or its hello."""
-        entry = self._entries.setdefault(node_id, _Entry())
+        entry = self._entry(node_id)
         entry.tcp = _split(addresses)[0] or entry.tcp
+        if entry.tcp:
+            self._learned[node_id] = entry.tcp[0]
         self._update(node_id, entry)
 
     def add_hint(self, node_id: NodeId, address: str) -> bool:

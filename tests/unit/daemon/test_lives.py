@@ -37,7 +37,7 @@ def lived(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[str]]:
     def ends(*outcomes: Exception | None) -> list[str]:
         stories: list[str] = []
 
-        async def live(config: Config, home: Home, ready: Ready, story: str = "") -> None:
+        async def live(config: Config, home: Home, ready: Ready, learned: object, story: str = "") -> None:
             stories.append(story)
             outcome = outcomes[min(len(stories), len(outcomes)) - 1]
             if outcome is not None:

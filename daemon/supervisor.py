@@ -17,6 +17,7 @@ from daemon.cluster.quarantine import MEMORY_DAMAGED, give_up
 from daemon.config.config import Config
 from daemon.config.home import Home, HomeLock
 from daemon.config.listeners import GuestListeners, as_advertised, open_guest_listeners, open_listeners
+from daemon.config.ownership import check_owner
 from daemon.discovery.relocation import run_at_present_address
 from daemon.hosted import IDENTITY, LIST_FILE, MEMBERS
 from daemon.telemetry.ready import Ready, say
@@ -49,6 +50,7 @@ async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
     os.umask(0o077)
     use_one_arena()
     home = Home(config.home)
+    check_owner(home.root)
     if hosted is not None:
         hosted.check_home(home, config)
     home.prepare()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import io
+import os
 import re
 import signal
 import sys
@@ -256,5 +257,6 @@ def _line_editing(history: Path, shell: _Shell) -> Iterator[None]:
         for line in without_passwords(typed):
             readline.add_history(line)
         with suppress(OSError):
-            readline.write_history_file(history)
-            history.chmod(0o600)
+            if history.parent.stat().st_uid == os.geteuid():  # root leaves no file in another user's directory
+                readline.write_history_file(history)
+                history.chmod(0o600)

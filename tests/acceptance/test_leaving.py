@@ -59,7 +59,7 @@ def test_one_of_two_is_removed_and_the_other_decides_alone(two: Cluster, is_lead
 
 
 def test_the_only_voter_is_removed_and_who_has_just_started_takes_its_place(two: Cluster) -> None:
-    """While one of two is drained and stopped the other votes alone; removed at once, it would take the ledger along."""
+    """While one of two is drained the other votes alone; removed at once, it would take the ledger along."""
     first, second = two.nodes
     assert first.run("nodes", "drain", "n1").status == 0
     assert first.run("down").status == 0

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger.ledger_entries import Assign, PutRelease, RemoveApp, Result, ScaleApp, SetApp, Unassign
-from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
-from consensus.ledger.records import App, Assignment, MemberStatus, ReleaseState
+from consensus.ledger.ledger_entries import Assign, PutRelease, Refused, RemoveApp, Result, ScaleApp, SetApp, Unassign
+from consensus.ledger.ledger_facts import RESTORE_LEVEL, Context, Facts, conflict, done, missing, refused, usage
+from consensus.ledger.records import App, Assignment, MemberStatus, Release, ReleaseState
 
 REPLICAS_MAX = 1_000
 
@@ -36,6 +36,27 @@ def put_release(facts: Facts, entry: PutRelease, context: Context) -> Result:
     )
     _drop_old_releases(facts, release.app)
     return done(str(release.number))
+
+
+def restore_release(facts: Facts, app: App, release: Release, context: Context) -> Refused | None:
+    """Add a release from a backup, and create its app if there is none. Return the refusal, if any."""
+    what = f"cannot restore release {release.number} of {release.app}"
+    if facts.founded.feature_level < RESTORE_LEVEL:
+        return refused("upgrade-needed", what, hint="upgrade all trusted nodes")
+    if release.app != app.name or release.number < 1 or not 0 <= app.replicas <= REPLICAS_MAX:
+        return usage(f"{what}: its record is invalid")
+    if (app.name, release.number) in facts.releases:
+        return conflict(what, "it exists already")
+    if app.name not in facts.apps:
+        if release.number != app.current:
+            return conflict(what, f"the current release {app.current} must be restored first")
+        if any(assignment.app == app.name for assignment in facts.assignments.values()):
+            return conflict(what, "an app of that name is still being removed")
+        if len(facts.apps) >= facts.limits.apps:
+            return refused("limit.apps", f"the mesh has {facts.limits.apps} apps")
+        facts.apps[app.name] = replace(app, changed_ms=context.time_ms, next_replica=1)
+    facts.releases[app.name, release.number] = release
+    return None
 
 
 def set_app(facts: Facts, entry: SetApp, context: Context) -> Result:

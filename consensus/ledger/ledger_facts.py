@@ -32,6 +32,9 @@ from mesh.versioned import Codec, Limits
 SNAPSHOT = Codec(Limits(total_bytes_max=1024 * 1024 * 1024, bytes_max=1024 * 1024 * 1024, items_max=1_000_000))
 """The ledger is refused at 1 GiB (limits page), so its snapshot is too."""
 
+RESTORE_LEVEL = 21
+"""The first feature level whose nodes know the entries that restore a backup."""
+
 
 @dataclass(frozen=True, slots=True)
 class LedgerLimits:

@@ -15,8 +15,10 @@ from dataclasses import replace
 from enum import Enum
 from types import MappingProxyType
 
+from consensus.ledger.apply_apps import restore_release
 from consensus.ledger.ledger_entries import ForPart, Result
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
+from consensus.ledger.records import App, Release
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError
 from mesh.names import NodeId
@@ -172,6 +174,20 @@ class RestartApp:
     app: str
 
 
+@RUNS.message("runs.restore-release")
+@dataclass(frozen=True, slots=True)
+class RestoreRelease:
+    """Add a release from a backup under its old number. An app's current release comes first and creates the app.
+
+    The release command counts as attempted in the same step, so that no leader can run it again.
+    """
+
+    app: App
+    release: Release
+    is_released: bool  # its release command had succeeded
+    slots: tuple[tuple[str, tuple[int, ...]], ...] = ()  # as in `AppRuns`
+
+
 @RUNS.message("runs.snapshot")
 @dataclass(frozen=True, slots=True)
 class RunsSnapshot:
@@ -179,7 +195,7 @@ class RunsSnapshot:
     apps: tuple[AppRuns, ...]  # by name
 
 
-RunChange = PlaceRun | ClaimRun | EndRun | RestartApp
+RunChange = PlaceRun | ClaimRun | EndRun | RestartApp | RestoreRelease
 
 
 def for_runs(change: RunChange) -> ForPart:
@@ -236,6 +252,8 @@ class Runs:
                 self._apps[app] = replace(self.of(app), restart_index=context.index)
                 self.on_event(context, "app.restarted", f"restarting the replicas of {app}")
                 return done(str(context.index))
+            case RestoreRelease():
+                return self._restore_release(change, context)
         return refused("unreadable", f"a {type(change).__name__} is not an entry")
 
     def remove_app(self, app: str) -> None:
@@ -250,6 +268,20 @@ class Runs:
         removed.sort(key=lambda each: (each.slots[-1][1][-1], each.app))
         for each in removed[:-REMOVED_APPS_KEPT]:
             del self._apps[each.app]
+
+    def _restore_release(self, entry: RestoreRelease, context: Context) -> Result:
+        name, number = entry.app.name, entry.release.number
+        is_new = name not in self._facts().apps
+        if refusal := restore_release(self._facts(), entry.app, entry.release, context):
+            return refusal
+        known = self.of(name)
+        if is_new:
+            slots = {job: used[-SLOTS_KEPT:] for job, used in (*entry.slots, *known.slots) if used}
+            known = replace(known, slots=tuple(slots.items())[-JOBS_KEPT:])
+            self.on_event(context, "app.restored", f"restored {name} with release {number} from a backup")
+        released = (*known.released, number) if entry.is_released else known.released
+        self._store(replace(known, attempted=max(known.attempted, number), released=released))
+        return done()
 
     def _place(self, entry: PlaceRun, context: Context) -> Result:
         known = self.of(entry.app)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
 from consensus.ledger.ledger_entries import ForPart, Refused, Result
-from consensus.ledger.ledger_facts import Context, Facts, done, missing, refused
+from consensus.ledger.ledger_facts import RESTORE_LEVEL, Context, Facts, done, missing, refused
 from consensus.ledger.records import Member, MemberStatus
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, Kind, ProtocolError
@@ -72,6 +72,16 @@ class DeleteEntry:
     expected: int
 
 
+@VAULT.message("vault.restore")
+@dataclass(frozen=True, slots=True)
+class RestoreVault:
+    """Create the vault from a backup. The entries keep their signed revisions and keepers, who are not members here."""
+
+    retired: int  # the highest revision of a deleted entry
+    header: bytes
+    entries: tuple[VaultEntry, ...]
+
+
 @VAULT.message("vault.snapshot")
 @dataclass(frozen=True, slots=True)
 class VaultSnapshot:
@@ -81,7 +91,7 @@ class VaultSnapshot:
     entries: tuple[VaultEntry, ...] = ()
 
 
-def for_vault(change: ReplaceVault | PutEntry | DeleteEntry) -> ForPart:
+def for_vault(change: ReplaceVault | PutEntry | DeleteEntry | RestoreVault) -> ForPart:
     """Wrap a change in a ledger entry."""
     return ForPart(PART, VAULT.encode(change))
 
@@ -129,6 +139,8 @@ class VaultState:
                 return self._put(change, context)
             case DeleteEntry():
                 return self._delete(change, context)
+            case RestoreVault():
+                return self._restore_backup(change, context)
         return refused("unreadable", f"{type(change).__name__} is not a change of the vault")
 
     def _replace(self, change: ReplaceVault, context: Context) -> Result:
@@ -154,6 +166,22 @@ class VaultState:
         self._entries.update(entries)
         self.header = change.header
         return self._changed(context, *event)
+
+    def _restore_backup(self, change: RestoreVault, context: Context) -> Result:
+        if self._facts().founded.feature_level < RESTORE_LEVEL:
+            return refused("upgrade-needed", "this mesh cannot restore a vault yet", hint="upgrade all trusted nodes")
+        if self.header:
+            return refused("vault.exists", "this mesh already has a vault")
+        if not 0 < len(change.header) <= RECORD_BYTES_MAX or len(change.entries) > ENTRIES_MAX:
+            return _too_large()
+        if any(len(entry.encrypted) > RECORD_BYTES_MAX for entry in change.entries):
+            return _too_large()
+        if any(self.keepers_of(entry) for entry in change.entries):  # an old grant must not come back into force
+            why = "a keeper of the backup's vault is a node of this mesh"
+            return refused("vault.not-keeper", "cannot restore the vault", why, "restore into a new mesh")
+        self._retired, self.header = max(self._retired, change.retired), change.header
+        self._entries.update({entry.name: entry for entry in change.entries})
+        return self._changed(context, "vault.restored", "the vault was restored from a backup")
 
     def _put(self, change: PutEntry, context: Context) -> Result:
         entry, current = change.entry, self._entries.get(change.entry.name)

@@ -382,6 +382,7 @@ class Serving:
             vault_key=self._vault_key,
             keeper=Keeper(),
             bundles=self._bundles,
+            bundle_exchange=self._exchange,
             scheduler=self._scheduler,
             runner=self._runner,
             logs=self._logs,

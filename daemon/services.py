@@ -44,6 +44,7 @@ from scheduler.agent.runner import Runner
 from scheduler.app_exec import AppExec
 from scheduler.app_logs import AppLogs
 from scheduler.bundles.bundles import BundleStore
+from scheduler.bundles.transfer import BundleExchange
 from scheduler.ingress.ingress import Ingress
 from scheduler.runtimes.sandbox_report import SandboxReport
 from scheduler.service import Scheduler
@@ -82,6 +83,7 @@ class Services:
     vault_key: UnlockedKey
     keeper: Keeper
     bundles: BundleStore
+    bundle_exchange: BundleExchange
     scheduler: Scheduler
     runner: Runner
     logs: AppLogs

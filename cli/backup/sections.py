@@ -13,13 +13,13 @@ from daemon.client import Client
 from mesh.errors import UpgradeNeeded
 
 SECTIONS: tuple[str, ...] = (
-    # settings
+    "settings",
 
     "databases",
 
     "files",
 
-    # apps
+    "apps",
 )  # fmt: skip
 """Modules of this package, in the order of saving and restoring. An archive stores these names.
 

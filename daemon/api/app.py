@@ -19,6 +19,7 @@ from daemon.api import (
     app_exec,
     app_logs,
     apps,
+    backup,
     buckets,
     cdn,
     census,
@@ -117,6 +118,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *telemetry.OPERATIONS,
     *system.OPERATIONS,
     *recovery.OPERATIONS,
+    *backup.OPERATIONS,
 )
 
 AGE_HEADER = "Freecloud-No-Quorum-For"

@@ -11,6 +11,7 @@ import trio
 from consensus.ledger.records import Member, MemberStatus, ReleaseState
 from consensus.raft.quorum import is_quorum
 from consensus.replica.epochs import epoch_number
+from daemon.api.backup import restore_warnings
 from daemon.api.operations import Call, Operation
 from daemon.api.upgrade import reported_level, upgrade_document
 from daemon.api.views import app_summary, living_in, observed, state_of
@@ -239,6 +240,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(hosted_warnings(state, services.ledger.quorum().voters))
     found.extend(sleep_warnings(state, services.sleep))
     found.extend(services.keeper.warnings(services))
+    found.extend(restore_warnings(state))
     found.extend([*services.exports.warnings(), *services.cdn.warnings(), *services.remotes.warnings()])
     for app in apps:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))

@@ -46,7 +46,7 @@ async def replace_vault(call: Call) -> VaultStatus:
     given = strings_of(body, "entries") if body.get("entries") else {}
     if len(given) > ledger_vault.ENTRIES_MAX:
         raise UsageError("too many vault entries", why=f"the limit is {ledger_vault.ENTRIES_MAX}")
-    entries = tuple(_record(header, name, text) for name, text in sorted(given.items()))
+    entries = tuple(verified_entry(header, name, text) for name, text in sorted(given.items()))
     await _propose(call.services, ReplaceVault(body["version"], encoded, entries))
     return _status(call)
 
@@ -58,7 +58,7 @@ async def delete_vault(call: Call) -> VaultStatus:
 
 async def put_entry(call: Call) -> VaultEntry:
     body, header = await json_of(call, PUT), await _header(call.services)
-    record = _record(header, call.path("name"), body["encrypted"])
+    record = verified_entry(header, call.path("name"), body["encrypted"])
     await _propose(call.services, PutEntry(header.encode(), body["revision"], record))
     return _entry(call, record)
 
@@ -101,7 +101,7 @@ async def _header(services: Services) -> Header:
     return read_header(services.ledger.state.vault.header)
 
 
-def _record(header: Header, name: str, text: str) -> ledger_vault.VaultEntry:
+def verified_entry(header: Header, name: str, text: str) -> ledger_vault.VaultEntry:
     """Check an entry's signatures, so that a faulty client cannot replace a credential with unreadable bytes."""
     from scheduler.providers.vault.keys import verify_entry
     from scheduler.providers.vault.layout import parse_entry
@@ -143,12 +143,13 @@ def _status(call: Call) -> VaultStatus:
 
 
 def _entry(call: Call, entry: ledger_vault.VaultEntry) -> VaultEntry:
+    from daemon.keeper.notices import restored_login
     from scheduler.providers import remote_entries
     from scheduler.providers.catalog import PROVIDERS
     from scheduler.providers.rotation_policy import due_ms, is_automatic
 
     vault, provider = call.services.ledger.state.vault, PROVIDERS.get(entry.name)  # a newer node may know more of them
-    early = vault.is_due_early(entry)
+    early, is_restored = vault.is_due_early(entry), restored_login(entry) in call.services.ledger.state.secrets
     due = due_ms(provider, entry.kind, entry.rotation, entry.issued_ms, is_exposed=early) if provider else None
     if remote_entries.remote_of(entry.name):
         due = remote_entries.due_ms(entry.rotation, entry.issued_ms, is_exposed=early)
@@ -159,7 +160,7 @@ def _entry(call: Call, entry: ledger_vault.VaultEntry) -> VaultEntry:
         "rotation": entry.rotation,
         "issued_ms": entry.issued_ms,
         "rotate_at_ms": due,
-        "automatic": provider is not None and is_automatic(provider, entry.kind, entry.rotation),
+        "automatic": provider is not None and not is_restored and is_automatic(provider, entry.kind, entry.rotation),
         "rotate_early": early,
         "keepers": list(vault.keepers_of(entry)),
         "granted": entry.granted,

@@ -8,7 +8,7 @@ import trio
 
 from consensus.ledger.ledger_vault import VaultEntry
 from daemon.api.clock import wall_ms
-from daemon.keeper.notices import due_ms
+from daemon.keeper.notices import due_ms, restored_login
 from daemon.keeper.process import Child, Message, start_child
 from daemon.secrets.unlocked import UNLOCK_S
 from daemon.services import Services
@@ -96,6 +96,8 @@ class _Rotations:
         state = self._services.ledger.state
         entry = state.vault.entries.get(name)
         if entry is None or not policy.is_automatic(PROVIDERS[name], entry.kind, entry.rotation):
+            return inf
+        if restored_login(entry) in state.secrets:
             return inf
         due = due_ms(state, entry)
         return inf if due is None else (due - wall_ms()) / 1000

@@ -13,6 +13,13 @@ from scheduler.providers.catalog import PROVIDERS
 
 DAY_MS = 24 * 3600 * 1000
 
+RESTORED_LOGIN = "backup:login:"
+
+
+def restored_login(entry: VaultEntry) -> str:
+    """Name the hidden secret that marks this token as restored from a backup. The old mesh may still be using it."""
+    return f"{RESTORED_LOGIN}{entry.name}:{entry.issued_ms}"
+
 
 def due_ms(state: LedgerState, entry: VaultEntry) -> int | None:
     """Return the time from which an entry is due for rotation, or None if it never is."""
@@ -38,6 +45,8 @@ def _cause(state: LedgerState, entry: VaultEntry, now_ms: int) -> str:
         what = f"the credential of remote {remote}"
     else:
         what = f"the {PROVIDERS[entry.name].title} {'login' if entry.kind == 'oauth' else 'token'}"
+    if restored_login(entry) in state.secrets:
+        return f"{what} was restored from a backup, and rotating it revokes the old mesh's"
     if state.vault.is_due_early(entry):
         return f"a former keeper could read {what}"
     if entry.rotation in policy.UNFINISHED:
@@ -51,5 +60,7 @@ def _advice(state: LedgerState, entry: VaultEntry) -> str:
     provider = PROVIDERS[entry.name]
     if not policy.is_automatic(provider, entry.kind, entry.rotation):
         return policy.manual_advice(provider, entry.kind)
+    if restored_login(entry) in state.secrets:
+        return "run `freecloud vault rotate` once the old mesh is gone"
     keepers = sorted(state.members[each].name for each in state.vault.keepers_of(entry))
     return f"run `freecloud vault rotate`{f', or wait for {keepers[0]} to do it' if keepers else ''}"

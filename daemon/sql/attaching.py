@@ -67,11 +67,20 @@ async def attach(services: Services, name: str, address: Address, size: int | No
     role = BACKEND if size is None else HOLDER
     _check_request(services, name, size)
     await services.ledger.read_barrier(deadline=change_deadline(services))
-    entry, known = await _check_name(services, name, role, replaces)
+    before = await _check_name(services, name, role, replaces)
     has_others = sum(member.trusted for member in services.ledger.state.active_members().values()) > 1
     checked = await trio.to_thread.run_sync(
         partial(check_login, name, address, is_holder=role == HOLDER, has_other_nodes=has_others)
     )
+    instance = await store_instance(services, name, address, size, before)
+    return {"instance": describe(services, instance), "version": checked.version, "warnings": list(checked.warnings)}
+
+
+async def store_instance(
+    services: Services, name: str, address: Address, size: int | None, before: tuple[int, Instance | None]
+) -> Instance:
+    """Store an instance without trying its URL. `before` is as `_check_name` returns it."""
+    (entry, known), role = before, BACKEND if size is None else HOLDER
     with trio.CancelScope(shield=True):  # a client that leaves must not stop it halfway; every step has a deadline
         instance = replace(
             known or Instance(await _new_oid(services), name, OWNER.oid, role=role, id=secrets.token_hex(8)),
@@ -84,7 +93,7 @@ async def attach(services: Services, name: str, address: Address, size: int | No
         index = await _change(services, instance, entry, instance)
         await _store_url(services, instance, address, index if known is None else 0)
     services.events.add("database.attached", f"attached {name} at {address.place} as a {role}")
-    return {"instance": describe(services, instance), "version": checked.version, "warnings": list(checked.warnings)}
+    return instance
 
 
 def _check_request(services: Services, name: str, size: int | None) -> None:

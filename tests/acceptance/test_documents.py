@@ -268,9 +268,9 @@ class Asker:
         assert told == status, documents
         return self._check(method, template, status, media_type, documents)
 
-    def as_owner(self, path: str) -> Any:
-        """Check the answer to a GET over the local socket, for a route that refuses every token."""
-        return self._check("GET", path, 200, "application/json", [self._node.client.get(path)])
+    def as_owner(self, path: str, method: str = "GET", body: Any = None) -> Any:
+        """Check the answer over the local socket, for a route that refuses every token."""
+        return self._check(method, path, 200, "application/json", [self._node.client.call(method, path, body=body)])
 
     def _check(self, method: str, template: str, status: int, media_type: str, documents: list[Any]) -> Any:
         responses = self.paths[template][method.lower()]["responses"]
@@ -317,6 +317,7 @@ def test_every_answer_is_as_the_document_of_the_api_says(
 ) -> None:
     first, second = mesh.nodes
     ask = Asker(first)
+    _backup_state(ask, first)
     _members(ask, second)
     _credentials(ask)
     _sign_in(ask, first)
@@ -391,6 +392,18 @@ def _services(ask: Asker) -> None:
     ask("DELETE", "/v1/nodes/free")
     assert ask("POST", f"{path}/deleting")["state"] == "orphaned"
     assert not ask("DELETE", path)["services"]
+
+
+def _backup_state(ask: Asker, node: Daemon) -> None:
+    assert ask.as_owner("/v1/backup/restore", "PUT", {"archive_id": "a1"})["archive_id"] == "a1"
+    records = list(node.client.lines("GET", "/v1/backup/state?section=settings"))
+    token = ask._check("GET", "/v1/backup/state", 200, "application/x-ndjson", records)
+    assert ask.as_owner("/v1/backup/state", "POST", token) == {"warnings": []}
+    ask.as_owner("/v1/backup/restore", "DELETE")
+    assert ask.as_owner("/v1/backup/restore")["archive_id"] is None
+    bundle = node.client.send_file("POST", "/v1/bundles", io.BytesIO(b"source"))["bundle"]
+    assert b"".join(node.client.content("GET", f"/v1/backup/bundles/{bundle}")) == b"source"
+    ask.asked.add(("get", "/v1/backup/bundles/{bundle}"))
 
 
 def _sites(ask: Asker) -> None:

@@ -1,0 +1,31 @@
+"""Moves records of the cluster state between the daemon and the `settings` and `apps` sections."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from cli.backup.sections import Context
+
+PATH = "/v1/backup/state"
+TIMEOUT_S = 180.0
+"""One record may need a login to an attached server, or the start of the SQL process."""
+
+
+def read_records(context: Context, section: str) -> list[tuple[str, dict[str, Any]]]:
+    """Return the kind and the fields of each record, and show the daemon's warnings. The ledger's limits bound them."""
+    records = []
+    for line in context.client.lines("GET", PATH, query={"section": section}, timeout=TIMEOUT_S):
+        kind, fields = line["kind"], json.loads(line["fields"])
+        if kind == "warning":
+            context.warn(fields["text"])
+        else:
+            records.append((kind, fields))
+    return records
+
+
+def restore_record(context: Context, kind: str, fields: Mapping[str, Any]) -> None:
+    body = {"kind": kind, "fields": json.dumps(fields)}
+    for warning in context.client.post(PATH, body, timeout=TIMEOUT_S)["warnings"]:
+        context.warn(warning)

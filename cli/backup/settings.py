@@ -1,0 +1,40 @@
+"""The section for the vault, API tokens and attached servers. Databases follow it, because their grants name servers.
+
+Secrets are in the `apps` section, so that they are of the same instant as the releases that name them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cli.backup import target
+from cli.backup.archive import Entry, SectionWriter
+from cli.backup.records import read_records, restore_record
+from cli.backup.sections import Context, Counts, unknown_entry
+
+KINDS = ("vault", "token", "attached_server")
+
+
+def save(archive: SectionWriter, context: Context) -> Counts:
+    context.progress("saving the settings")
+    records = read_records(context, "settings")
+    for kind, fields in records:
+        archive.add(kind, fields)
+    return {
+        "vault_entries": sum(len(fields["entries"]) for kind, fields in records if kind == "vault"),
+        "tokens": sum(kind == "token" for kind, _ in records),
+        "attached_servers": sum(kind == "attached_server" for kind, _ in records),
+    }
+
+
+def check_target(context: Context, *, resuming: bool) -> None:
+    if not resuming:
+        target.check_fresh(context.client)
+
+
+def restore(entries: Iterator[Entry], context: Context) -> None:
+    for entry in entries:
+        if entry.kind not in KINDS:
+            raise unknown_entry(entry)
+        context.progress("restoring the settings")
+        restore_record(context, entry.kind, entry.header)

@@ -1,0 +1,99 @@
+"""Restores an app's releases under their old numbers. The current release comes first, and creates the app."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+from typing import Any
+
+from consensus.ledger.ledger_runs import RestoreRelease, for_runs
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import App, Release, ReleaseState
+from daemon.api.body import check
+from daemon.api.clock import deadline_in
+from daemon.api.operations import schema
+from daemon.api.patience import change_deadline
+from daemon.api.views import observed
+from daemon.backup.target import commit
+from daemon.s3.management import ensure_bucket
+from daemon.services import Services
+from mesh.names import NodeId
+from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.service import COPIES, PUSH_S
+
+DATABASE_S = 60.0
+
+_APP = {
+    "name": "string",
+    "current": "integer",
+    "previous_stable": "integer",
+    "replicas": "integer",
+    "state": "string",
+    "reason": "string",
+    "cron_slots": "object[]",
+}
+_RELEASE = {
+    **dict.fromkeys(("number", "bundle_bytes", "created_ms", "released_ms"), "integer"),
+    **dict.fromkeys(("bundle", "manifest", "manifest_text"), "string"),
+    "is_released": "boolean",
+}
+
+
+async def restore_release(services: Services, fields: dict[str, Any]) -> list[str]:
+    saved, kept = fields["app"], fields["release"]
+    check(saved, schema(tuple(_APP), **_APP))
+    check(kept, schema(tuple(_RELEASE), **_RELEASE))
+    for each in saved["cron_slots"]:
+        check(each, schema(("job", "used_ms"), job="string", used_ms="integer[]"))
+    name, number, encoded = saved["name"], kept["number"], base64.b64decode(kept["manifest"], validate=True)
+    manifest, state = decode_manifest(encoded), ReleaseState(saved["state"])
+    app = App(name, saved["current"], saved["previous_stable"], saved["replicas"], state, saved["reason"], 0, 1)
+    warnings = _missing_labels(services.ledger.state, manifest) if number == app.current else []
+    if not services.bundles.has(kept["bundle"]):
+        warnings.append(f"release {number} of {name} cannot run: its source is not in the backup")
+    if number == app.current and manifest.release_command and not kept["is_released"]:
+        app = replace(app, state=ReleaseState.FAILED, reason="its release command had not succeeded before the backup")
+        warnings.append(f"the release command of {name} had not succeeded when the backup was made; deploy it again")
+    if (name, number) in services.ledger.state.releases:
+        return warnings
+    if number == app.current:
+        warnings += await _open_resources(services, manifest)
+    source = kept["bundle"], kept["bundle_bytes"]
+    holders = await _copy_source(services, kept["bundle"])
+    release = Release(name, number, *source, encoded, kept["manifest_text"], kept["created_ms"], holders)
+    slots = tuple((each["job"], tuple(each["used_ms"])) for each in saved["cron_slots"])
+    await commit(services, for_runs(RestoreRelease(app, release, kept["is_released"], slots)))
+    return warnings
+
+
+async def _open_resources(services: Services, manifest: Manifest) -> list[str]:
+    """Give the app's role its password, as a deploy does. An app newer than the saved data also gets its bucket."""
+    name, deadline = manifest.name, change_deadline(services, DATABASE_S)
+    if manifest.bucket:
+        await ensure_bucket(services, manifest.bucket, deadline)
+    if manifest.engine and manifest.engine not in await services.instances.read():
+        cure = f"run `freecloud db attach {manifest.engine} --database`, and deploy the app again"
+        return [f"{name} uses the attached database {manifest.engine}, which is not in the backup; {cure}"]
+    if manifest.engine:
+        await services.app_databases.open_engine(name, manifest.engine, services.instances, deadline=deadline)
+    elif manifest.has_database:
+        await services.app_databases.open(name, deadline=deadline)
+    return []
+
+
+async def _copy_source(services: Services, bundle: str) -> tuple[NodeId, ...]:
+    """Store the source on a second node if there is one, and return the nodes that have it."""
+    if not services.bundles.has(bundle):
+        return ()
+    me, members = services.identity.node_id, services.ledger.state.active_members()
+    others = [each for each, member in sorted(members.items()) if member.trusted and each != me]
+    alive = [each for each in others if observed(services, each).state == "alive"]
+    alive.sort(key=lambda each: members[each].zone == members[me].zone)
+    return me, *await services.bundle_exchange.push(bundle, alive, COPIES - 1, deadline=deadline_in(PUSH_S))
+
+
+def _missing_labels(state: LedgerState, manifest: Manifest) -> list[str]:
+    if any(set(manifest.constraints) <= set(member.labels) for member in state.active_members().values()):
+        return []
+    labels = " ".join(f"{key}={value}" for key, value in manifest.constraints)
+    return [f"{manifest.name} needs a node with the labels {labels}; run `freecloud nodes label NODE {labels}`"]

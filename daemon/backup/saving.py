@@ -1,0 +1,177 @@
+"""Turns the cluster state into the records of a backup.
+
+The kinds and their fields are a stored format: `daemon.backup.restoring` must read them in every later version.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Iterator
+from typing import Any
+
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import App, Release
+from daemon.api.patience import change_deadline
+from daemon.backup.secret_kinds import BUCKET_DATA_KEY, PUBLIC_BUCKET, SCHEDULE, Treatment, treatment_of
+from daemon.dashboard.sign_ins import is_browser
+from daemon.domains.ownership import custom_domains, node_records, wildcard_suffixes
+from daemon.remotes.records import read_records
+from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.services import Services
+from mesh.errors import DamagedError, UsageError
+from scheduler.manifest.manifest import decode_manifest
+
+Record = tuple[str, dict[str, Any]]
+
+WARNING = "warning"
+"""The kind of a record that the command shows, and does not store."""
+
+
+async def read_section(services: Services, section: str) -> list[Record]:
+    """Return a section's records, in the order of restoring. They are all of one instant."""
+    if section not in ("settings", "apps"):
+        raise UsageError("parameter 'section' must be settings or apps")
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    if section == "settings":
+        servers = await _servers(services)
+        return [*_vault(services.ledger.state), *_tokens(services.ledger.state), *servers]
+    state = services.ledger.state
+    return [
+        *_secrets(services, Treatment.BEFORE_APPS),
+        *_public_buckets(services),
+        *(("app", _app(state, app)) for _, app in sorted(state.apps.items())),
+        *_domains(state),
+        *_secrets(services, Treatment.AFTER_APPS),
+        *_sites(state),
+        *_remotes(services),
+        ("old_nodes", _old_nodes(state)),
+        *(_omitted(name, "this version does not know its kind") for name in state.secrets if not treatment_of(name)),
+    ]
+
+
+def _vault(state: LedgerState) -> Iterator[Record]:
+    vault = state.vault
+    if vault.header:
+        entries = [{"name": name, "encrypted": _text(each.encrypted)} for name, each in sorted(vault.entries.items())]
+        yield "vault", {"header": _text(vault.header), "first_revision": vault.first_revision, "entries": entries}
+
+
+def _tokens(state: LedgerState) -> Iterator[Record]:
+    """Save the API tokens. A browser's sign-in is tied to the address of an old node."""
+    tokens = [token for _, token in sorted(state.tokens.items()) if not is_browser(token.token_id)]
+    for token in tokens:
+        times = {"created_ms": token.created_ms, "expires_ms": token.expires_ms}
+        rights = {"secret_hash": _text(token.secret_hash), "scopes": token.scopes}
+        yield "token", {"id": token.token_id, "name": token.name, **rights, **times}
+
+
+async def _servers(services: Services) -> list[Record]:
+    records: list[Record] = []
+    for name, (_, instance) in (await services.instances.read()).items():
+        if instance.secret not in services.ledger.state.secrets:
+            records.append((WARNING, {"text": f"the attached server {name} is not in the backup: it has no URL"}))
+        elif not instance.is_detaching:
+            url = services.instances.sealed.plain(instance.secret).decode()
+            fields = {"name": name, "url": url, "size_bytes": instance.size or None, "id": instance.id}
+            records.append(("attached_server", fields))
+    return records
+
+
+def _secrets(services: Services, treatment: Treatment) -> Iterator[Record]:
+    sealed = SealedSecrets(services.ledger, services.keys)
+    for name, record in sorted(services.ledger.state.secrets.items()):
+        if treatment_of(name) is treatment:
+            try:
+                yield "secret", {"name": name, "value": _text(sealed.plain(name)), "updated_ms": record.updated_ms}
+            except DamagedError:
+                yield _omitted(name, "it cannot be decrypted")
+
+
+def _public_buckets(services: Services) -> Iterator[Record]:
+    sealed, secrets = SealedSecrets(services.ledger, services.keys), services.ledger.state.secrets
+    for name in sorted(secrets):
+        if name.startswith(PUBLIC_BUCKET) and BUCKET_DATA_KEY + name.removeprefix(PUBLIC_BUCKET) in secrets:
+            try:
+                settings = sealed.plain(name).decode()
+            except DamagedError:
+                yield _omitted(name, "it cannot be decrypted")
+            else:
+                yield "bucket_settings", {"bucket": json.loads(settings)["bucket"], "settings": settings}
+
+
+def _app(state: LedgerState, app: App) -> dict[str, Any]:
+    """Describe an app with its releases. The command stores each release as an entry of its own, with its source."""
+    releases = [release for (name, _), release in sorted(state.releases.items()) if name == app.name]
+    has_command = decode_manifest(state.releases[app.name, app.current].manifest).release_command
+    return {
+        "name": app.name,
+        "is_held": bool(has_command) and app.current not in state.runs.of(app.name).released,
+        "current": app.current,
+        "previous_stable": app.previous_stable,
+        "replicas": app.replicas,
+        "state": app.state.value,
+        "reason": app.reason,
+        "cron_slots": [{"job": job, "used_ms": used} for job, used in state.runs.of(app.name).slots],
+        "releases": [_release(state, release) for release in releases],
+    }
+
+
+def _release(state: LedgerState, release: Release) -> dict[str, Any]:
+    runs = state.runs.of(release.app)
+    run, is_released = runs.release_run(release.number), release.number in runs.released
+    return {
+        "number": release.number,
+        "bundle": release.bundle,
+        "bundle_bytes": release.bundle_bytes,
+        "manifest": _text(release.manifest),  # versioned; the text alone lacks the secrets that a deploy adds
+        "manifest_text": release.manifest_text,
+        "created_ms": release.created_ms,
+        "is_released": is_released,
+        "released_ms": run.ended_ms if run and is_released else 0,
+    }
+
+
+def _domains(state: LedgerState) -> Iterator[Record]:
+    for name, app in sorted(custom_domains(state).items()):
+        record = state.domains.records.get(name)
+        by_command = record is not None and record.app == app and record.by_command
+        yield "domain", {"name": name, "app": app, "by_command": by_command}
+
+
+def _sites(state: LedgerState) -> Iterator[Record]:
+    for _, site in sorted(state.sites.records.items()):
+        place = {"provider": site.provider, "name": site.name, "workspace": site.workspace, "site_id": site.site_id}
+        yield "site", {"app": site.app, **place, "url": site.url, "project": site.project}
+
+
+def _remotes(services: Services) -> Iterator[Record]:
+    for remote in read_records(services).values():
+        sizes = {"cap_bytes": remote.cap_bytes, "added_ms": remote.added_ms}
+        yield "remote", {"name": remote.name, "kind": remote.kind, "settings": remote.settings, **sizes}
+
+
+def _old_nodes(state: LedgerState) -> dict[str, Any]:
+    """List the things that belong to the old nodes, so that a restore can name them."""
+    members = state.active_members()
+    hosted = {member.name for node_id, member in members.items() if node_id in state.hosted}
+    hosted |= {record.name for record in state.services.records.values()}
+    others = {member.name for member in members.values() if not member.trusted} - hosted
+    gateways = [each for each in members.values() if each.trusted and any("://" in one for one in each.addresses)]
+    return {
+        "hosted": sorted(hosted),
+        "untrusted": sorted(others),
+        "gateways": sorted(each.name for each in gateways),
+        "domain_suffixes": wildcard_suffixes(state),
+        "had_https": any(record.settings.https_port for record in node_records(state)),
+        "had_schedule": SCHEDULE in state.secrets,
+        "api_tokens": sum(not is_browser(token_id) for token_id in state.tokens),
+    }
+
+
+def _omitted(name: str, why: str) -> Record:
+    return WARNING, {"text": f"the secret {name} is not in the backup: {why}"}
+
+
+def _text(content: bytes) -> str:
+    return base64.b64encode(content).decode()

@@ -1,0 +1,54 @@
+"""How a backup treats each kind of secret. The name of a hidden secret has a colon, and its prefix gives its kind."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from daemon.api.backup import MARKER
+from daemon.cdn.service import PREFIX as PUBLIC_BUCKET
+from daemon.domains.certificates import ACCOUNT_KEY
+from daemon.domains.certificates import PREFIX as CERTIFICATE
+from daemon.export.service import RECORD as DESTINATIONS
+from daemon.keeper.notices import RESTORED_LOGIN
+from daemon.remotes.service import RECORD as REMOTES
+from daemon.s3.keys import USER_KEY
+from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
+from daemon.sql.sql_salt import NAME as SQL_SALT
+from query.catalog.definitions import INSTANCE_SECRET
+from scheduler.manifest.app_secrets import APP_SECRETS
+from scheduler.manifest.manifest import BUCKET_KEY, DATABASE
+
+SCHEDULE = "backup:schedule"
+
+
+class Treatment(Enum):
+    BEFORE_APPS = auto()  # copied, because releases name it
+    AFTER_APPS = auto()  # copied, once the apps and their domains exist
+    CONVERTED = auto()  # saved as a record of its own, because it holds ids of the old mesh
+    LEFT_OUT = auto()
+
+
+TREATMENTS = {
+    APP_SECRETS: Treatment.BEFORE_APPS,
+    DATABASE: Treatment.BEFORE_APPS,
+    BUCKET_KEY: Treatment.BEFORE_APPS,
+    USER_KEY: Treatment.BEFORE_APPS,
+    ACCOUNT_KEY: Treatment.BEFORE_APPS,
+    CERTIFICATE: Treatment.AFTER_APPS,  # the leader deletes a certificate that no domain needs
+    DESTINATIONS: Treatment.AFTER_APPS,
+    PUBLIC_BUCKET: Treatment.CONVERTED,
+    REMOTES: Treatment.CONVERTED,
+    INSTANCE_SECRET: Treatment.CONVERTED,
+    BUCKET_DATA_KEY: Treatment.LEFT_OUT,  # restored files are encrypted under new keys
+    SQL_SALT: Treatment.LEFT_OUT,  # each mesh makes its own
+    SCHEDULE: Treatment.LEFT_OUT,  # a copy would prune the backups of the original
+    MARKER: Treatment.LEFT_OUT,
+    RESTORED_LOGIN: Treatment.LEFT_OUT,  # each restore sets these again
+}
+
+
+def treatment_of(name: str) -> Treatment | None:
+    """Return how a backup treats a secret, or None if its kind is unknown."""
+    if ":" not in name:
+        return Treatment.BEFORE_APPS
+    return next((treatment for prefix, treatment in TREATMENTS.items() if name.startswith(prefix)), None)

@@ -1,0 +1,108 @@
+"""Checks that a mesh is new, and marks it while a backup is being restored into it."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+
+from consensus.ledger.ledger_entries import NO_SECRET, Entry, PutSecret, RemoveSecret
+from consensus.ledger.ledger_facts import RESTORE_LEVEL
+from daemon.api.backup import MARKER
+from daemon.api.patience import change_deadline
+from daemon.documents.backup import RestoreTarget
+from daemon.export.store import DestinationStore
+from daemon.remotes.records import read_records
+from daemon.s3.keys import USER_KEY
+from daemon.secrets.app_secrets import AppSecrets
+from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.services import Services
+from mesh.errors import ConflictError, MissingError, UpgradeNeeded, UsageError
+
+NAMES_SHOWN = 5
+
+
+async def describe(services: Services) -> RestoreTarget:
+    """Return the unfinished restore and the mesh's contents.
+
+    Raises:
+        NoQuorumError: The mesh has no leader.
+        UpgradeNeeded: Some trusted nodes are too old.
+    """
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    state = services.ledger.state
+    if state.mesh is None or state.mesh.feature_level < RESTORE_LEVEL:
+        members = state.active_members().values()
+        old = listed(one.name for one in members if one.trusted and one.feature_level < RESTORE_LEVEL)
+        why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
+        raise UpgradeNeeded("cannot restore a backup", why=why, hint="upgrade these nodes" if old else "try again")
+    holds = await _holds(services)
+    if MARKER not in services.ledger.state.secrets:
+        return {"archive_id": None, "finished": [], "holds": holds}
+    marker = json.loads(SealedSecrets(services.ledger, services.keys).plain(MARKER))
+    return {"archive_id": marker["archive_id"], "finished": marker["finished"], "holds": holds}
+
+
+async def _holds(services: Services) -> list[str]:
+    """List what a restore could overwrite. API tokens, and a gateway's own certificate, stay beside restored ones."""
+    servers = await services.instances.read()
+    state, sealed = services.ledger.state, SealedSecrets(services.ledger, services.keys)
+    kinds: dict[str, Iterable[str]] = {
+        "apps": state.apps,
+        "secrets": (name for name in state.secrets if ":" not in name),
+        "secrets of apps": AppSecrets(services.ledger, sealed).apps(),
+        "S3 access keys": (name.removeprefix(USER_KEY) for name in state.secrets if name.startswith(USER_KEY)),
+        "attached servers": servers,
+        "remotes": read_records(services),
+        "telemetry destinations": DestinationStore(services.ledger, services.keys).read(),
+        "published sites": {app for app, _ in state.sites.records},
+    }
+    holds = [f"{kind} ({shown})" for kind, names in kinds.items() if (shown := listed(names))]
+    return [*holds, "a vault"] if state.vault.header else holds
+
+
+async def begin(services: Services, archive_id: str, finished: str = "") -> RestoreTarget:
+    """Mark the mesh, unless it has data or another restore has begun. The same archive may begin again.
+
+    Args:
+        finished: A section to record as restored.
+    """
+    if not re.fullmatch(r"[0-9A-Za-z-]{1,64}", archive_id):
+        raise UsageError("invalid archive id")
+    target = await describe(services)
+    if target["archive_id"] is None and not target["holds"]:
+        with suppress(ConflictError):  # another restore came first
+            await _mark(services, archive_id, [], instead_of=NO_SECRET)
+        target = await describe(services)
+    if target["archive_id"] != archive_id:
+        why = "another restore has begun" if target["archive_id"] else f"it has {', '.join(target['holds'])}"
+        raise ConflictError("cannot restore into this mesh", why=why, code="backup.not-fresh")
+    if finished and finished not in target["finished"]:
+        target["finished"].append(finished)
+        await _mark(services, archive_id, target["finished"])
+    return target
+
+
+async def _mark(services: Services, archive_id: str, finished: list[str], instead_of: bytes = b"") -> None:
+    value = json.dumps({"archive_id": archive_id, "finished": finished}).encode()
+    await commit(services, PutSecret(SealedSecrets(services.ledger, services.keys).seal(MARKER, value), instead_of))
+
+
+async def finish(services: Services) -> RestoreTarget:
+    with suppress(MissingError):  # a repeated request
+        await commit(services, RemoveSecret(MARKER))
+    return await describe(services)
+
+
+async def commit(services: Services, entry: Entry) -> None:
+    """Propose an entry, and wait until this node has applied it."""
+    deadline = change_deadline(services)
+    committed = await services.ledger.propose(entry, deadline=deadline)
+    await services.ledger.wait_index(committed.index, deadline=deadline)
+
+
+def listed(names: Iterable[str]) -> str:
+    ordered = sorted(names)
+    rest = f" and {len(ordered) - NAMES_SHOWN} more" if len(ordered) > NAMES_SHOWN else ""
+    return ", ".join(ordered[:NAMES_SHOWN]) + rest

@@ -1,0 +1,101 @@
+"""Everything in the cluster state is either in a backup or left out on purpose.
+
+A failure here means that something was added. Save it in `daemon/backup/saving.py` and restore it, or list it as left
+out with the reason. If the user must then redo it, name it in a warning of the restore.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import fields
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from consensus.ledger.ledger_domains import Domain, DomainsSnapshot
+from consensus.ledger.ledger_facts import Facts
+from consensus.ledger.ledger_runs import AppRuns
+from consensus.ledger.ledger_sites import SiteRecord
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.ledger_vault import VaultSnapshot
+from consensus.ledger.records import ApiToken, App, Release, SecretRecord
+from daemon.backup.secret_kinds import TREATMENTS, treatment_of
+from daemon.remotes.records import RemoteRecord
+from tests.unit.test_house import PACKAGES
+
+ROOT = Path(__file__).parents[3]
+
+NODES = "belongs to the old nodes"
+HISTORY = "history"
+DERIVED = "the new mesh makes its own"
+
+FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
+    Facts: (
+        "apps releases tokens secrets",
+        {"members invites assignments outs sessions memories": NODES, "limits mesh keys": DERIVED},
+    ),
+    App: ("name current previous_stable replicas state reason", {"changed_ms next_replica": DERIVED}),
+    Release: ("app number bundle bundle_bytes manifest manifest_text created_ms", {"holders": NODES}),
+    ApiToken: ("token_id name secret_hash scopes created_ms expires_ms", {}),
+    SecretRecord: ("name ciphertext updated_ms", {"generation": DERIVED}),
+    AppRuns: ("app released slots", {"runs": HISTORY, "attempted restart_index": DERIVED}),
+    VaultSnapshot: ("retired header entries", {"version": DERIVED}),
+    DomainsSnapshot: ("domains", {"nodes": NODES, "orders attempts_ms": HISTORY}),
+    Domain: ("name app by_command", {"index": DERIVED}),
+    SiteRecord: ("app provider name workspace site_id url project", {"published_ms": HISTORY}),
+    RemoteRecord: ("name kind settings cap_bytes added_ms", {"prefix": DERIVED}),
+}
+"""For each record: the fields that are saved, and those that are left out, by reason."""
+
+PARTS_SAVED = {"runs", "domains", "vault", "sites"}
+PARTS_LEFT_OUT = {
+    **dict.fromkeys(("layout", "groups", "hosted", "services", "sleep"), NODES),
+    **dict.fromkeys(("alerts", "autoscale"), HISTORY),  # the rules of autoscaling are in the manifest
+}
+
+WRITERS = {
+    "daemon/api/secrets.py": "NAME",
+    "daemon/backup/restoring.py": "backup:login:",
+    "daemon/backup/target.py": "backup:restore",
+    "daemon/cdn/directory.py": "public:",
+    "daemon/domains/issuer.py": "tls:",
+    "daemon/export/store.py": "telemetry:destinations",
+    "daemon/remotes/records.py": "storage:remotes",
+    "daemon/s3/keys.py": "s3:key:",
+    "daemon/secrets/app_secrets.py": "env:",
+    "daemon/secrets/bucket_keys.py": "bucket:",
+    "daemon/sql/app_databases.py": "database:",
+    "daemon/sql/attaching.py": "instance:",
+    "daemon/sql/sql_salt.py": "sql:salt",
+}
+"""The modules that store secrets, each with a name that it uses."""
+
+NOT_SECRETS = {"pg:"}
+
+
+def sources() -> dict[str, str]:
+    paths = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+    return {str(path.relative_to(ROOT)): path.read_text() for path in paths}
+
+
+@pytest.mark.parametrize("record", FIELDS, ids=lambda record: record.__name__)
+def test_each_field_is_saved_or_left_out(record: Any) -> None:
+    saved, left_out = FIELDS[record]
+    assert sorted(" ".join([saved, *left_out]).split()) == sorted(field.name for field in fields(record))
+
+
+def test_each_part_is_saved_or_left_out() -> None:
+    """The object index and the SQL store are not among these. They have sections of their own."""
+    assert set(LedgerState()._parts) == PARTS_SAVED | PARTS_LEFT_OUT.keys()
+
+
+def test_each_kind_of_hidden_secret_has_a_treatment() -> None:
+    texts = sources()
+    constant = re.compile(r'^[A-Z][A-Z0-9_]* = "([a-z0-9-]+:[a-z0-9:-]*)"', re.MULTILINE)
+    names = {name for text in texts.values() for name in constant.findall(text)} - NOT_SECRETS
+    assert names == set(TREATMENTS)
+    writers = {path for path, text in texts.items() if "PutSecret(" in text and not path.startswith("consensus/")}
+    assert {path for path in writers if not path.startswith("daemon/backup/schedule/")} == set(WRITERS)
+    assert all(map(treatment_of, WRITERS.values()))
+    assert treatment_of("new-kind:x") is None

@@ -43,6 +43,17 @@ class Version(TypedDict):
     python: str  # Python version
 
 
+class MachineAdded(TypedDict):
+    """A machine that was added or upgraded over SSH."""
+
+    node: Node  # its node
+    joined: bool  # false if it was a member already and was restarted
+    service: bool  # whether systemd runs it; otherwise it does not start after a reboot
+    home: str  # state directory on that machine
+    command: str  # path of `freecloud` on that machine
+    notices: list[str]  # what the user should know or do, one sentence each
+
+
 class Completion(TypedDict):
     """A shell completion script."""
 
@@ -213,6 +224,7 @@ PRINTED: dict[str, Any] = {
     "nodes reach": nodes.NodeReached,
     "nodes wake": nodes.Node,
     "nodes add --provider manual": hosted.HostedVariables,
+    "nodes add --ssh": MachineAdded,
     "nodes add": hosted.NodeAdded,
     "nodes refresh": hosted.HostedVariables,
     "init": detection.Detection,

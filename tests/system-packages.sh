@@ -2,8 +2,8 @@
 # Installs the Debian packages that some tests need. Without root or apt it says so and leaves; those tests then
 # skip by name. With the argument `soak`, it also installs Rails, and what builds and runs the container image.
 set -u
-wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn varnish"
-[ "${1-}" != soak ] || wanted="$wanted podman netavark aardvark-dns buildah runc debootstrap ruby-activerecord ruby-railties ruby-pg"
+wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools openssh-client postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn varnish"
+[ "${1-}" != soak ] || wanted="$wanted podman netavark aardvark-dns buildah runc debootstrap ruby-activerecord ruby-railties ruby-pg openssh-server"
 # These programs are not in Debian. Their tests skip unless micromamba is there to install conda-forge's builds.
 from_conda_forge() {
     prefix="${XDG_CACHE_HOME:-$HOME/.cache}/freecloud-tests/$1"
@@ -46,6 +46,7 @@ without_services() {
     for service in nginx coturn influxdb prometheus-alertmanager varnish; do
         case "$missing " in *" $service "*) systemctl mask --quiet "$service" || return 1 ;; esac
     done
+    case "$missing " in *" openssh-server "*) systemctl mask --quiet ssh.service ssh.socket || return 1 ;; esac
 }
 install() { without_cluster && without_services && apt-get install -qq -y --no-install-recommends $missing; }
 install >/dev/null 2>&1 || { apt-get update -qq && install; } >/dev/null 2>&1 || echo "could not install:$missing" >&2

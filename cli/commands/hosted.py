@@ -28,15 +28,21 @@ PROVIDER_FLAGS = (
     *("token", "workspace", "no_rotate", "image", "repo", "ref", "region", "plan"),
     *("timeout", "no_wait", "keeper"),
 )
+SSH_FLAGS = (
+    *("ssh_port", "ssh_identity", "ssh_config", "remote_home", "remote_python", "no_service"),
+    *("untrusted", "listen", "advertise", "http", "ingress"),
+)
 
 
 def add_verbs(place: Any) -> None:
     """Add the verbs for hosted nodes to `freecloud nodes`."""
-    summary = "add a node at a hosting provider, or print the variables for any host"
+    summary = "add a node over SSH or at a hosting provider"
     add = verb(place, "add", summary, add_node, "freecloud nodes add --provider render")
-    add.add_argument("--provider", required=True, help="render, railway or fly; or manual, for any other host")
+    where = add.add_mutually_exclusive_group(required=True)
+    where.add_argument("--ssh", metavar="USER@HOST", help="install this version on a Linux machine; upgrades a member")
+    where.add_argument("--provider", help="render, railway or fly; or manual, for any other host")
     add_token_flags(add)
-    add.add_argument("--name", help="name of the node (default: the provider's name; with manual, from the URL)")
+    add.add_argument("--name", help="name of the node (default: from the host name, provider or URL)")
     add.add_argument("--image", help="public image to run; remembered for the next node")
     add.add_argument(
         "--repo", metavar="URL", help="public Git repository to build (default: the one this copy was installed from)"
@@ -49,8 +55,10 @@ def add_verbs(place: Any) -> None:
         "--label", action="append", metavar="K=V", dest="labels", help="label for constraints in app.yaml (repeatable)"
     )
     add.add_argument("-y", "--yes", action="store_true", help="accept that the service may cost money")
-    add.add_argument("--timeout", metavar="DURATION", help="longest wait for the node to connect (default: 30m)")
-    add.add_argument("--no-wait", action="store_true", help="return once the provider has accepted the service")
+    add.add_argument(
+        "--timeout", metavar="DURATION", help="longest wait for the node to connect (default: 30m; with --ssh, 2m)"
+    )
+    add.add_argument("--no-wait", action="store_true", help="do not wait for the node to connect")
     keeper = add.add_mutually_exclusive_group()
     keeper.add_argument(
         "--keeper",
@@ -61,6 +69,7 @@ def add_verbs(place: Any) -> None:
     keeper.add_argument("--no-keeper", action="store_const", const=False, dest="keeper", help="do not offer --keeper")
     add.add_argument("--url", help="public URL that the host gives the container; only with manual")
     add.add_argument("--sleeps", action="store_true", help="the host stops idle containers; only with manual")
+    _add_ssh_flags(add.add_argument_group("with --ssh"))
     summary = "give a hosted node the current list of trusted nodes"
     refresh = verb(place, "refresh", summary, refresh_node, "freecloud nodes refresh demo")
     about(refresh, "name", "node", help="node name or ID")
@@ -68,6 +77,20 @@ def add_verbs(place: Any) -> None:
     refresh.add_argument(
         "--print", action="store_true", help="print the variable instead of setting it at the provider"
     )
+
+
+def _add_ssh_flags(group: Any) -> None:
+    group.add_argument("--ssh-port", type=int, metavar="PORT", help="port of the SSH server")
+    group.add_argument("--ssh-identity", metavar="FILE", help="private key to log in with")
+    group.add_argument("--ssh-config", metavar="FILE", help="SSH configuration to use instead of ~/.ssh/config")
+    group.add_argument("--remote-home", metavar="DIR", help="state directory on that machine")
+    group.add_argument("--remote-python", metavar="PATH", help="Python 3.11 or newer on that machine")
+    group.add_argument("--no-service", action="store_true", help="run in the background without adding a systemd unit")
+    group.add_argument("--untrusted", action="store_true", help="add an untrusted node; see `freecloud invite`")
+    group.add_argument("--listen", metavar="HOST:PORT", help="its mesh address (default: on its route to this node)")
+    group.add_argument("--advertise", metavar="HOST:PORT", help="address that other nodes connect to, if it differs")
+    group.add_argument("--http", metavar="HOST:PORT", help="address of its HTTP API (default: 127.0.0.1:6780)")
+    group.add_argument("--ingress", metavar="HOST:PORT", help="address that serves apps (default: 127.0.0.1:6781)")
 
 
 def add_remove_flags(parser: argparse.ArgumentParser) -> None:
@@ -110,6 +133,13 @@ def remove_node(options: argparse.Namespace) -> int:
 
 
 def add_node(options: argparse.Namespace) -> int:
+    if options.ssh is not None:
+        flags = [flag for flag in (*PROVIDER_FLAGS, "url", "sleeps") if flag not in ("timeout", "no_wait")]
+        _refuse_flags(options, flags, "--ssh takes no {}")
+        from cli.ssh import command
+
+        return command.add_node(options)
+    _refuse_flags(options, SSH_FLAGS, "{} is only for --ssh")
     if options.provider.strip().lower() == "manual":
         options.provider = "manual"
         return _add_manual_node(options)

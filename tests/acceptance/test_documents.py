@@ -650,4 +650,5 @@ def test_every_command_prints_what_its_page_says(
     recovered = wait_until("nobody leads", lambda: (done := first.run(*words)).status == 0 and done)
     assert not misfits_printed("recover", recovered.out)
     run |= {name for name in PRINTED if name.startswith("service ")}  # test_systemd.py checks these in a VM
+    run.add("nodes add --ssh")  # test_nodes_add_ssh.py checks it against sshd
     assert set(PRINTED) - run == {"join", "recover", "demo"}, "the demo is played elsewhere"

@@ -1,0 +1,7 @@
+"""The code that runs on the other machine before freecloud is installed there.
+
+These modules may import only the standard library and each other, with `from cli.ssh.remote.MODULE import NAME`.
+"""
+
+MODULES = ("processes", "installation", "node", "agent")
+"""In the order in which they are loaded. The last one has `serve`."""

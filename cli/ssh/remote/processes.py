@@ -1,0 +1,47 @@
+"""Child processes on the other machine, and the error that goes back through the session."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+COMMAND_S = 600.0
+
+
+class Failure(Exception):
+    """A step failed. The fields are those of `FreecloudError`."""
+
+    def __init__(self, what: str, *, why: str = "", hint: str = "", code: str = "ssh.failed") -> None:
+        super().__init__(what)
+        self.fields = {"what": what, "why": why, "hint": hint, "code": code}
+
+
+def run(
+    command: Sequence[str | Path],
+    *,
+    stdin: str = "",
+    limit_s: float = COMMAND_S,
+    extra: Mapping[str, str] | None = None,
+) -> subprocess.CompletedProcess[str]:
+    """Run a command apart from the session's streams, and without the login's Python settings."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
+    try:
+        return subprocess.run(
+            command,
+            input=stdin,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            timeout=limit_s,
+            env={**environment, **(extra or {})},
+        )
+    except subprocess.TimeoutExpired as error:
+        raise Failure(f"{Path(command[0]).name} did not finish within {limit_s:.0f} s") from error
+
+
+def cause(done: subprocess.CompletedProcess[str]) -> str:
+    """Return the last line of a failed command's output."""
+    last = (done.stderr.strip() or done.stdout.strip()).rpartition("\n")[2].strip()
+    return last.removeprefix("freecloud: ").removeprefix("ERROR: ") or f"it exited with status {done.returncode}"

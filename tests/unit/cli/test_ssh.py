@@ -1,0 +1,150 @@
+"""The parts of `nodes add --ssh` that need no SSH server. A local `sh` stands in for the session."""
+
+from __future__ import annotations
+
+import ast
+import shutil
+import sys
+import zipfile
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from cli.main import run
+from cli.ssh import remote, wheels
+from cli.ssh.connection import connect, ssh_command
+from cli.ssh.platforms import Platform, download
+from cli.ssh.remote.agent import listen_address
+from cli.ssh.remote.installation import unpack
+from cli.ssh.remote.node import KEPT_VARIABLES
+from cli.ssh.remote.processes import Failure
+from mesh.errors import FailedError, UnreachableError, UsageError
+from tests.tools.docs import PACKAGES, ROOT
+
+LAPTOP = Platform(11, "cp311", "x86_64", 36)
+PI = Platform(13, "cp313", "aarch64", 41)
+
+needs_ssh = pytest.mark.skipif(shutil.which("ssh") is None, reason="openssh-client is not installed")
+
+
+def package(tag: str, *files: tuple[str, Path | bytes]) -> wheels.Package:
+    info = {
+        "tiny-1.0.dist-info/METADATA": b"Metadata-Version: 2.1\nName: tiny\nVersion: 1.0\n",
+        "tiny-1.0.dist-info/WHEEL": f"Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: {tag}\n".encode(),
+    }
+    return wheels.Package("tiny", "1.0", (tag,), (*files, *info.items()), "tiny-1.0.dist-info")
+
+
+@needs_ssh
+@pytest.mark.parametrize("destination", ["pi", "pi@10.0.0.2", "me@corp@box", "root@fd00::2", "ssh://pi@box:2222"])
+def test_the_destination_follows_the_end_of_the_options(destination: str) -> None:
+    assert ssh_command(destination, port=22, identity=None, config=None)[-5:] == ["-p", "22", "--", destination, "sh"]
+
+
+@pytest.mark.parametrize(
+    ("flags", "cause"),
+    [
+        *(([f"--ssh={text}"], "invalid SSH destination") for text in ("", "pi@", "-v", "pi@-v", "a b", "a\nb", "$a")),
+        (["--ssh=pi@box:2222"], "--ssh-port"),
+        (["--ssh=box", "--ssh-port=70000"], "1 to 65535"),
+        (["--ssh=box", "--ssh-identity=/no/such/key"], "no such file"),
+        (["--ssh=box", "--image=x"], "--ssh takes no --image"),
+        (["--provider=manual", "--untrusted"], "only for --ssh"),
+        pytest.param(["--ssh=box", "--name=Big Box"], "invalid node name", marks=needs_ssh),
+        pytest.param(["--ssh=box", "--listen=10.0.0.2"], "HOST:PORT", marks=needs_ssh),
+        pytest.param(["--ssh=box", "--listen=0.0.0.0:6700"], "--advertise", marks=needs_ssh),
+    ],
+)
+def test_a_bad_flag_is_refused_before_any_connection(flags: list[str], cause: str, tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=cause):
+        run(["nodes", "add", *flags, f"--home={tmp_path}"])
+
+
+@pytest.mark.parametrize(
+    ("tag", "platforms"),
+    [
+        ("py2.py3-none-any", [LAPTOP, PI]),
+        ("cp311-cp311-manylinux2014_x86_64", [LAPTOP]),
+        ("cp39-abi3-manylinux_2_34_aarch64", [PI]),
+        ("cp39-abi3-manylinux_2_39_x86_64", []),
+        ("cp312-abi3-manylinux_2_17_x86_64", []),
+        ("cp311-cp311-manylinux_2_17_aarch64", []),
+        ("cp311-cp311-musllinux_1_2_x86_64", []),
+        ("cp311-cp311-macosx_11_0_x86_64", []),
+    ],
+)
+def test_a_wheel_is_sent_only_where_it_runs(tag: str, platforms: list[Platform]) -> None:
+    assert [platform for platform in (LAPTOP, PI) if platform.accepts([tag])] == platforms
+
+
+def test_a_locally_compiled_wheel_needs_the_same_platform() -> None:
+    assert LAPTOP.accepts(["cp311-cp311-linux_x86_64"], built_on=LAPTOP)
+    assert not LAPTOP.accepts(["cp311-cp311-linux_x86_64"], built_on=replace(LAPTOP, glibc=41))
+
+
+def test_the_dependencies_are_those_of_the_lock_file_and_the_project_has_its_data_files() -> None:
+    lines = (ROOT / "requirements.txt").read_text().splitlines()
+    dependencies = wheels.dependencies()
+    assert {each.pin for each in dependencies} == {line.split()[0] for line in lines if line[:1].isalpha()}
+    assert all(each.tags and each.files for each in dependencies)
+    names = {name for name, _ in wheels.project_package().files}
+    assert set(wheels.PACKAGES) == set(PACKAGES)
+    assert {"daemon/static/index.html", "cli/demo/guestbook/app.yaml", "cli/ssh/remote/agent.py"} <= names
+    assert not [name for name in names if "__pycache__" in name]
+
+
+def test_unpacking_keeps_programs_executable_and_moves_data_folders(tmp_path: Path) -> None:
+    (program := tmp_path / "tool").touch(0o755)
+    files = ("tiny/tool", program), ("tiny-1.0.data/platlib/core.py", b"x = 1"), ("tiny-1.0.data/scripts/run", b"")
+    wheel = wheels.write_wheel(package("py3-none-any", *files), tmp_path)
+    with zipfile.ZipFile(wheel) as archive:
+        assert len(archive.read("tiny-1.0.dist-info/RECORD").splitlines()) == len(archive.namelist())
+    unpack(wheel, site := tmp_path / "site")
+    assert sorted(path.name for path in site.iterdir()) == ["core.py", "tiny", "tiny-1.0.dist-info"]
+    assert (site / "tiny/tool").stat().st_mode & 0o111
+
+
+@pytest.mark.slow
+def test_pip_downloads_the_wheel_of_the_other_platform(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for tag in ("cp311-cp311-manylinux_2_17_x86_64", "cp39-abi3-manylinux2014_aarch64"):
+        wheel = wheels.write_wheel(package(tag), tmp_path)
+    monkeypatch.setenv("PIP_CONFIG_FILE", "/dev/null")
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    monkeypatch.setenv("PIP_FIND_LINKS", str(tmp_path))
+    assert [path.name for path in download(["tiny==1.0"], PI, tmp_path / "got")] == [wheel.name]
+    with pytest.raises(FailedError, match="No matching distribution found for tiny"):
+        download(["tiny==1.0"], replace(PI, architecture="armv7l"), tmp_path / "none")
+
+
+def test_the_remote_modules_need_only_the_standard_library_and_earlier_ones() -> None:
+    for count, name in enumerate(remote.MODULES):
+        earlier = {f"{remote.__name__}.{each}" for each in remote.MODULES[:count]}
+        for node in ast.walk(ast.parse((ROOT / "cli/ssh/remote" / f"{name}.py").read_text())):
+            if isinstance(node, ast.Import):
+                assert {alias.name for alias in node.names} <= sys.stdlib_module_names
+            elif isinstance(node, ast.ImportFrom):
+                assert node.module in earlier or str(node.module).partition(".")[0] in sys.stdlib_module_names
+
+
+def test_answers_are_found_between_the_output_of_rc_files_and_failures_name_the_machine() -> None:
+    shell = ["sh", "-c", """printf '{"started": false}'; unset SSH_CONNECTION; exec sh"""]
+    with connect(shell, "box", sys.executable) as session, pytest.raises(FailedError, match=r"box: .*--listen"):
+        session.call("choose_address", peers=[("127.0.0.1", 6700)])
+
+
+def test_a_failed_login_gives_the_last_message_of_ssh() -> None:
+    shell = ["sh", "-c", "echo Permission denied. >&2; exit 255"]
+    with pytest.raises(UnreachableError, match="cannot log in to box: Permission denied"), connect(shell, "box"):
+        pytest.fail("the session started")
+
+
+def test_loopback_is_never_chosen_as_the_address_of_another_machine() -> None:
+    with pytest.raises(Failure):
+        listen_address([("127.0.0.1", 6700)], "127.0.0.1 50000 127.0.0.1 22")
+
+
+def test_a_restart_keeps_the_settings_in_the_environment_but_no_credentials() -> None:
+    kept = ["PATH", "https_proxy", "FREECLOUD_PASSPHRASE_FILE", "FREECLOUD_SANDBOX", "FREECLOUD_NAMES"]
+    dropped = ["PYTHONPATH", "FREECLOUD_TOKEN", "FREECLOUD_VAULT_PASSPHRASE", "FREECLOUD_NAME", "SSH_AUTH_SOCK"]
+    assert list(filter(KEPT_VARIABLES.fullmatch, kept + dropped)) == kept

@@ -7,6 +7,7 @@ import email.utils
 import hashlib
 import hmac
 import re
+import ssl
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
@@ -54,61 +55,65 @@ _REGION = re.compile(r"[A-Za-z0-9_-]{1,63}")
 
 
 class S3Backend(Backend):
-    def __init__(self, settings: Mapping[str, str], credential: Mapping[str, str], timeout_s: float) -> None:
+    def __init__(
+        self,
+        settings: Mapping[str, str],
+        credential: Mapping[str, str],
+        timeout_s: float,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
         endpoint = urlsplit(settings["endpoint"])
         self._bucket = f"{endpoint.path}/{quote(settings['bucket'])}"
         self._credential, self._region = credential, settings["region"]
         self._clock_offset_s = 0.0
-        self._http = Transport(f"{endpoint.scheme}://{endpoint.netloc}", timeout_s)
-        self._http.hide(*credential.values())
+        self.http = Transport(f"{endpoint.scheme}://{endpoint.netloc}", timeout_s, tls)
+        self.http.hide(*credential.values())
 
     def put(self, key: str, content: bytes) -> None:
         check_key(key)
         check_content(content)
         digest = base64.b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
         headers = {"content-md5": digest, "content-type": "application/octet-stream"}
-        reply = self._send(WRITING, "PUT", f"/{key}", "", headers, content)
+        reply = self.send(WRITING, "PUT", f"/{key}", "", headers, content)
         if reply.status != 200:
-            raise self._error(WRITING, reply)
+            raise self.error(WRITING, reply)
         # The service has checked Content-MD5. The ETag is not compared, because it is no MD5 in an encrypted bucket.
         if "etag" not in reply.headers:
-            raise self._http.malformed(WRITING)
+            raise self.http.malformed(WRITING)
 
     def get(self, key: str) -> bytes | None:
         check_key(key)
-        reply = self._send(READING, "GET", f"/{key}", "", {})
+        reply = self.send(READING, "GET", f"/{key}", "", {})
         if reply.status == 200:
             return reply.body
-        if _error_fields(reply).get("Code") == "NoSuchKey":
+        if error_fields(reply).get("Code") == "NoSuchKey":
             return None
-        raise self._error(READING, reply)
+        raise self.error(READING, reply)
 
     def delete(self, key: str) -> None:
         check_key(key)
-        reply = self._send(DELETING, "DELETE", f"/{key}", "", {})
-        if reply.status not in (200, 204) and _error_fields(reply).get("Code") != "NoSuchKey":
-            raise self._error(DELETING, reply)
+        reply = self.send(DELETING, "DELETE", f"/{key}", "", {})
+        if reply.status not in (200, 204) and error_fields(reply).get("Code") != "NoSuchKey":
+            raise self.error(DELETING, reply)
 
     def list(self, prefix: str) -> Iterator[Entry]:
         check_prefix(prefix)
-        return self._http.pages(LISTING, prefix, lambda cursor: self._page(prefix, cursor))
+        return self.http.pages(LISTING, prefix, lambda cursor: self.page(LISTING, prefix, cursor))
 
     def close(self) -> None:
-        self._http.close()
+        self.http.close()
 
-    def _page(self, prefix: str, cursor: str) -> Page:
+    def page(self, what: str, prefix: str, cursor: str) -> Page:
         query = {"list-type": "2", "encoding-type": "url", "max-keys": str(PAGE_ENTRIES)}
-        reply = self._send(
-            LISTING, "GET", "", encode_query(query | {"prefix": prefix, "continuation-token": cursor}), {}
-        )
+        reply = self.send(what, "GET", "", encode_query(query | {"prefix": prefix, "continuation-token": cursor}), {})
         if reply.status != 200:
-            raise self._error(LISTING, reply)
+            raise self.error(what, reply)
         try:
             page = read_xml(reply.body, "ListBucketResult")
         except S3Error:
-            raise self._http.malformed(LISTING) from None
+            raise self.http.malformed(what) from None
         decode = unquote_plus if page.findtext("EncodingType") == "url" else str
-        with self._http.parsing(LISTING):
+        with self.http.parsing(what):
             found = page.iterfind("Contents")
             entries = [Entry(decode(each.findtext("Key", "")), int(each.findtext("Size", ""))) for each in found]
             if page.findtext("IsTruncated") != "true":
@@ -117,7 +122,7 @@ class S3Backend(Backend):
                 raise ValueError("no cursor")
             return entries, following
 
-    def _send(
+    def send(
         self, what: str, method: str, path: str, query: str, headers: dict[str, str], body: bytes | None = None
     ) -> Reply:
         """Send a request, and again if the service corrects the region or the time that it was signed with."""
@@ -125,8 +130,8 @@ class S3Backend(Backend):
         for _ in range(3):
             region = self._region
             signed = self._sign(method, path, query, headers | {"x-amz-content-sha256": payload_hash}, region)
-            reply = self._http.send(what, method, f"{path}?{query}" if query else path, signed, body)
-            fields = _error_fields(reply)
+            reply = self.http.send(what, method, f"{path}?{query}" if query else path, signed, body)
+            fields = error_fields(reply)
             named = fields.get("Region", region)
             if fields.get("Code") == "AuthorizationHeaderMalformed" and named != region and _REGION.fullmatch(named):
                 self._region = named
@@ -143,7 +148,7 @@ class S3Backend(Backend):
     def _sign(self, method: str, path: str, query: str, headers: dict[str, str], region: str) -> dict[str, str]:
         """Return the headers with a signature. The path, the query and the values are already in canonical form."""
         timestamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time.time() + self._clock_offset_s))
-        headers = headers | {"host": self._http.host, "x-amz-date": timestamp}
+        headers = headers | {"host": self.http.host, "x-amz-date": timestamp}
         if "session_token" in self._credential:
             headers["x-amz-security-token"] = self._credential["session_token"]
         names, scope = ";".join(sorted(headers)), f"{timestamp[:8]}/{region}/s3/aws4_request"
@@ -156,20 +161,20 @@ class S3Backend(Backend):
         signer = f"Credential={self._credential['access_key_id']}/{scope}"
         return headers | {"authorization": f"{ALGORITHM} {signer}, SignedHeaders={names}, Signature={signature.hex()}"}
 
-    def _error(self, what: str, reply: Reply) -> BackendError:
-        fields = _error_fields(reply)
+    def error(self, what: str, reply: Reply) -> BackendError:
+        fields = error_fields(reply)
         code, message = fields.get("Code", ""), fields.get("Message", "")
         said = f"{code}: {message}" if code and message else code or reply.text()
         kind = RemoteFull if _FULL.search(message) else _CODES.get(code)
         region, hint = reply.headers.get("x-amz-bucket-region", ""), ""
         if 300 <= reply.status < 400 and _REGION.fullmatch(region):
-            hint = f"the bucket is in the region {self._http.quote(region)}; pass it as --region, with its endpoint"
+            hint = f"the bucket is in the region {self.http.quote(region)}; pass it as --region, with its endpoint"
         elif not code and reply.status in (400, 404, 405):
             hint = "check that the endpoint is the service's S3 API"
-        return self._http.error(what, reply, said, kind, hint=hint)
+        return self.http.error(what, reply, said, kind, hint=hint)
 
 
-def _error_fields(reply: Reply) -> dict[str, str]:
+def error_fields(reply: Reply) -> dict[str, str]:
     """Return the elements of an error document, or nothing for any other response."""
     if reply.status >= 300:
         with suppress(S3Error):

@@ -65,9 +65,9 @@ class Reply:
 class Transport:
     """Sends requests from any number of threads, and keeps connections open between them."""
 
-    def __init__(self, base_url: str, timeout_s: float) -> None:
+    def __init__(self, base_url: str, timeout_s: float, tls: ssl.SSLContext | None = None) -> None:
         self.host = urlsplit(base_url).netloc
-        self._base_url, self._timeout_s = base_url, timeout_s
+        self._base_url, self._timeout_s, self._tls = base_url, timeout_s, tls
         self._secrets: list[str] = []
         self._recent_secrets: list[str] = []
         self._idle: list[_Connection] = []
@@ -97,7 +97,7 @@ class Transport:
             with suppress(_Dropped):  # the service may close an idle connection just as it is used
                 return self._exchange(idle, what, method, target, headers, body)
         try:
-            connection = _Connection(self._base_url, self._timeout_s)
+            connection = _Connection(self._base_url, self._timeout_s, self._tls or _tls())
         except (ImportError, ValueError, httpx.InvalidURL):  # the message may quote the proxy's password
             why, hint = "the configured proxy cannot be used", "set HTTPS_PROXY to an http:// URL"
             raise RemoteUnreachable(what, why=why, hint=hint) from None
@@ -218,13 +218,13 @@ class _Dropped(RemoteUnreachable):
 class _Connection:
     """One connection, which a timer shuts down when a request is late. The timeouts of httpx restart with each byte."""
 
-    def __init__(self, base_url: str, timeout_s: float) -> None:
+    def __init__(self, base_url: str, timeout_s: float, tls: ssl.SSLContext) -> None:
         self.has_expired = False
         self._timeout_s = timeout_s
         self._socket: socket.socket | None = None
         self._lock = threading.Lock()
         self._client = httpx.Client(
-            verify=_tls(),
+            verify=tls,
             timeout=httpx.Timeout(timeout_s, connect=min(timeout_s, CONNECT_S)),
             limits=httpx.Limits(keepalive_expiry=IDLE_S),
             trust_env=not is_private_host(urlsplit(base_url).hostname or ""),

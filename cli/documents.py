@@ -11,6 +11,7 @@ from typing import Any, Literal, TypedDict
 from daemon.documents import (
     alerts,
     apps,
+    backup_schedule,
     cdn,
     credentials,
     database,
@@ -154,6 +155,23 @@ class MeshBackup(TypedDict):
     size_bytes: int  # Size of the archive
     counts: dict[str, int]  # Totals by kind, such as apps, tables and objects
     warnings: list[str]  # Anything that was left out or needs attention, one sentence each
+
+
+class BackupArchive(TypedDict):
+    """An archive in a folder or under a prefix, as its name describes it."""
+
+    name: str  # Its file name
+    location: str  # Its path or URL
+    mesh: str | None  # Start of the mesh's id; null if the user chose the name
+    created_at: str | None  # Start of the backup (ISO 8601, UTC); null if the user chose the name
+    size_bytes: int  # Its size
+    scheduled: bool  # Whether the schedule made it, and will delete it
+
+
+class BackupArchives(TypedDict):
+    """The archives in a folder or under a prefix."""
+
+    archives: list[BackupArchive]  # Oldest first
 
 
 class ImportedColumn(TypedDict):
@@ -301,6 +319,10 @@ PRINTED: dict[str, Any] = {
     "backup create": MeshBackup,
     "backup verify": MeshBackup,
     "backup restore": MeshBackup,
+    "backup list": BackupArchives,
+    "backup schedule set": backup_schedule.BackupScheduleState,
+    "backup schedule show": backup_schedule.BackupScheduleState,
+    "backup schedule remove": backup_schedule.BackupScheduleState,
     "secrets set": credentials.SecretChanged,
     "secrets list": credentials.Secrets,
     "secrets rm": credentials.SecretChanged,

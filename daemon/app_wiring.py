@@ -14,6 +14,7 @@ from daemon.alerts.service import AlertService
 from daemon.api.app import Api
 from daemon.api.clock import wall_ms
 from daemon.autoscaling.service import AutoscalingService
+from daemon.backup.schedule.service import BackupScheduler
 from daemon.cdn.service import Cdn
 from daemon.cluster.handover import Succession
 from daemon.cluster.leaders_clock import LeadersClock
@@ -196,6 +197,7 @@ class Serving:
         nursery.start_soon(self._mesh.refusals.watch)
         nursery.start_soon(self._metrics.run)
         nursery.start_soon(self._api.services.alerts.run, self._api.services)
+        nursery.start_soon(self._api.services.backups.run, self._api.services)
 
     # --- apps -----------------------------------------------------------------------------------------------
 
@@ -410,6 +412,7 @@ class Serving:
             remotes=RemoteService(mesh.server, self._filing.copies),
             exports=Exports(mesh.server),
             cdn=Cdn(mesh.server),
+            backups=BackupScheduler(mesh.server),
             events=mesh.events,
             refusals=mesh.refusals,
             pulse=mesh.pulse,

@@ -8,6 +8,7 @@ from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
 from consensus.ledger.ledger import Ledger
 from daemon.alerts.service import AlertService
+from daemon.backup.schedule.service import BackupScheduler
 from daemon.cdn.service import Cdn
 from daemon.cluster.handover import Succession
 from daemon.cluster.leaders_clock import LeadersClock
@@ -111,6 +112,7 @@ class Services:
     alerts: AlertService
     exports: Exports
     cdn: Cdn
+    backups: BackupScheduler
     events: EventLog
     refusals: Refusals
     pulse: Pulse

@@ -11,7 +11,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.backup import locations, passphrase
+from cli.backup import listing, locations, passphrase, schedule
 from cli.options import LINUX_ONLY, home_of, is_linux, verb, verbs
 from mesh.errors import UsageError
 
@@ -30,6 +30,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         command = verb(place, word, summary, run, f"freecloud backup {word} mesh.fcbackup")
         locations.add_flags(command, writing=run is create)
         passphrase.add_flag(command)
+    listing.configure(place)
+    schedule.configure(place)
 
 
 def create(options: argparse.Namespace) -> int:

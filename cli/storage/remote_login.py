@@ -148,11 +148,11 @@ def _credential(options: argparse.Namespace, kind: str) -> dict[str, str]:
         if not options.access_key_id and not prompts.can_ask():
             raise UsageError("the s3 remote has no access key id", hint="pass --access-key-id")
         key_id = options.access_key_id or prompts.ask("Access key id:")
-        return {"access_key_id": key_id, "secret_access_key": _secret(options, kind)}
-    return {"key" if kind == "supabase" else "service_account": _secret(options, kind)}
+        return {"access_key_id": key_id, "secret_access_key": read_secret(options, kind)}
+    return {"key" if kind == "supabase" else "service_account": read_secret(options, kind)}
 
 
-def _secret(options: argparse.Namespace, kind: str) -> str:
+def read_secret(options: argparse.Namespace, kind: str) -> str:
     name, path = SECRET_NAMES[kind], options.secret_file if options.service_account is None else options.service_account
     if path not in (None, "-"):
         return _read_file(path)

@@ -30,6 +30,7 @@ _WARNINGS = {
     (findings.NODE_DOWN, None): r"{} (is down|did not wake);",
     (findings.NO_QUORUM, ""): r"no quorum:(?!.*address has changed)|this node cannot reach any other voter",
     (findings.APP_FAILING, None): r"{}: (release \d+ failed|\d+ of \d+ replicas healthy);",
+    (findings.BACKUP_FAILED, ""): r"the scheduled backup |cannot read the backup schedule",
     (findings.MISSING_COPIES, "lost-files"): r"objects unreadable at the last check",
     (findings.MISSING_COPIES, "shards"): r"SQL shards with too few reachable copies",
     (findings.MISSING_COPIES, "unreachable-shards"): r"SQL shards with no reachable copy",

@@ -51,6 +51,7 @@ class Observer:
             rules.check_app(seen, state, app, replicas[app.name])
             rules.check_cron(seen, state, app)
         rules.check_errors(seen, state, nodes)
+        rules.check_backup(seen, services.backups.problem())
         self._check_files(seen, nodes)
         return seen
 

@@ -11,6 +11,7 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Member, MemberStatus, ReleaseState
 from daemon.alerts.findings import (
     APP_FAILING,
+    BACKUP_FAILED,
     CRITICAL,
     CRON_FAILED,
     DISK_FULL,
@@ -134,6 +135,13 @@ def check_cron(seen: Observation, state: LedgerState, app: App) -> None:
             summary = f"cron job {job.name} of app {app.name} {run.detail or 'failed'}"
             hint = f"run `freecloud apps runs {app.name}`; the alert resolves when the job next succeeds"
             seen.add(Finding(CRON_FAILED, f"{app.name}/{job.name}", WARNING, summary, hint))
+
+
+def check_backup(seen: Observation, problem: str) -> None:
+    """Report a scheduled backup that has failed or is overdue."""
+    if problem:
+        hint = "run `freecloud backup schedule show`; the alert resolves when a backup succeeds"
+        seen.add(Finding(BACKUP_FAILED, "", WARNING, problem, hint))
 
 
 def count_short_partitions(state: LedgerState, nodes: Sequence[NodeFacts]) -> tuple[int, int]:

@@ -33,6 +33,12 @@ def _is_needed(services: Services) -> bool:
     state = services.ledger.state
     if state.mesh is None or state.mesh.feature_level < ALERTS_LEVEL:
         return False
-    if len(state.members) > 1 or state.apps or state.alerts.records or services.census.lost:
+    if (
+        len(state.members) > 1
+        or state.apps
+        or state.alerts.records
+        or services.census.lost
+        or services.backups.problem()
+    ):
         return True
     return services.headroom.is_disk_full() or services.ledger.statistics().read_only

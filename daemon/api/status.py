@@ -241,6 +241,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(sleep_warnings(state, services.sleep))
     found.extend(services.keeper.warnings(services))
     found.extend(restore_warnings(state))
+    found.extend(services.backups.warnings())
     found.extend([*services.exports.warnings(), *services.cdn.warnings(), *services.remotes.warnings()])
     for app in apps:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))

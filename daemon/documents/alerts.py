@@ -17,7 +17,7 @@ class Alert(TypedDict):
     """One alert."""
 
     id: str  # The same in all messages about this alert
-    code: str  # node-down, no-quorum, missing-copies, disk-full, app-failing, high-5xx or cron-failed
+    code: str  # node-down, no-quorum, missing-copies, disk-full, app-failing, high-5xx, cron-failed or backup-failed
     subject: str  # The node, the app, APP/JOB or the kind of data; empty for the whole mesh
     severity: str  # critical or warning
     state: Literal["open", "clearing", "resolved"]  # clearing: still open, but this node sees that the problem is gone

@@ -18,6 +18,7 @@ import json
 import os
 import resource
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -83,14 +84,14 @@ def _unexpected(error: Exception) -> FreecloudError:
     return FailedError("the process that calls the provider failed", why=why, hint=hint, code="keeper.crashed")
 
 
-def main() -> None:
+def main(work: Callable[[dict[str, Any]], dict[str, Any]] = run) -> None:
     die_with(int(sys.argv[1]))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     # The limit does not apply if the system pipes core dumps to a program. This also keeps debuggers out.
     if ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 0, 0, 0, 0) != 0:
         sys.exit("cannot disable core dumps")
     try:
-        last = run(json.loads(sys.stdin.readline()))
+        last = work(json.loads(sys.stdin.readline()))
     except Exception as caught:
         error = caught if isinstance(caught, FreecloudError) else _unexpected(caught)
         texts = {name: getattr(error, name)[:TEXT_CHARS_MAX] for name in ("what", "why", "hint")}

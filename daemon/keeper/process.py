@@ -46,6 +46,12 @@ class Child:
         with suppress(trio.BrokenResourceError):  # `follow` reports that the child has ended
             await self.pipes.send_all(json.dumps(message).encode() + b"\n")
 
+    async def terminate(self) -> None:
+        """Send SIGTERM, and give the child a moment to clean up."""
+        self._process.terminate()
+        with trio.move_on_after(EXIT_S, shield=True):
+            await self._process.wait()
+
     async def wait_ready(self) -> None:
         """Wait until a child that then takes binary requests on `pipes` is ready. Raises as `follow`."""
         await self.follow(lambda message: None)
@@ -76,11 +82,19 @@ class Child:
 @asynccontextmanager
 async def start_child(services: Services, job: Message, *, as_keeper: bool) -> AsyncIterator[Child]:
     """Start a child for a job, and kill it at the end. It gets this node's own key, or else the vault key."""
+    async with spawn(PROGRAM) as child:
+        await child.send({**job, **_key(services, as_keeper), "socket": str(services.home.socket.absolute())})
+        yield child
+
+
+@asynccontextmanager
+async def spawn(program: tuple[str, ...]) -> AsyncIterator[Child]:
+    """Start a program that uses `child.main`, and kill it at the end."""
     lifeline, held = os.pipe()
     try:
         try:
             process = await trio.lowlevel.open_process(
-                (*PROGRAM, str(lifeline)),
+                (*program, str(lifeline)),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.DEVNULL,  # a traceback may quote a token
@@ -94,9 +108,7 @@ async def start_child(services: Services, job: Message, *, as_keeper: bool) -> A
         finally:
             os.close(lifeline)
         try:
-            child = Child(process)
-            await child.send({**job, **_key(services, as_keeper), "socket": str(services.home.socket.absolute())})
-            yield child
+            yield Child(process)
         finally:
             process.kill()
             with trio.CancelScope(shield=True):

@@ -88,6 +88,10 @@ COMMANDS = (
     "storage remote cap s3 2GB",
     "storage remote rotate s3 --access-key-id TESTKEY",
     "storage remote remove s3 --delete-data",
+    "backup schedule set {migrations} --cron @yearly --passphrase-file {manifest}.passphrase",
+    "backup schedule show",
+    "backup schedule remove",
+    "backup list {migrations}",
     "vault lock",
     "vault passphrase",
     "vault reset --yes",
@@ -272,6 +276,9 @@ class Asker:
         """Check the answer over the local socket, for a route that refuses every token."""
         return self._check(method, path, 200, "application/json", [self._node.client.call(method, path, body=body)])
 
+    def put_as_owner(self, path: str, body: dict[str, Any]) -> Any:
+        return self._check("PUT", path, 200, "application/json", [self._node.client.call("PUT", path, body=body)])
+
     def _check(self, method: str, template: str, status: int, media_type: str, documents: list[Any]) -> Any:
         responses = self.paths[template][method.lower()]["responses"]
         described = responses["200" if status == 200 else "default"]["content"]
@@ -430,6 +437,7 @@ def _vault(ask: Asker, node: Daemon, remote: S3Double) -> None:
     assert [(each["state"], each["problem"]) for each in ask("GET", "/v1/provider-tasks")["tasks"]] == [("done", None)]
     ask("DELETE", path)
     _remotes(ask, open_with_key(client, key), remote)
+    _backup_schedule(ask, node)
     assert not ask("POST", "/v1/vault/lock")["unlocked"]
     (entry,) = ask("GET", "/v1/vault")["entries"]
     ask("DELETE", f"/v1/vault/entries/render?revision={entry['revision']}")
@@ -446,6 +454,14 @@ def _remotes(ask: Asker, vault: Vault, remote: S3Double) -> None:
     wait_until("the keeper has listed it", lambda: ask("GET", "/v1/remotes")["remotes"][0]["state"] == "ok")
     assert ask("PUT", "/v1/remotes/far/cap", {"cap_bytes": 10**7})["cap_bytes"] == 10**7
     ask("DELETE", "/v1/remotes/far")
+
+
+def _backup_schedule(ask: Asker, node: Daemon) -> None:
+    path, key = "/v1/backup/schedule", f"65536:3:{'0' * 32}:{'0' * 64}"
+    wanted = {"location": str(node.home.parent), "cron": "@yearly", "keep": 1, "key": key}
+    assert ask("PUT", path, wanted, status=403)["code"] == "backup.local-only"
+    assert ask.put_as_owner(path, wanted) == ask("GET", path)
+    assert ask("DELETE", path) == {"schedule": None}
 
 
 def _sign_in(ask: Asker, node: Daemon) -> None:
@@ -618,6 +634,7 @@ def test_every_command_prints_what_its_page_says(
     (tmp_path / "src").mkdir()
     (tmp_path / "src" / "index.html").write_text("here")
     (tmp_path / "app.yaml").write_text(MANIFEST)
+    (tmp_path / "app.yaml.passphrase").write_text("correct horse battery")
     (tmp_path / "autoscaled.yaml").write_text(AUTOSCALED)
     migrations = tmp_path / "migrations"
     migrations.mkdir()

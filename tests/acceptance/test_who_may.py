@@ -149,6 +149,8 @@ def test_an_operation_is_for_those_whose_token_has_its_scope(number: int, node: 
             scope == "admin"
         ):
             assert (answer.status, answer.problem["code"]) == (403, "backup.local-only")
+        elif (operation.method, operation.path, scope) == ("PUT", "/v1/backup/schedule", "admin"):
+            assert (answer.status, answer.problem["code"]) == (403, "backup.local-only")
         elif operation.scope in HOLDS[scope]:
             assert answer.status in (200, 400, 404), (scope, answer)
         else:

@@ -16,6 +16,7 @@ from daemon.api.schemas import components
 from daemon.documents import (
     alerts,
     apps,
+    backup_schedule,
     cdn,
     certificate,
     credentials,
@@ -70,6 +71,7 @@ SUBJECTS = (
     certificate,
     system,
     recovery,
+    backup_schedule,
     cli.documents,
     problem,
 )

@@ -28,6 +28,7 @@ LONGER_FILES: dict[str, str] = {
 
 MACHINES = (
     "gossip/*.py",
+    "daemon/backup/schedule/timing.py",
     "daemon/cdn/purge_queue.py",
     "daemon/cluster/bootstrap.py",
     "storage/maintenance/remote_plan.py",

@@ -36,9 +36,14 @@ def test_a_node_with_an_app_has_loaded_what_it_needs_and_no_more() -> None:
 
 def test_a_fresh_node_has_not_loaded_s3_public_buckets_or_remotes() -> None:
     optional = ("storage.s3.", "storage.backends", "storage.maintenance.remote", "storage.objects.multipart")
-    optional += ("daemon.s3.", "daemon.cdn.", "daemon.remotes.", "anycrc", "xml.", "pyexpat")
+    optional += ("daemon.s3.", "daemon.cdn.", "daemon.remotes.", "daemon.backup.schedule.", "anycrc", "xml.", "pyexpat")
     loaded = {name for name in loaded_by(AT_START) if name.startswith(optional)}
-    assert loaded <= {"daemon.s3.service", "daemon.cdn.service", "daemon.remotes.service"}
+    assert loaded <= {
+        "daemon.s3.service",
+        "daemon.cdn.service",
+        "daemon.remotes.service",
+        "daemon.backup.schedule.service",
+    }
 
 
 def test_a_node_does_not_load_asyncio_and_can_still_import_it() -> None:

@@ -1,0 +1,57 @@
+"""The archives in a folder or under a prefix, known by their names alone, because their content is encrypted."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from mesh.errors import MissingError, UsageError
+
+SUFFIX = ".fcbackup"
+SCHEDULED = "-scheduled"
+
+_NAME = re.compile(rf"freecloud-(\w{{8}})-(\d{{4}})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z({SCHEDULED})?\{SUFFIX}", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class Archive:
+    name: str
+    size_bytes: int
+    mesh: str = ""  # the start of the mesh's id; this and the time are empty if the user chose the name
+    created_at: str = ""
+    is_scheduled: bool = False
+
+    def is_scheduled_by(self, mesh_id: str) -> bool:
+        return self.is_scheduled and mesh_id.startswith(self.mesh)
+
+
+def describe(name: str, size_bytes: int = 0) -> Archive:
+    if (found := _NAME.fullmatch(name)) is None:
+        return Archive(name, size_bytes)
+    mesh, *time, scheduled = found.groups()
+    return Archive(name, size_bytes, mesh, "{}-{}-{}T{}:{}:{}Z".format(*time), scheduled is not None)
+
+
+def archives(files: Mapping[str, int]) -> list[Archive]:
+    """Select the archives, oldest first."""
+    found = [describe(name, size) for name, size in files.items() if name.endswith(SUFFIX) and name[0] != "."]
+    return sorted(found, key=lambda each: (each.created_at, each.name))
+
+
+def newest(found: Sequence[Archive], place: str) -> Archive:
+    """Choose among the result of `archives`, or refuse if that would be a guess."""
+    if not found:
+        raise MissingError(f"no backup in {place}", why=f"no name there ends with {SUFFIX}")
+    meshes = sorted({each.mesh for each in found if each.mesh})
+    if len(meshes) == 1 or len(found) == 1:
+        return found[-1]
+    why = f"it has archives of the meshes {', '.join(meshes)}" if meshes else "the names of its archives have no time"
+    hint = "name one of those that `freecloud backup list` shows"
+    raise UsageError(f"cannot choose a backup in {place}", why=why, hint=hint, code="backup.ambiguous")
+
+
+def expired(found: Sequence[Archive], mesh_id: str, latest: str, keep: int) -> list[str]:
+    """Name this mesh's scheduled archives beyond the newest `keep`. `latest` stays even if the clock has gone back."""
+    others = [each.name for each in found if each.is_scheduled_by(mesh_id) and each.name != latest]
+    return others[: max(0, len(others) - (keep - 1))]

@@ -1,0 +1,45 @@
+"""`freecloud backup list`."""
+
+from __future__ import annotations
+
+import argparse
+from typing import TYPE_CHECKING, Any
+
+from cli import output
+from cli.backup import catalog, locations
+from cli.options import verb
+
+if TYPE_CHECKING:
+    from cli.documents import BackupArchive, BackupArchives
+
+
+def configure(place: Any) -> None:
+    summary = "list the archives in a folder or under an S3 prefix"
+    parser = verb(place, "list", summary, list_archives, "freecloud backup list s3://backups/home/")
+    parser.add_argument("location", help="a folder, or s3://BUCKET/PREFIX/")
+    locations.add_s3_flags(parser)
+
+
+def list_archives(options: argparse.Namespace) -> int:
+    from cli.storage.paths import size
+
+    place = locations.directory(options)
+    found = catalog.archives(place.files())
+    if options.json:
+        document: BackupArchives = {"archives": [_document(place, each) for each in found]}
+        output.result(document)
+    else:
+        rows = [[each.name, each.created_at or "?", each.mesh or "?", size(each.size_bytes)] for each in found]
+        output.table(["name", "created", "mesh", "size"], rows, empty=f"no backups in {place.name}")
+    return 0
+
+
+def _document(place: locations.Directory, archive: catalog.Archive) -> BackupArchive:
+    return {
+        "name": archive.name,
+        "location": place.at(archive.name).name,
+        "mesh": archive.mesh or None,
+        "created_at": archive.created_at or None,
+        "size_bytes": archive.size_bytes,
+        "scheduled": archive.is_scheduled,
+    }

@@ -1,0 +1,135 @@
+"""`freecloud backup schedule set`, `show` and `remove`."""
+
+from __future__ import annotations
+
+import argparse
+import os
+from typing import TYPE_CHECKING, Any
+
+from cli import output
+from cli.backup import locations, passphrase
+from cli.options import about, client_of, duration_ms, node_of, verb, verbs
+from mesh.errors import UsageError
+
+if TYPE_CHECKING:
+    from daemon.documents.backup_schedule import BackupSchedule, BackupScheduleState
+
+PATH = "/v1/backup/schedule"
+KEEP = 7
+SET_S = 90.0
+CA_CHARS_MAX = 16 * 1024
+
+SET_EXAMPLE = r"""freecloud backup schedule set /mnt/backups --every 24h
+  freecloud backup schedule set s3://backups/home/ \
+    --endpoint https://s3.example.com --cron "0 3 * * *" --keep 30"""
+
+
+def configure(place: Any) -> None:
+    summary = "back up the mesh regularly"
+    inner = verbs(
+        place.add_parser("schedule", help=summary, description=summary, allow_abbrev=False),
+        "freecloud backup schedule show",
+    )
+    setter = verb(inner, "set", "test a destination, and set or replace the schedule", set_schedule, SET_EXAMPLE)
+    setter.add_argument("location", help="a folder on the node, or s3://BUCKET/PREFIX/")
+    timing = setter.add_mutually_exclusive_group(required=True)
+    timing.add_argument("--every", metavar="DURATION", help="interval, such as 24h; the first backup starts now")
+    timing.add_argument("--cron", metavar="EXPR", help='cron expression in UTC, such as "0 3 * * *"')
+    keep = f"number of scheduled archives to keep (default: {KEEP})"
+    setter.add_argument("--keep", type=int, default=KEEP, metavar="N", help=keep)
+    node = "trusted node that makes the backups (default: this node for a folder, any for a bucket)"
+    about(setter, "--on", "node", metavar="NODE", help=node)
+    locations.add_s3_flags(setter)
+    passphrase.add_flag(setter)
+    verb(inner, "show", "show the schedule and its last results", show, "freecloud backup schedule show")
+    verb(inner, "remove", "stop scheduled backups, and keep the archives", remove, "freecloud backup schedule remove")
+
+
+def set_schedule(options: argparse.Namespace) -> int:
+    from cli.backup import operations
+    from cli.backup.encryption import ArchiveKey
+
+    if node_of(options):
+        hint = "run it on a trusted node's machine, for example over SSH"
+        raise UsageError("`freecloud backup schedule set` does not work with a remote node", hint=hint)
+    every_s = None if options.every is None else duration_ms(options.every) // 1000
+    request: dict[str, Any] = {"every_s": every_s, "cron": options.cron, "keep": options.keep, "node": options.on}
+    is_bucket, client = locations.is_s3(options), client_of(options)
+    if options.location == "-":
+        raise UsageError("scheduled backups cannot go to stdout", hint="name a folder, or s3://BUCKET/PREFIX/")
+    operations.mesh_id(client)
+    request |= _bucket(options) if is_bucket else {"location": os.path.abspath(options.location)}  # noqa: PTH100
+    client.call("PUT", PATH, body=request | {"dry_run": True}, timeout=SET_S)  # fail before asking for a passphrase
+    key = ArchiveKey.new(passphrase.new(options))
+    request["key"] = f"{key.memory_kib}:{key.passes}:{key.salt.hex()}:{key.key.hex()}"
+    _print(options, client.call("PUT", PATH, body=request, timeout=SET_S))
+    output.note("keep the passphrase somewhere outside this mesh: a restore needs it, and the mesh cannot show it")
+    return 0
+
+
+def show(options: argparse.Namespace) -> int:
+    state: BackupScheduleState = client_of(options).get(PATH)
+    _print(options, state)
+    if state["schedule"] and state["schedule"]["problem"] and not options.json:
+        output.warn(state["schedule"]["problem"])
+    return 0
+
+
+def remove(options: argparse.Namespace) -> int:
+    state: BackupScheduleState = client_of(options).delete(PATH)
+    if options.json:
+        output.result(state)
+    else:
+        output.note("removed the backup schedule; its archives are kept")
+    return 0
+
+
+def _bucket(options: argparse.Namespace) -> dict[str, Any]:
+    from cli.backup import s3_locations
+
+    prefix, _ = s3_locations.resolve(options, writing=True, is_prefix=True)
+    access, ca_pem = prefix.access, prefix.access.ca_pem
+    if "session_token" in access.credential:
+        output.warn("AWS_SESSION_TOKEN is set, so the credential is temporary; backups will fail when it expires")
+    if len(ca_pem) > CA_CHARS_MAX:
+        output.warn(f"AWS_CA_BUNDLE is larger than {CA_CHARS_MAX >> 10} KiB; the nodes will use their own certificates")
+        ca_pem = ""
+    return {"location": prefix.name, "settings": access.settings, "credential": access.credential, "ca_pem": ca_pem}
+
+
+def _print(options: argparse.Namespace, state: BackupScheduleState) -> None:
+    if options.json:
+        output.result(state)
+    elif (schedule := state["schedule"]) is None:
+        output.note("no backup schedule; set one with `freecloud backup schedule set`")
+    else:
+        output.fields(_fields(schedule))
+        for warning in schedule["last_success"]["warnings"] if schedule["last_success"] else ():
+            output.warn(f"in the last backup: {warning}")
+
+
+def _fields(schedule: BackupSchedule) -> dict[str, str]:
+    from cli.storage.paths import size
+
+    fields = {
+        "location": schedule["location"] + (f" at {schedule['endpoint']}" if schedule["endpoint"] else ""),
+        "when": f"every {_interval(schedule['every_s'])}" if schedule["every_s"] else f"{schedule['cron']} (UTC)",
+        "keep": output.count(schedule["keep"], "archive"),
+        "node": schedule["node"] or "any trusted node",
+    }
+    if running := schedule["running"]:
+        fields["running"] = f"on {running['node']} since {running['started_at']}"
+    else:
+        fields["next"] = schedule["next_at"]
+    fields["last success"] = "none yet"
+    if success := schedule["last_success"]:
+        fields["last success"] = f"{success['started_at']} on {success['node']}, {size(success['size_bytes'])}"
+        fields["last archive"] = success["location"]
+    if error := schedule["last_error"]:
+        fields["last error"] = f"{error['at']} on {error['node']}: {error['message']}"
+    return fields
+
+
+def _interval(seconds: int) -> str:
+    units = (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1))
+    return next(f"{seconds // length}{unit}" for unit, length in units if seconds % length == 0)

@@ -1,0 +1,143 @@
+"""The daemon's child process for scheduled backups. It uses the messages of `daemon.keeper.child`:
+
+daemon   {"job": "check" | "backup", "schedule": {...}, "home": PATH, "socket": PATH}
+child    {"progress": TEXT, "written": BYTES}                                        at most once a second
+         {"result": {"location", "size_bytes", "warnings"}} | {"error": {...}}       last
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import signal
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
+from typing import Any, BinaryIO
+
+from cli.backup import catalog, operations
+from cli.backup.encryption import ArchiveKey
+from cli.backup.locations import S3, Directory, Folder, Location, Write
+from cli.backup.sections import Context
+from daemon.client import Client
+from daemon.keeper import child
+from mesh.errors import FailedError, FreecloudError
+
+NICENESS = 10
+OOM_SCORE = 500
+WARNINGS_MAX, WARNING_CHARS_MAX = 5, 300
+
+
+def run(job: dict[str, Any]) -> dict[str, Any]:
+    schedule = job["schedule"]
+    try:
+        place = _directory(schedule)
+        if job["job"] == "check":
+            check(place)
+            return {"result": {}}
+        memory_kib, passes, salt, secret = schedule["key"].split(":")
+        key = ArchiveKey(bytes.fromhex(salt), int(memory_kib), int(passes), bytes.fromhex(secret))
+        return {"result": back_up(place, key, schedule["keep"], Client(Path(job["socket"])), Path(job["home"]))}
+    except OSError as error:
+        raise FailedError(f"cannot write to {schedule['location']}", why=_cause(error)) from error
+
+
+def check(place: Directory) -> None:
+    """Do to a small file what a backup and its retention do."""
+    name = f".freecloud-probe-{secrets.token_hex(8)}"
+    with place.at(name).create() as write:
+        write(b"freecloud")
+    try:
+        if name not in place.files():
+            raise FailedError(f"{place.name} does not list a file that was just written")
+    finally:
+        place.delete(name)
+
+
+def back_up(place: Directory, key: ArchiveKey, keep: int, client: Client, home: Path) -> dict[str, Any]:
+    """Make an archive, and only then delete the expired ones."""
+    mesh, taken, now = operations.mesh_id(client), place.files(), time.time()
+    while (name := scheduled_name(mesh, now)) in taken:
+        now += 1
+    warnings: list[str] = []
+    with _as_warning("cannot remove unfinished archives", warnings):
+        place.discard_unfinished(lambda each: catalog.describe(each).is_scheduled_by(mesh))
+    watched = _Watched(place.at(name))
+    report = operations.create(watched, key, Context(client, home, watched.progress, lambda text: None))
+    with _as_warning("cannot delete old archives", warnings):
+        for old in catalog.expired(catalog.archives(place.files()), mesh, name, keep):
+            place.delete(old)
+    warnings += report["warnings"]
+    shown = [each[:WARNING_CHARS_MAX] for each in warnings[:WARNINGS_MAX]]
+    if len(warnings) > WARNINGS_MAX:
+        shown.append(f"{len(warnings) - WARNINGS_MAX} more warnings, which `freecloud backup verify` shows")
+    return {"location": report["location"], "size_bytes": report["size_bytes"], "warnings": shown}
+
+
+def scheduled_name(mesh: str, now: float) -> str:
+    return operations.file_name(mesh, now).removesuffix(catalog.SUFFIX) + catalog.SCHEDULED + catalog.SUFFIX
+
+
+def _directory(schedule: dict[str, Any]) -> Directory:
+    if not schedule["location"].startswith(S3):
+        return Folder(Path(schedule["location"]))
+    from cli.backup.s3_locations import Access, Prefix, split_url
+
+    _, prefix, _ = split_url(schedule["location"], is_prefix=True)
+    return Prefix(Access(schedule["settings"], schedule["credential"], schedule["ca_pem"]), prefix)
+
+
+@contextmanager
+def _as_warning(what: str, warnings: list[str]) -> Iterator[None]:
+    try:
+        yield
+    except (FreecloudError, OSError) as error:
+        warnings.append(f"{what}: {_cause(error)}")
+
+
+def _cause(error: Exception) -> str:
+    return (error.strerror if isinstance(error, OSError) else None) or str(error)
+
+
+class _Watched:
+    """A location that reports its progress to the daemon, which ends a child that makes none."""
+
+    def __init__(self, location: Location) -> None:
+        self.name = location.name
+        self._location = location
+        self._text, self._written, self._sent_at = "", 0, 0.0
+
+    def progress(self, text: str) -> None:
+        self._text = text
+        if (now := time.monotonic()) - self._sent_at >= 1.0:
+            self._sent_at = now
+            child.send(progress=text[:WARNING_CHARS_MAX], written=self._written)
+
+    @contextmanager
+    def create(self) -> Iterator[Write]:
+        with self._location.create() as write:
+            yield self._counting(write)
+
+    def open(self) -> AbstractContextManager[BinaryIO]:
+        return self._location.open()
+
+    def _counting(self, write: Write) -> Callable[[bytes], None]:
+        def counted(data: bytes) -> None:
+            write(data)
+            self._written += len(data)
+            self.progress(self._text)
+
+        return counted
+
+
+def main() -> None:
+    os.nice(NICENESS)  # the I/O priority follows it
+    with suppress(OSError):  # /proc may be read-only
+        Path("/proc/self/oom_score_adj").write_text(str(OOM_SCORE))
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwinding removes the unfinished archive
+    child.main(run)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,153 @@
+"""Setting, showing and removing the schedule, for the API."""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import asdict, replace
+from typing import Any
+
+from consensus.ledger.ledger_entries import RemoveSecret
+from consensus.ledger.records import MemberStatus
+from daemon.api.clock import deadline_in, when
+from daemon.api.patience import change_deadline
+from daemon.api.string_maps import strings_of
+from daemon.api.views import find_member
+from daemon.backup.schedule.process import CHECK_S, check_destination
+from daemon.backup.schedule.records import Record, Schedule
+from daemon.backup.schedule.runner import node_name
+from daemon.backup.schedule.service import CHECK, RECORD, Check
+from daemon.backup.schedule.store import change_record, read_record
+from daemon.backup.schedule.timing import begun
+from daemon.documents.backup_schedule import BackupSchedule, BackupScheduleState
+from daemon.services import Services
+from mesh.errors import FreecloudError, MissingError, UpgradeNeeded, UsageError
+from mesh.names import NodeId
+from scheduler.manifest.schedule import normalize_schedule
+from storage.backends.settings import check_credential, check_settings
+
+SCHEDULE_LEVEL = 21
+EVERY_S_MIN, EVERY_S_MAX = 60, 366 * 86_400
+KEEP_MAX = 10_000
+TEXT_CHARS_MAX = 900
+SCHEDULE_BYTES_MAX = 32 * 1024
+KEY = re.compile(r"[0-9]{1,7}:[0-9]{1,2}:[0-9a-f]{32}:[0-9a-f]{64}")
+
+
+async def show_schedule(services: Services) -> BackupScheduleState:
+    record = read_record(services)
+    return {"schedule": _document(services, record, services.backups.problem()) if record else None}
+
+
+async def set_schedule(services: Services, request: dict[str, Any]) -> BackupScheduleState:
+    """Test the destination from the node that will use it, and replace the schedule unless this is a dry run."""
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    if (mesh := services.ledger.state.mesh) is None or mesh.feature_level < SCHEDULE_LEVEL:
+        raise UpgradeNeeded("this mesh does not support scheduled backups", hint="upgrade every node")
+    schedule, is_dry = _schedule_of(services, request), bool(request.get("dry_run"))
+    if not is_dry and not KEY.fullmatch(schedule.key):
+        raise UsageError("field 'key' is not an archive key", hint="use `freecloud backup schedule set`")
+    await _check(services, schedule)
+    schedule = replace(schedule, set_ms=await services.leaders_clock.now_ms())
+    record = begun(schedule, None)
+    if not is_dry:
+        record = await change_record(services, lambda old: begun(schedule, old)) or record
+        services.events.add("backup.scheduled", f"backups to {schedule.location} are scheduled")
+    return {"schedule": _document(services, record, "")}
+
+
+async def remove_schedule(services: Services) -> BackupScheduleState:
+    ledger, deadline = services.ledger, change_deadline(services)
+    await ledger.read_barrier(deadline=deadline)
+    if RECORD not in ledger.state.secrets:
+        raise MissingError("this mesh has no backup schedule")
+    committed = await ledger.propose(RemoveSecret(RECORD), deadline=deadline)
+    await ledger.wait_index(committed.index, deadline=deadline)
+    services.events.add("backup.unscheduled", "the backup schedule was removed")
+    return {"schedule": None}
+
+
+def _schedule_of(services: Services, request: dict[str, Any]) -> Schedule:
+    location, keep = request["location"], request["keep"]
+    is_bucket = location.startswith("s3://")
+    if not (is_bucket or location.startswith("/")) or not location.isprintable() or len(location) > TEXT_CHARS_MAX:
+        why = f"it must be an absolute path or s3://BUCKET/PREFIX/, of at most {TEXT_CHARS_MAX} printable characters"
+        raise UsageError("invalid location for backups", why=why)
+    if not 1 <= keep <= KEEP_MAX:
+        raise UsageError(f"cannot keep {keep} archives", why=f"the number must be between 1 and {KEEP_MAX}")
+    node = "" if is_bucket else services.identity.node_id
+    if request.get("node") is not None:
+        member = find_member(services, request["node"])
+        if not member.trusted or member.status is MemberStatus.REMOVED:
+            raise UsageError(f"{member.name} cannot make backups", why="it is not a trusted node of this mesh")
+        node = member.node_id
+    schedule = Schedule(location, *_timing_of(request), keep, node, 0, request.get("key") or "")
+    if not is_bucket:
+        return schedule
+    settings = check_settings("s3", strings_of(request, "settings") | {"bucket": location.split("/")[2]})
+    credential = check_credential("s3", strings_of(request, "credential"))
+    return replace(schedule, settings=settings, credential=credential, ca_pem=request.get("ca_pem") or "")
+
+
+def _timing_of(request: dict[str, Any]) -> tuple[int, str]:
+    every_s, cron = request.get("every_s"), request.get("cron")
+    if every_s is not None and cron is None:
+        if not EVERY_S_MIN <= every_s <= EVERY_S_MAX:
+            raise UsageError("invalid interval for backups", why="it must be between 1m and 366d")
+        return every_s, ""
+    if cron is None or every_s is not None:
+        raise UsageError("a backup schedule needs either an interval or a cron expression")
+    try:
+        if len(cron) > TEXT_CHARS_MAX:
+            raise ValueError(f"it has more than {TEXT_CHARS_MAX} characters")
+        return 0, normalize_schedule(cron)
+    except ValueError as error:
+        raise UsageError("invalid cron expression", why=str(error), hint='example: "0 3 * * *"') from error
+
+
+async def _check(services: Services, schedule: Schedule) -> None:
+    text, node = json.dumps(asdict(replace(schedule, key=""))), NodeId(schedule.node or services.identity.node_id)
+    if len(text) > SCHEDULE_BYTES_MAX:
+        raise UsageError("the backup schedule is too large", why=f"the limit is {SCHEDULE_BYTES_MAX} bytes")
+    try:
+        if node == services.identity.node_id:
+            await check_destination(services, text)
+        else:
+            await services.peers.call(node, CHECK, Check(text), deadline=deadline_in(CHECK_S + 5))
+    except FreecloudError as error:
+        tested = f"{node_name(services, node)} ran this test, and the schedule is unchanged"
+        error.hint = "; ".join(filter(None, (error.hint, tested)))
+        raise
+
+
+def _document(services: Services, record: Record, problem: str) -> BackupSchedule:
+    schedule = record.schedule
+    document: BackupSchedule = {
+        "location": schedule.location,
+        "endpoint": schedule.settings.get("endpoint"),
+        "every_s": schedule.every_s or None,
+        "cron": schedule.cron or None,
+        "keep": schedule.keep,
+        "node": node_name(services, schedule.node) if schedule.node else None,
+        "next_at": when(record.due_ms),
+        "failures": record.failures,
+        "problem": problem or None,
+        "running": None,
+        "last_success": None,
+        "last_error": None,
+    }
+    if run := record.run:
+        document["running"] = {"node": node_name(services, run.node), "started_at": when(run.started_ms)}
+    if success := record.success:
+        document["last_success"] = {
+            "node": node_name(services, success.node),
+            "started_at": when(success.started_ms),
+            "ended_at": when(success.ended_ms),
+            "location": success.location,
+            "size_bytes": success.size_bytes,
+            "warnings": success.warnings,
+        }
+    if failure := record.failure:
+        name = node_name(services, failure.node)
+        document["last_error"] = {"node": name, "at": when(failure.at_ms), "message": failure.message}
+    return document

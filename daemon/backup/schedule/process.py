@@ -1,0 +1,64 @@
+"""The daemon's side of `cli.backup.schedule_child`."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable
+from dataclasses import asdict
+
+import trio
+
+from daemon.backup.schedule.records import Schedule
+from daemon.backup.schedule.timing import HOUR_MS, RUN_MS_MAX
+from daemon.keeper.process import Message, spawn
+from daemon.services import Services
+from mesh.errors import DeadlineError, FailedError, FreecloudError
+
+PROGRAM = (sys.executable, "-P", "-m", "cli.backup.schedule_child")
+CHECK_S = 50.0
+STALL_S = 3 * 3600.0
+"""Longer than all attempts at one part of an upload, so that the child can report the cause itself."""
+
+
+async def check_destination(services: Services, schedule_json: str) -> None:
+    """Raise unless this node can write, list and delete at the destination."""
+    with trio.move_on_after(CHECK_S):
+        await _run(services, "check", json.loads(schedule_json), lambda message: None)
+        return
+    raise DeadlineError("cannot write to the backup's destination", why=f"it did not respond in {CHECK_S:.0f} s")
+
+
+async def back_up(services: Services, schedule: Schedule, expected_bytes: int) -> Message:
+    """Make one archive, show it as a job, and return the child's result."""
+    text, end = f"backing up to {schedule.location}", trio.current_time() + RUN_MS_MAX / 1000
+    with (
+        services.jobs.running("backup.scheduled", text, expected_bytes >> 20) as job,
+        trio.move_on_after(STALL_S) as bound,
+    ):
+
+        def progress(message: Message) -> None:
+            job.done, job.text = message["written"] >> 20, f"{text}, in MiB: {message['progress']}".removesuffix(": ")
+            bound.deadline = min(trio.current_time() + STALL_S, end)
+
+        return await _run(services, "backup", asdict(schedule), progress)
+    why = f"it made no progress for {STALL_S / 3600:.0f} hours"
+    raise DeadlineError(
+        "the backup was stopped", why=f"it took over {RUN_MS_MAX // HOUR_MS} hours" if bound.deadline == end else why
+    )
+
+
+async def _run(services: Services, job: str, schedule: Message, progress: Callable[[Message], None]) -> Message:
+    paths = {"home": str(services.home.root.absolute()), "socket": str(services.home.socket.absolute())}
+    try:
+        async with spawn(PROGRAM) as child:
+            try:
+                await child.send({"job": job, "schedule": schedule, **paths})
+                result: Message = (await child.follow(progress))["result"]
+            finally:
+                await child.terminate()
+    except FreecloudError as error:
+        if error.stable_code != "keeper.crashed":
+            raise
+        raise FailedError("the backup process failed", why=error.why, hint=error.hint) from error
+    return result

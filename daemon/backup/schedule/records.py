@@ -1,0 +1,75 @@
+"""The schedule and its results as the cluster state stores them. Times are in Unix milliseconds."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, field, fields
+from typing import Any, TypeVar
+
+from mesh.dataclass import dataclass
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    location: str  # an absolute folder, or s3://BUCKET/PREFIX/
+    every_s: int  # 0 with `cron`
+    cron: str
+    keep: int
+    node: str  # the id of the only node that may run it, or ""
+    set_ms: int
+    key: str = field(default="", repr=False)  # the archive key, as MEMORY_KIB:PASSES:SALT:KEY
+    settings: dict[str, str] = field(default_factory=dict)
+    credential: dict[str, str] = field(default_factory=dict, repr=False)
+    ca_pem: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    node: str
+    started_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class Success:
+    node: str
+    started_ms: int
+    ended_ms: int
+    location: str
+    size_bytes: int
+    warnings: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    node: str
+    at_ms: int
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    schedule: Schedule
+    due_ms: int  # of the next attempt
+    failures: int = 0  # since the last success
+    run: Run | None = None
+    success: Success | None = None
+    failure: Failure | None = None
+
+
+def encode(record: Record) -> bytes:
+    return json.dumps(asdict(record), ensure_ascii=False).encode(errors="replace")
+
+
+def decode(content: bytes) -> Record:
+    found = json.loads(content)
+    for name, kind in (("schedule", Schedule), ("run", Run), ("success", Success), ("failure", Failure)):
+        found[name] = found[name] and _built(kind, found[name])
+    return _built(Record, found)
+
+
+def _built(kind: type[T], values: dict[str, Any]) -> T:
+    """Ignore the fields that a newer version has added."""
+    known = {each.name for each in fields(kind)}  # type: ignore[arg-type]
+    return kind(**{name: value for name, value in values.items() if name in known})

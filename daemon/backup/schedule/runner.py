@@ -1,0 +1,141 @@
+"""Runs the `Timer` on a node: proposes its changes, and makes the backups that this node has claimed."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from math import inf
+
+import trio
+
+from consensus.ledger.records import MemberStatus, SecretRecord
+from daemon.api.clock import wall_ms, when
+from daemon.api.views import living_in
+from daemon.backup.schedule import process
+from daemon.backup.schedule.records import Failure, Record, Run, Success
+from daemon.backup.schedule.service import RECORD
+from daemon.backup.schedule.store import change_record, read_record
+from daemon.backup.schedule.timing import Timer, finished, is_overdue
+from daemon.services import Services
+from mesh.errors import FreecloudError
+
+RETRY_S = 3.0
+PAUSE_S = 0.25
+"""Between two looks at the record, because a busy mesh signals a change with every commit."""
+
+
+class Runner:
+    def __init__(self, services: Services) -> None:
+        self._services, self._me = services, services.identity.node_id
+        self._decoded: tuple[SecretRecord | None, Record | None] = None, None
+        self._clock_offset_ms = 0  # of the leader's clock, which all nodes go by
+        self._trouble = ""
+
+    async def run(self) -> None:
+        services = self._services
+        uptime_ms = int((trio.current_time() - services.started_at) * 1000)
+        timer = Timer(self._me, await self._now_ms() - uptime_ms)
+        while True:
+            seen = services.ledger.state.secrets.get(RECORD)
+            try:
+                pause_s, self._trouble = await self._step(timer), ""
+            except FreecloudError as error:
+                pause_s, self._trouble = RETRY_S, str(error)
+            with trio.move_on_after(pause_s):
+                await self._wait_for_change(seen)
+
+    def problem(self) -> str:
+        try:
+            record = self._record()
+        except FreecloudError as error:
+            return f"cannot read the backup schedule: {error}"
+        if record is None:
+            return ""
+        if is_overdue(record, wall_ms() + self._clock_offset_ms):
+            node, cause = record.schedule.node, self._trouble
+            if node and node not in living_in(self._services):
+                cause = f"its node {node_name(self._services, node)} is not running"
+            return f"the scheduled backup is overdue since {when(record.due_ms)}" + (f": {cause}" if cause else "")
+        if record.failures and (failure := record.failure) is not None:
+            return f"the scheduled backup failed on {node_name(self._services, failure.node)}: {failure.message}"
+        return ""
+
+    async def _step(self, timer: Timer) -> float:
+        """Do what is due, and return the seconds until the next step."""
+        services = self._services
+        if self._record() is None:
+            return inf
+        now_ms = await self._now_ms()
+        if (record := self._record()) is None or services.is_ending():
+            return RETRY_S
+        state, living = services.ledger.state, living_in(services)
+        able = [each for each in living if state.members[each].trusted]
+        able.sort(key=lambda each: (state.members[each].status is MemberStatus.DRAINING, each in state.hosted, each))
+        step = timer.step(now_ms, record, living, able)
+        if step.change is None:
+            return (step.again_ms - now_ms) / 1000
+        changed = await change_record(services, lambda found: step.change if found == record else None)
+        if changed is not None and changed.run is not None:
+            await self._back_up(changed, changed.run)
+        elif changed is not None and changed.failure is not None:
+            self._announce(changed.failure)
+        return 0.0
+
+    async def _back_up(self, record: Record, run: Run) -> None:
+        """Make the backup and record its result, unless the schedule changes or another node takes over."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._cancel_when_replaced, run, nursery.cancel_scope)
+            result = await self._attempt(record, run)
+            self._announce(result)
+            while True:
+                try:
+                    await change_record(
+                        self._services, lambda found: finished(found, result) if found and found.run == run else None
+                    )
+                    break
+                except FreecloudError as error:
+                    self._trouble = str(error)
+                    await trio.sleep(RETRY_S)
+            nursery.cancel_scope.cancel()
+
+    async def _attempt(self, record: Record, run: Run) -> Success | Failure:
+        expected_bytes = record.success.size_bytes if record.success else 0
+        try:
+            made = await process.back_up(self._services, record.schedule, expected_bytes)
+        except FreecloudError as error:
+            return Failure(self._me, await self._now_ms(), str(error))
+        ended_ms = await self._now_ms()
+        return Success(self._me, run.started_ms, ended_ms, made["location"], made["size_bytes"], made["warnings"])
+
+    async def _cancel_when_replaced(self, run: Run, scope: trio.CancelScope) -> None:
+        while True:
+            with suppress(FreecloudError):  # during a key rotation, the key may arrive after the record
+                if (record := self._record()) is None or record.run != run:
+                    scope.cancel()
+            await trio.sleep(1.0)
+
+    async def _wait_for_change(self, seen: SecretRecord | None) -> None:
+        services = self._services
+        while services.ledger.state.secrets.get(RECORD) == seen:
+            await services.pulse.wait_after(services.pulse.count)
+            await trio.sleep(PAUSE_S)
+
+    def _announce(self, result: Success | Failure) -> None:
+        if isinstance(result, Failure):
+            self._services.events.add("backup.failed", f"the scheduled backup failed: {result.message}")
+        else:
+            warned = ", with warnings; see `freecloud backup schedule show`" if result.warnings else ""
+            self._services.events.add("backup.created", f"backed up to {result.location}{warned}")
+
+    def _record(self) -> Record | None:
+        if (stored := self._services.ledger.state.secrets.get(RECORD)) is not self._decoded[0]:
+            self._decoded = stored, read_record(self._services)
+        return self._decoded[1]
+
+    async def _now_ms(self) -> int:
+        now_ms = await self._services.leaders_clock.now_ms()
+        self._clock_offset_ms = now_ms - wall_ms()
+        return now_ms
+
+
+def node_name(services: Services, node_id: str) -> str:
+    return next((each.name for key, each in services.ledger.state.members.items() if key == node_id), node_id[:8])

@@ -1,0 +1,45 @@
+"""The schedule in the cluster state. It is a hidden secret, so key rotation covers it like any other."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
+from daemon.api.patience import change_deadline
+from daemon.backup.schedule.records import Record, decode, encode
+from daemon.backup.schedule.service import RECORD
+from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.services import Services
+from mesh.errors import ConflictError
+
+ATTEMPTS = 10
+
+
+def read_record(services: Services) -> Record | None:
+    """Decrypt this node's copy.
+
+    Raises:
+        MissingError: This node does not have the key yet.
+        DamagedError: The record cannot be decrypted.
+    """
+    if RECORD not in services.ledger.state.secrets:
+        return None
+    return decode(SealedSecrets(services.ledger, services.keys).plain(RECORD))
+
+
+async def change_record(services: Services, change: Callable[[Record | None], Record | None]) -> Record | None:
+    """Rewrite the record with compare-and-set, and return it. If `change` returns None, leave it and return None."""
+    ledger, deadline = services.ledger, change_deadline(services)
+    for _ in range(ATTEMPTS):
+        await ledger.read_barrier(deadline=deadline)
+        stored = ledger.state.secrets.get(RECORD)
+        if (changed := change(read_record(services))) is None:
+            return None
+        secret = SealedSecrets(ledger, services.keys).seal(RECORD, encode(changed))
+        try:
+            committed = await ledger.propose(PutSecret(secret, stored.mark if stored else NO_SECRET), deadline=deadline)
+        except ConflictError:
+            continue
+        await ledger.wait_index(committed.index, deadline=deadline)
+        return changed
+    raise ConflictError("cannot change the backup schedule", why="other nodes keep changing it")

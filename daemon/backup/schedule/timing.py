@@ -1,0 +1,118 @@
+"""When a scheduled backup runs, and on which node. No I/O.
+
+Every trusted node runs a `Timer`. A node runs a backup only after it has written its claim into the record with
+compare-and-set, so nodes that disagree about the time or about who is alive still make one backup.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from daemon.backup.schedule.records import Failure, Record, Run, Schedule, Success
+from mesh.dataclass import dataclass
+from scheduler.manifest.schedule import next_slot
+
+MINUTE_MS, HOUR_MS = 60_000, 3_600_000
+RETRY_FIRST_MS, RETRY_MAX_MS = 30_000, HOUR_MS
+TURN_MS = 30_000
+"""Each node waits this much longer than the one before it in line."""
+SETTLE_MS = 15_000
+"""A node that has just started waits this long before it makes up a run, so that the other nodes can return."""
+LOST_AFTER_MS = 15_000
+"""A run counts as failed once its node has been seen down for this long."""
+RUN_MS_MAX = 72 * HOUR_MS
+OVERDUE_MS = 15 * MINUTE_MS
+LOOK_MS, WATCH_MS = MINUTE_MS, 3_000
+"""The longest sleep, because the clock may jump, and the one while another node runs a backup."""
+NEVER_MS = 253_370_764_800_000
+MESSAGE_CHARS_MAX = 600
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    again_ms: int
+    change: Record | None = None  # replaces the record if that is unchanged; a `run` in it is this node's claim
+
+
+class Timer:
+    """Decides for one node while that node is not running a backup."""
+
+    def __init__(self, me: str, started_ms: int) -> None:
+        self._me, self._started_ms = me, started_ms
+        self._absent: tuple[Run, int] | None = None
+
+    def step(self, now_ms: int, record: Record, living: Collection[str], candidates: Sequence[str]) -> Step:
+        """Decide on the next change. `candidates` are the living nodes that can run a backup, the preferred first."""
+        if record.run is not None:
+            return self._watch(now_ms, record, record.run, living)
+        line = _line(record, living, candidates)
+        if self._me not in line:
+            return Step(now_ms + LOOK_MS)
+        start_ms = record.due_ms + TURN_MS * line.index(self._me)
+        if record.due_ms > slot_after(record.schedule, now_ms + HOUR_MS):  # a clock that was far ahead set it
+            start_ms = now_ms
+        elif record.due_ms < self._started_ms <= now_ms:
+            start_ms = max(start_ms, self._started_ms + SETTLE_MS)
+        if now_ms < start_ms:
+            return Step(min(start_ms, now_ms + LOOK_MS))
+        return Step(now_ms, replace(record, run=Run(self._me, now_ms)))
+
+    def _watch(self, now_ms: int, record: Record, run: Run, living: Collection[str]) -> Step:
+        if run.node in living:
+            self._absent = None
+        elif self._absent is None or self._absent[0] != run:
+            self._absent = run, now_ms
+        if run.node == self._me:
+            cause = "the backup was interrupted, probably by a restart of the node"
+        elif self._absent is not None and now_ms - self._absent[1] >= LOST_AFTER_MS:
+            cause = "the node went down during the backup"
+        elif now_ms - run.started_ms > RUN_MS_MAX + HOUR_MS:
+            cause = "the node never reported a result"
+        else:
+            return Step(now_ms + WATCH_MS)
+        return Step(now_ms, finished(record, Failure(run.node, now_ms, cause)))
+
+
+def begun(schedule: Schedule, old: Record | None) -> Record:
+    """Make the record of a new schedule. It keeps the last success if the destination is the same."""
+    due_ms = slot_after(schedule, schedule.set_ms) if schedule.cron else schedule.set_ms
+    is_same = old is not None and (old.schedule.location, old.schedule.settings) == (
+        schedule.location,
+        schedule.settings,
+    )
+    return Record(schedule, due_ms, success=old.success if old and is_same else None)
+
+
+def finished(record: Record, result: Success | Failure) -> Record:
+    """End the run. One success makes up for all missed slots, and a retry never comes after the next slot."""
+    if isinstance(result, Success):
+        due_ms = slot_after(record.schedule, max(result.ended_ms, result.started_ms))
+        return replace(record, due_ms=due_ms, failures=0, run=None, success=result)
+    pause_ms = min(RETRY_FIRST_MS << min(record.failures, 20), RETRY_MAX_MS)
+    due_ms = min(result.at_ms + pause_ms, slot_after(record.schedule, result.at_ms))
+    failure = replace(result, message=result.message[:MESSAGE_CHARS_MAX])
+    return replace(record, due_ms=due_ms, failures=record.failures + 1, run=None, failure=failure)
+
+
+def slot_after(schedule: Schedule, at_ms: int) -> int:
+    if schedule.cron:
+        slot_s = next_slot(schedule.cron, at_ms / 1000)
+        return NEVER_MS if slot_s is None else slot_s * 1000
+    every_ms = schedule.every_s * 1000
+    return at_ms + every_ms - (at_ms - schedule.set_ms) % every_ms
+
+
+def is_overdue(record: Record, now_ms: int) -> bool:
+    return record.run is None and now_ms > record.due_ms + OVERDUE_MS
+
+
+def _line(record: Record, living: Collection[str], candidates: Sequence[str]) -> list[str]:
+    """Order the nodes. The one that succeeded last is first, but after a failure the next one gets its turn."""
+    if record.schedule.node:
+        return [record.schedule.node] if record.schedule.node in living else []
+    last = record.failure if record.failures else record.success
+    if last is None or last.node not in candidates:
+        return list(candidates)
+    first = candidates.index(last.node) + (1 if record.failures else 0)
+    return [*candidates[first:], *candidates[:first]]

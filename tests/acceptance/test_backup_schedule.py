@@ -1,0 +1,194 @@
+"""Backups to S3 buckets and on a schedule, with real daemons."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cli.backup import catalog
+from cli.backup.s3_locations import Access, Prefix
+from cli.backup.schedule_child import check, scheduled_name
+from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
+from tests.e2e.garage import garage, needs_garage
+from tests.e2e.s3 import create_key, endpoint_of
+from tests.e2e.s3_multipart_double import S3MultipartDouble
+from tests.e2e.storage_double import BUCKET, Request, Response
+
+PASSPHRASE = "correct horse battery"
+URL = f"s3://{BUCKET}/our home/"
+PATH = "/v1/backup/schedule"
+
+
+@contextmanager
+def new_mesh(count: int) -> Iterator[Cluster]:
+    with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as mesh:
+        mesh.start(count)
+        yield mesh
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[Daemon]:
+    with new_mesh(1) as mesh:
+        yield mesh.nodes[0]
+
+
+def backup(node: Daemon, *words: object, service: Any = None, status: int = 0) -> Done:
+    """Run a backup command. The variables are the command's alone: the daemon has never seen them."""
+    extra = {"FREECLOUD_BACKUP_PASSPHRASE": PASSPHRASE}
+    if service is not None:
+        extra |= {f"AWS_{name.upper()}": value for name, value in service.credential.items()}
+        words = (*words, "--endpoint", service.settings["endpoint"])
+    done = freecloud("backup", *map(str, words), home=node.home, extra=extra, timeout=300)
+    assert done.status == status, done.err
+    return done
+
+
+def schedule_of(node: Daemon) -> dict[str, Any]:
+    return node.client.get(PATH)["schedule"]
+
+
+def problems(node: Daemon) -> list[str]:
+    return [each for each in node.status()["warnings"] if "scheduled backup" in each]
+
+
+def test_a_scheduled_backup_reaches_the_bucket_and_replaces_the_oldest(node: Daemon) -> None:
+    mesh_id = node.status()["mesh"]["id"]
+    oldest, old, killed = (f"our home/{scheduled_name(mesh_id, day * 86_400)}" for day in (1, 2, 3))
+    with S3MultipartDouble() as service:
+        service.objects |= {oldest: b"", old: b"", "our home/notes.txt": b""}
+        service.uploads["killed"] = killed, {}
+        backup(node, "schedule", "set", URL, "--every", "24h", "--keep", "2", service=service)
+        success = wait_until("the backup is made", lambda: schedule_of(node)["last_success"], 120)
+        assert set(service.objects) == {old, "our home/notes.txt", success["location"].removeprefix(f"s3://{BUCKET}/")}
+        assert not service.uploads
+        verified = backup(node, "verify", URL, "--json", service=service).json
+        assert (verified["location"], verified["mesh"]) == (success["location"], mesh_id)
+        visible = str([node.client.get(path) for path in (PATH, "/v1/secrets", "/v1/status")])
+        assert service.credential["secret_access_key"] not in visible
+        assert "backup:schedule" not in visible
+    assert node.client.delete(PATH) == node.client.get(PATH) == {"schedule": None}
+
+
+@pytest.mark.soak
+def test_a_wrong_schedule_is_refused_and_changes_nothing(node: Daemon, tmp_path: Path) -> None:
+    backup(node, "schedule", "set", tmp_path, "--cron", "@yearly")
+    before = schedule_of(node)
+    assert (before["cron"], before["node"], list(tmp_path.iterdir())) == ("0 0 1 1 *", node.name, [])
+    for words, status, message in (
+        ((tmp_path / "absent", "--every", "1h"), 3, "does not exist"),
+        ((tmp_path, "--every", "5s"), 2, "between 1m and"),
+        ((tmp_path, "--cron", "61 * * * *"), 2, "invalid cron"),
+        ((tmp_path, "--every", "1h", "--keep", "0"), 2, "cannot keep 0"),
+        ((tmp_path, "--every", "1h", "--on", "nobody"), 3, "not found"),
+        (("-", "--every", "1h"), 2, "stdout"),
+    ):
+        assert message in backup(node, "schedule", "set", *words, status=status).err
+    with S3MultipartDouble() as service:
+        service.revoked = True
+        assert "403" in backup(node, "schedule", "set", URL, "--every", "1h", service=service, status=4).err
+    assert schedule_of(node) == before
+    backup(node, "schedule", "remove")
+    assert "no backup schedule" in backup(node, "schedule", "remove", status=3).err
+
+
+@pytest.mark.soak
+def test_a_failure_is_shown_and_retried_and_deletes_nothing(node: Daemon) -> None:
+    old = f"our home/{scheduled_name(node.status()['mesh']['id'], 0)}"
+    with S3MultipartDouble() as service:
+        service.objects[old] = b""
+        service.intercept = lambda each: Response(507) if each.method == "PUT" and "scheduled" in each.path else None
+        backup(node, "schedule", "set", URL, "--every", "24h", "--keep", "1", service=service)
+        assert "507" in wait_until("status warns", lambda: problems(node), 120)[0]
+        assert (list(service.objects), service.uploads) == ([old], {})
+        assert "507" in backup(node, "schedule", "show").out
+        wait_until(
+            "the alert opens", lambda: "backup-failed" in [each["code"] for each in node.status()["alerts"]], 120
+        )
+        service.intercept = lambda each: None
+        wait_until("a retry succeeds", lambda: schedule_of(node)["last_success"], 300)
+        assert not problems(node)
+        assert old not in service.objects
+    node.client.delete(PATH)
+
+
+@pytest.mark.soak
+def test_another_node_takes_over_and_a_folder_stays_with_its_node(tmp_path: Path) -> None:
+    reached, released = threading.Event(), threading.Event()
+
+    def hold_the_first_archive(request: Request) -> Response | None:
+        if request.method == "PUT" and "scheduled" in request.path and not reached.is_set():
+            reached.set()
+            released.wait(120)
+        return None
+
+    with new_mesh(3) as mesh, S3MultipartDouble() as service:
+        mesh.wait_voters()
+        service.intercept = hold_the_first_archive
+        backup(mesh.nodes[0], "schedule", "set", URL, "--every", "24h", service=service)
+        assert reached.wait(120)
+        name = wait_until("the run is seen", lambda: schedule_of(mesh.nodes[0])["running"])["node"]
+        runner, first, second = sorted(mesh.nodes, key=lambda each: each.name != name)
+        assert "backup.scheduled" in [job["name"] for job in runner.client.get("/v1/jobs")["jobs"]]
+        runner.kill_daemon()
+        released.set()
+        success = wait_until("another node has made it", lambda: schedule_of(first)["last_success"], 300)
+        assert success["node"] != name == schedule_of(second)["last_error"]["node"]
+        assert (len(service.objects), service.uploads) == (1, {}), "the child died with its daemon"
+
+        on_second = "--every", "1h", "--on", second.name
+        assert f"{second.name} ran this" in backup(first, "schedule", "set", tmp_path / "no", *on_second, status=3).err
+        backup(first, "schedule", "set", tmp_path, *on_second)
+        success = wait_until("the folder has an archive", lambda: schedule_of(first)["last_success"], 120)
+        assert success["node"] == second.name
+        assert backup(first, "verify", tmp_path, "--json").json["location"] == success["location"]
+
+
+def round_trip(node: Daemon, service: Any) -> None:
+    """Use a real server: several parts, a leftover, the commands, and a restore."""
+    prefix, content = Prefix(Access(service.settings, service.credential), "our home/"), os.urandom(40 << 20)
+    check(prefix)
+    with prefix.at("large").create() as write:
+        write(content)
+    with prefix.at("large").open() as file:
+        assert hashlib.file_digest(file, "sha256").digest() == hashlib.sha256(content).digest()
+    bucket = prefix.at("").bucket
+    bucket.upload(f"our home/{scheduled_name(node.status()['mesh']['id'], 0)}")
+    assert len(list(bucket.unfinished("our home/"))) == 1
+    backup(node, "schedule", "set", URL, "--every", "24h", service=service)
+    assert wait_until("the backup is made", lambda: schedule_of(node)["last_success"], 120)["warnings"] == []
+    node.client.delete(PATH)
+    assert not list(bucket.unfinished("our home/"))
+    made = backup(node, "create", URL, "--json", service=service).json
+    listed = backup(node, "list", URL, "--json", service=service).json["archives"]
+    assert [each["scheduled"] for each in listed] == [True, False]
+    assert listed[1]["name"].endswith(catalog.SUFFIX)
+    with new_mesh(1) as fresh:
+        assert backup(fresh.nodes[0], "restore", URL, "--json", service=service).json["id"] == made["id"]
+
+
+@pytest.mark.soak
+def test_another_mesh_can_be_the_destination_but_not_the_mesh_itself(node: Daemon) -> None:
+    with new_mesh(1) as other:
+        (holder,) = other.nodes
+        holder.client.call("PUT", f"/v1/buckets/{BUCKET}")
+        key = create_key(holder)
+        credential = {name: key[name] for name in ("access_key_id", "secret_access_key")}
+        service = Access({"endpoint": endpoint_of(holder), "bucket": BUCKET}, credential)
+        for words in (("create", URL), ("schedule", "set", URL, "--every", "1h")):
+            assert "into itself" in backup(holder, *words, service=service, status=4).err
+        round_trip(node, service)
+
+
+@pytest.mark.soak
+@needs_garage
+def test_garage_can_be_the_destination(node: Daemon) -> None:
+    with garage() as service:
+        round_trip(node, service)

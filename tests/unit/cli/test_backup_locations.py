@@ -1,0 +1,214 @@
+"""Archives in folders and buckets: choosing one, retention, and transfers with a double of S3 that fails."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from cli.backup import catalog, locations, s3_locations, schedule_child
+from cli.backup.s3_locations import Access, Prefix
+from cli.main import parser_of
+from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
+from storage.backends import s3_streams
+from storage.backends.base import CredentialRefused, RemoteUnreachable
+from tests.e2e.s3_double import s3_error
+from tests.e2e.s3_multipart_double import S3MultipartDouble
+from tests.e2e.storage_double import Response
+
+CONTENT = os.urandom(9500)
+MESH, OTHER = "aaaaaaaa11112222", "bbbbbbbb11112222"
+REAL_PART_SIZES = s3_streams.PART_SIZES
+
+
+@pytest.fixture(autouse=True)
+def small(monkeypatch):
+    monkeypatch.setattr(s3_streams, "PART_SIZES", ((2, 1000), (10, 3000)))
+    monkeypatch.setattr(s3_streams, "RANGE_BYTES", 2000)
+    monkeypatch.setattr(s3_streams, "PAUSES_S", (0.0,) * 4)
+    for name in [name for name in os.environ if name.startswith(("AWS_", "FREECLOUD_REMOTE"))]:
+        monkeypatch.delenv(name)
+
+
+@pytest.fixture
+def service():
+    with S3MultipartDouble() as double:
+        yield double
+
+
+@pytest.fixture
+def prefix(service):
+    return Prefix(Access(service.settings, service.credential), "my home/é+/")
+
+
+def put(place, name="a", content=CONTENT):
+    with place.at(name).create() as write:
+        for start in range(0, len(content), 700):
+            write(content[start : start + 700])
+
+
+def get(place, name="a"):
+    with place.at(name).open() as file:
+        return file.read()
+
+
+def options_of(*words):
+    return parser_of("backup").parse(["verify", *words])
+
+
+@pytest.mark.parametrize("size", [0, 1, 1000, 2000, 9500])
+def test_an_object_comes_back(service, prefix, size):
+    put(prefix, content=CONTENT[:size])
+    assert service.objects == {"my home/é+/a": CONTENT[:size]}
+    assert (get(prefix), prefix.files(), service.uploads) == (CONTENT[:size], {"a": size}, {})
+
+
+def test_the_parts_reach_far_beyond_100_gb_within_the_limits_of_s3():
+    firsts = [0, *(last for last, _ in REAL_PART_SIZES)]
+    assert sum((last - first) * size for first, (last, size) in zip(firsts, REAL_PART_SIZES, strict=False)) > 700e9
+    assert firsts[-1] <= 10_000
+    assert all(5 << 20 <= size <= 5 << 30 for _, size in REAL_PART_SIZES)
+
+
+@pytest.mark.parametrize("fault", ["lost", "error", "slow down", "cut short"])
+def test_each_request_may_fail_once(service, prefix, fault):
+    put(prefix, "first contact")
+    seen = set()
+
+    def fail_once(request):
+        if (mark := (request.method, request.raw_query, request.headers.get("range"))) in seen:
+            return None
+        seen.add(mark)
+        if fault in ("error", "slow down"):
+            return s3_error(503, "SlowDown" if fault == "slow down" else "InternalError", "")
+        done = service.serve(request)
+        length = {"Content-Length": str(len(done.body) + 1), "Connection": "close"}
+        return Response(0) if fault == "lost" else replace(done, headers=done.headers | length)
+
+    service.intercept = fail_once
+    put(prefix)
+    assert get(prefix) == CONTENT
+
+
+def test_a_part_that_is_damaged_on_the_way_is_sent_again(service, prefix):
+    damage = [b"x"]
+    service.in_transit = lambda content: content + (damage.pop() if damage else b"")
+    put(prefix)
+    assert (get(prefix), damage) == (CONTENT, [])
+
+
+@pytest.mark.parametrize(
+    ("method", "response", "error"),
+    [
+        ("PUT", s3_error(403, "AccessDenied", ""), CredentialRefused),
+        ("PUT", Response(0), RemoteUnreachable),
+        ("POST", s3_error(200, "InternalError", "after the status was sent"), RemoteUnreachable),
+        ("POST", s3_error(404, "NoSuchUpload", ""), FreecloudError),
+    ],
+)
+def test_a_failed_upload_leaves_nothing(service, prefix, method, response, error):
+    service.intercept = lambda request: response if request.method == method and "uploadId" in request.query else None
+    with pytest.raises(error):
+        put(prefix)
+    assert (service.objects, service.uploads) == ({}, {})
+
+
+def test_an_interrupted_or_too_large_upload_leaves_nothing(service, prefix):
+    with pytest.raises(KeyboardInterrupt), prefix.at("a").create() as write:
+        write(CONTENT)
+        raise KeyboardInterrupt
+    with pytest.raises(FreecloudError, match="larger than the limit"):
+        put(prefix, content=CONTENT * 3)
+    assert (service.objects, service.uploads) == ({}, {})
+
+
+def test_an_object_is_not_overwritten_or_read_across_versions(service, prefix):
+    put(prefix)
+    with pytest.raises(ConflictError, match="already exists"):
+        put(prefix)
+    with pytest.raises(MissingError):
+        get(prefix, "b")
+    with prefix.at("a").open() as file:
+        service.objects["my home/é+/a"] = CONTENT[::-1]
+        with pytest.raises(ConflictError, match="replaced"):
+            file.read()
+
+
+def test_only_the_leftovers_of_the_mesh_s_scheduled_runs_are_discarded(service, prefix, tmp_path):
+    own, foreign = schedule_child.scheduled_name(MESH, 0), schedule_child.scheduled_name(OTHER, 0)
+    names = [own, foreign, own.replace(catalog.SCHEDULED, "")]
+    for place in (prefix, locations.Folder(tmp_path)):
+        writers = [place.at(name).create() for name in names]
+        for writer in writers:
+            writer.__enter__()
+        assert not catalog.archives(place.files())
+        place.discard_unfinished(lambda name: catalog.describe(name).is_scheduled_by(MESH))
+        with pytest.raises((FreecloudError, FileNotFoundError)):
+            writers[0].__exit__(None, None, None)
+        for writer in writers[1:]:
+            writer.__exit__(None, None, None)
+        assert sorted(place.files()) == sorted(names[1:])
+
+
+def test_retention_deletes_only_the_mesh_s_oldest_scheduled_archives():
+    own = [schedule_child.scheduled_name(MESH, day * 86_400) for day in range(4)]
+    others = [schedule_child.scheduled_name(OTHER, 0), own[0].replace(catalog.SCHEDULED, ""), "mine.fcbackup"]
+    found = catalog.archives(dict.fromkeys(own + others, 1))
+    assert catalog.expired(found, MESH, own[3], 2) == own[:2]
+    assert catalog.expired(found, MESH, own[3], 9) == []
+    assert catalog.expired(found, MESH, own[0], 1) == own[1:], "the new one stays although the clock went back"
+
+
+def test_a_folder_stands_for_its_newest_archive_unless_that_is_a_guess(tmp_path: Path, capsys):
+    options = options_of(str(tmp_path))
+    with pytest.raises(MissingError, match="no backup in"):
+        locations.source(options)
+    (tmp_path / "z.fcbackup").touch()
+    assert locations.source(options).name.endswith("z.fcbackup")
+    (tmp_path / "y.fcbackup").touch()
+    with pytest.raises(UsageError, match="no time"):
+        locations.source(options)
+    newest = schedule_child.scheduled_name(MESH, 2e9).replace(catalog.SCHEDULED, "")
+    for name in (schedule_child.scheduled_name(MESH, 1e9), newest):
+        (tmp_path / name).touch()
+    assert locations.source(options).name == str(tmp_path / newest)
+    assert newest in capsys.readouterr().err
+    (tmp_path / schedule_child.scheduled_name(OTHER, 0)).touch()
+    with pytest.raises(UsageError, match="aaaaaaaa, bbbbbbbb"):
+        locations.source(options)
+
+
+def test_the_flags_take_precedence_over_the_aws_variables(monkeypatch, tmp_path):
+    variables = {"ENDPOINT_URL": "http://127.0.0.1:1", "DEFAULT_REGION": "one", "ACCESS_KEY_ID": "ID"}
+    for name, value in (variables | {"SECRET_ACCESS_KEY": "secret", "SESSION_TOKEN": "token"}).items():
+        monkeypatch.setenv(f"AWS_{name}", value)
+    place, name = s3_locations.resolve(options_of("s3://b/x/y"), writing=False)
+    assert (place.name, name) == ("s3://b/x/", "y")
+    assert place.access.settings == {"bucket": "b", "endpoint": "http://127.0.0.1:1", "region": "one"}
+    assert place.access.credential == {"access_key_id": "ID", "secret_access_key": "secret", "session_token": "token"}
+    (tmp_path / "key").write_bytes(b"\xef\xbb\xbfother\r\n")
+    flags = "--endpoint", "http://127.0.0.1:2", "--access-key-id", "ID2", "--secret-file", str(tmp_path / "key")
+    place, name = s3_locations.resolve(options_of("s3://b", *flags), writing=False)
+    assert (place.name, name, place.access.settings["endpoint"]) == ("s3://b/", "", "http://127.0.0.1:2")
+    assert place.access.credential == {"access_key_id": "ID2", "secret_access_key": "other"}
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (["s3://"], "name of a bucket"),
+        (["s3://id:secret@b/x"], "name of a bucket"),
+        (["s3://b/../x"], "invalid S3 key"),
+        (["s3://b//x"], "invalid S3 key"),
+        (["s3:/b/x"], "cannot begin with s3:"),
+        (["gs://b/x"], "cannot begin with gs://"),
+        (["b/x", "--region", "here"], "--region needs"),
+        (["s3://b/x", "--endpoint", ""], "--endpoint is empty"),
+        (["s3://b/x", "--endpoint", "http://127.0.0.1:1"], "access key is needed"),
+    ],
+)
+def test_a_wrong_location_is_explained(words, message):
+    with pytest.raises(UsageError, match=message):
+        locations.source(options_of(*words))

@@ -131,6 +131,9 @@ def _configure_api(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     require_linux(f"freecloud {options.command}")
+    from daemon.config.ownership import check_owner  # needs Linux
+
+    check_owner(home_of(options))
     piped = {"join": _token(options), "key": read_join_key(os.environ).hex()}
     arguments = _daemon_arguments(options)
     _make_private_if_new(home_of(options))

@@ -85,7 +85,7 @@ class Robbed:
     def __init__(self, config: Config, home: Home, *others: object) -> None:
         self._home = home
 
-    async def run(self) -> None:
+    async def run(self, learned: object) -> None:
         shutil.rmtree(self._home.root)
         raise ExceptionGroup("of a nursery", [FileNotFoundError(2, "No such file or directory")])
 

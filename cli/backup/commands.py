@@ -30,6 +30,9 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         command = verb(place, word, summary, run, f"freecloud backup {word} mesh.fcbackup")
         locations.add_flags(command, writing=run is create)
         passphrase.add_flag(command)
+        if run is restore:
+            summary = "leave out the buckets' expiry rules, so that objects that are due by now stay"
+            command.add_argument("--no-expiry", action="store_true", help=summary)
     listing.configure(place)
     schedule.configure(place)
 
@@ -106,9 +109,9 @@ def _context(options: argparse.Namespace) -> Iterator[Context]:
         raise UsageError(f"{command} does not work with a remote node", why=why, hint=hint)
     if not is_linux():
         raise UsageError(f"cannot run {command} on this system", why=LINUX_ONLY, hint=hint)
-    home = home_of(options)
+    home, no_expiry = home_of(options), getattr(options, "no_expiry", False)
     with _Progress() as progress:
-        yield Context(Client(home / "run" / "daemon.sock"), home, progress.show, progress.warn)
+        yield Context(Client(home / "run" / "daemon.sock"), home, progress.show, progress.warn, no_expiry=no_expiry)
 
 
 def _print(options: argparse.Namespace, report: MeshBackup, done: str) -> int:

@@ -111,9 +111,15 @@ class _Restorer:
     def finish(self) -> None:
         self._wait(0)
         for name, settings in self._buckets.items():
-            self._set_limits(name, {"quota_bytes": settings["quota_bytes"] or 0, "expiry": settings["expiry"]})
-            if count := self._overdue[name]:
-                self._context.warn(f"the expiry rules of the bucket {name} now remove {count} of its restored objects")
+            expiry = [] if self._context.no_expiry else settings["expiry"]
+            self._set_limits(name, {"quota_bytes": settings["quota_bytes"] or 0, "expiry": expiry})
+            if expiry != settings["expiry"]:
+                self._context.warn(f"the expiry rules of the bucket {name} were not restored")
+            elif count := self._overdue[name]:
+                self._context.warn(
+                    f"the expiry rules of the bucket {name} now remove {count} of its restored objects; "
+                    "to keep them, restore into a new mesh with --no-expiry"
+                )
 
     def close(self) -> None:
         self._pool.shutdown(wait=False, cancel_futures=True)

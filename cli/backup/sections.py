@@ -38,6 +38,7 @@ class Context:
     warn: Callable[[str], None]
     archive_id: str = ""
     resuming: bool = False  # an earlier restore of this archive was interrupted
+    no_expiry: bool = False  # leave out the buckets' expiry rules when restoring
 
 
 class Section(Protocol):

@@ -278,7 +278,7 @@ def test_an_invalid_import_stores_nothing(nodes: tuple[Daemon, Daemon]) -> None:
 
 
 @pytest.mark.soak
-def test_overdue_objects_expire_after_a_restore_with_a_warning(nodes: tuple[Daemon, Daemon]) -> None:
+def test_overdue_objects_expire_after_a_restore_unless_the_rules_are_left_out(nodes: tuple[Daemon, Daemon]) -> None:
     source, target = nodes
     make(source, "logs")
     source.client.send_file("POST", "/v1/backup/files/logs", io.BytesIO(request()))
@@ -290,6 +290,8 @@ def test_overdue_objects_expire_after_a_restore_with_a_warning(nodes: tuple[Daem
         writer.add("files", entry.kind, entry.header | extra, [entry.body.read()])
     writer.finish({})
     warnings: list[str] = []
+    restore(target, stream.getvalue(), warn=warnings.append, no_expiry=True)
+    assert everything(target) == everything(source) and "logs were not restored" in warnings.pop()
     restore(target, stream.getvalue(), warn=warnings.append)
     assert len(warnings) == 1 and "logs now remove 1 of its restored objects" in warnings[0]
     wait_until("the old object expires", lambda: [each["key"] for each in listing(target, "logs")] == ["new"])

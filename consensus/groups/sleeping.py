@@ -20,7 +20,7 @@ from consensus.raft.outputs import Beat, ReadRefused, Refusal
 from consensus.replica.epochs import epoch_of
 from consensus.replica.group import Group
 from consensus.replica.group_effects import GroupConfig, GroupOutput
-from consensus.replica.pull import PullAnswer, PullRequest
+from consensus.replica.pull import NEVER_MS, PullAnswer, PullRequest
 from mesh.errors import UnavailableError
 from mesh.machine import ASLEEP
 from mesh.names import MeshId, NodeId
@@ -36,8 +36,6 @@ PATIENCE_S = 1.2
 
 FIRST_STAND_S, FIRST_STANDS = 0.03, 20
 """The founder stands again and again, until the others have heard of the group: somebody waits for it."""
-
-NEVER_MS = 2**53
 
 
 class SleepingGroup(Group):

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import random
+from math import inf
 
 from consensus.log.log_records import GroupWrite
 from consensus.raft.messages import FROM_LEADER, Envelope, Heartbeat, PreVoteRequest, SnapshotMeta, VoteRequest
 from consensus.replica.epochs import LEDGER_GROUP, epoch_number, new_epoch, opening_term, recovering_write
 from consensus.replica.group_core import GroupCore
 from consensus.replica.group_effects import Fenced
-from consensus.replica.pull import GAP, Piece, PullAnswer, PulledSnapshot, Puller
+from consensus.replica.pull import GAP, NEVER_MS, Piece, PullAnswer, PulledSnapshot, Puller
 from mesh.machine import ASLEEP
 
 
@@ -96,15 +97,16 @@ class Observer:
     def _take(self, answer: PullAnswer, *, observing: bool) -> bool:
         core = self._core
         news = answer.commit > core.machine.applied and bool(answer.entries or answer.use_snapshot)
+        heard_s_ago = answer.heard_ms_ago / 1000 if answer.heard_ms_ago < NEVER_MS else inf
         if not observing:
-            core.hear_tell(answer.leader, answer.heard_ms_ago / 1000)
+            core.hear_tell(answer.leader, heard_s_ago)
             if core.leader is None:  # whoever asks this replica is told of that leader, and of its term
                 core.term_seen = max(core.term_seen, answer.term)
             if news and core.log.is_quiet:
                 return True
             self.puller.go_on(core.now)
             return False
-        core.heard_at = max(core.heard_at, core.now - answer.heard_ms_ago / 1000)
+        core.heard_at = max(core.heard_at, core.now - heard_s_ago)
         if answer.leader is None or core.leader is None or answer.term >= core.term_seen:
             core.leader, core.term_seen = answer.leader, answer.term  # both of one peer: nobody led in another's term
         if answer.entries and core.log.is_quiet and answer.entries[0].index <= core.machine.applied + 1:

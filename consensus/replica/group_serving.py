@@ -7,7 +7,7 @@ from collections.abc import Callable
 from consensus.log.log_mirror import LogMirror
 from consensus.raft.messages import LogEntry, SnapshotMeta
 from consensus.replica.epochs import epoch_number, epoch_of
-from consensus.replica.pull import GAP, Piece, PieceRequest, PullAnswer, PullRequest
+from consensus.replica.pull import GAP, NEVER_MS, Piece, PieceRequest, PullAnswer, PullRequest
 from mesh.errors import RefusedError
 from mesh.machine import ASLEEP
 from mesh.names import MeshId, NodeId
@@ -128,7 +128,7 @@ def pull_answer(
         leader=leader,
         term=term,
         configuration=log.configuration_at(applied),
-        heard_ms_ago=min(int(age_s * 1000), 2**53) if age_s != float("inf") else 2**53,
+        heard_ms_ago=min(int(age_s * 1000), NEVER_MS) if age_s != float("inf") else NEVER_MS,
         entries=entries,
         use_snapshot=use_snapshot and after < applied,
     )

@@ -34,6 +34,9 @@ LOOK_AROUND_S = 1.0
 """How often a replica without a leader asks one of its peers, the next one each time; and an observer, when all that
 it can ask are out of touch."""
 
+NEVER_MS = 2**53
+"""The `heard_ms_ago` of a copy that has not heard of a leader since its start."""
+
 STALE_S = 2 * WAIT_S
 """A copy that heard of a leader so long ago is no better than ours: two that copy from each other learn nothing. A
 copy of a copy may be two waiting times old and alive."""

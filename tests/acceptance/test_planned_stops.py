@@ -123,7 +123,7 @@ def filled(mesh: Cluster, size: int) -> Data:
 def start(nodes: Sequence[Daemon], *flags: str) -> None:
     for node in nodes:
         done = node.up(*flags)
-        assert done.status == 0, done.err
+        assert done.status == 0, done.err + Home(node.home).daemon_log.read_text()[-3000:]
 
 
 @pytest.mark.soak_except("n3")
@@ -153,9 +153,11 @@ def test_three_nodes_that_are_stopped_at_the_same_moment_keep_their_votes(mesh: 
 @pytest.mark.soak
 def test_five_stopped_nodes_restart_without_the_last_one(mesh: Cluster) -> None:
     data = filled(mesh, 5)
-    for node in mesh.nodes[:3]:
+    for node in mesh.nodes[:2]:
         assert "warning" not in ok(node, "down").err
         data.write(mesh.nodes[4])
+    assert "warning" not in ok(mesh.nodes[2], "down").err  # some shards have no holder now, but there is a quorum
+    ok(mesh.nodes[4], "nodes", "label", "n5", "has=quorum")
     assert "2 of the voters n3, n4, n5" in ok(mesh.nodes[3], "down").err
     ok(mesh.nodes[4], "down")
     start(mesh.nodes[:4])

@@ -35,4 +35,4 @@ async def find_confinement(config: Config, home: Home, node_id: NodeId) -> Confi
         unsandboxed=config.unsandboxed,
     )
     machine = await trio.to_thread.run_sync(inspect_machine, home.root)
-    return Confinement(groups, probed, explain(probed, machine, only=only))
+    return Confinement(groups, probed, explain(probed, machine, only=only, groups=groups))

@@ -128,10 +128,7 @@ def _kernel() -> Finding:
             missing.append(remedy)
     if missing and _bubblewrap_runs():
         missing.clear()  # an AppArmor profile or a setuid bit lifts the restriction
-    groups = (
-        "cgroups v2 available" if Path("/sys/fs/cgroup/cgroup.controllers").exists() else "cgroups v2 not available"
-    )
-    text = f"Linux {os.uname().release}, {groups}"
+    text = f"Linux {os.uname().release}"
     if missing:
         text += ": the bubblewrap sandbox cannot be used"
     return _finding(not missing, text, "; ".join(missing))
@@ -277,6 +274,10 @@ def _sandbox(node: ThisNode) -> Iterator[Finding]:
         text = f"the {problem['part']} sandbox is unavailable: {problem['reason']}"
         if problem["part"] == "network":
             yield _finding(False, f"{OPEN_NETWORK}: {problem['reason']}", problem["cure"])
+        elif problem["part"] == "cgroups":
+            yield _finding(
+                True, f"note: apps have {problem['reason']}" + (f"; {problem['cure']}" if problem["cure"] else "")
+            )
         elif level == "none":
             yield _finding(False, text, problem["cure"])
         else:

@@ -6,8 +6,7 @@ the limits of `confine.py` (processes, descriptors, file size) and the shim's ow
     version 1   /sys/fs/cgroup/<controller>/<own path>/freecloud-<seed>/<replica>/
                 for the processor freecloud-<seed>.<replica>/: what is idle (`shim_share.py`) gives way at once to its
                 own level of the tree alone, and there the daemon is
-    version 2   /sys/fs/cgroup/<own path>/freecloud-<seed>/<replica>/, the daemon itself moved to a leaf beside it,
-                because there a group either has members or hands on controllers
+    version 2   <delegated group>/freecloud-<seed>/<replica>/; `cgroups_v2.py` finds the delegated group
 
 Processor time is a share, not a quota: a replica may use what nobody else wants, and gets its part when all do.
 Source: the kernel's admin-guide, `cgroup-v1/` and `cgroup-v2.rst`.
@@ -16,15 +15,14 @@ Source: the kernel's admin-guide, `cgroup-v1/` and `cgroup-v2.rst`.
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
 from mesh.dataclass import dataclass
-from scheduler.runtimes.procfs import numbers_in
+from scheduler.runtimes.cgroups_v2 import CONTROLLERS, NotDelegated, Subtree, explain_missing, find_subtree
 from scheduler.runtimes.runtime import ResourceLimits
 
-CONTROLLERS = ("memory", "pids", "cpu")
+UNIFIED_MOUNT = Path("/sys/fs/cgroup")
 ACCOUNTING = "cpuacct"
 """Of version 1, where `cpu` alone does not tell what was used."""
 
@@ -41,17 +39,31 @@ class ControlGroups:
 
     Args:
         roots: A folder for each controller, `v2` where one folder stands for all.
+        subtree: The version 2 subtree behind the root `v2`.
+        reason: Why a controller is missing; "" if none is.
+        cure: What the node's owner can do about that; may be empty.
     """
 
     roots: tuple[tuple[str, Path], ...]
+    subtree: Subtree | None = None
+    reason: str = ""
+    cure: str = ""
 
     def controls(self, controller: str) -> bool:
         """Whether this resource is bounded."""
-        return any(controller in (name, *(CONTROLLERS if name == "v2" else ())) for name, _ in self.roots)
+        if self.subtree is not None and controller in self.subtree.controllers:
+            return True
+        return any(controller == name for name, _ in self.roots)
+
+    def missing(self) -> list[str]:
+        """Return the controllers that do not limit apps on this node."""
+        return [name for name in CONTROLLERS if not self.controls(name)]
 
     def prepare(self, group: str, limits: ResourceLimits) -> tuple[str, ...]:
         """Make the groups of one run, with its limits; returns their folders. Empty groups left over are reused."""
         folders = []
+        if self.subtree is not None:
+            self.subtree.open()
         for name, root in self.roots:
             folder = folder_of(name, root, group)
             folder.mkdir(parents=True, exist_ok=True)
@@ -59,7 +71,9 @@ class ControlGroups:
             if idle.exists():
                 idle.write_text("0")  # as a shim that was killed may have left it: an idle group takes no weight
             for file, value in _settings(name, limits):
-                (folder / file).write_text(value)
+                is_absent = file == "memory.swap.max" and not (folder / file).exists()  # no swap accounting
+                if self.controls(file.partition(".")[0]) and not is_absent:
+                    (folder / file).write_text(value)
             folders.append(str(folder))
         return tuple(folders)
 
@@ -77,44 +91,55 @@ def folder_of(controller: str, root: Path, group: str) -> Path:
 NO_CONTROL_GROUPS = ControlGroups(())
 
 
-def find_control_groups(seed: str) -> ControlGroups:
+def find_control_groups(seed: str, proc: Path = Path("/proc/self")) -> ControlGroups:
     """What this daemon may use; tried, by making a group.
 
     Args:
         seed: Tells this node's groups from another's on the same machine.
+        proc: This process's directory in /proc.
     """
     roots: list[tuple[str, Path]] = []
-    for controllers, mount, own in _hierarchies():
+    reason = "no cgroup controller is mounted for it"
+    for controllers, mount, own in _hierarchies(proc):
+        if controllers == ("v2",):
+            return _unified(mount, own, seed)
         root = mount / own.lstrip("/") / f"freecloud-{seed}"
         try:
-            if controllers == ("v2",):
-                _delegate(mount / own.lstrip("/"))
-                roots.append(("v2", root))
-            else:
-                roots.extend((name, root) for name in controllers)
             for name in controllers:
                 _remove_empty(name, root)
             root.mkdir(exist_ok=True)
             if controllers == ("cpu",):
                 root.rmdir()  # there the replicas' groups stand beside it, not in it
-            if controllers == ("v2",):
-                (root / "cgroup.subtree_control").write_text("+memory +pids +cpu")
-        except OSError:
-            roots = [(name, place) for name, place in roots if place != root]
-    return ControlGroups(tuple(roots))
+        except OSError as error:
+            reason = f"cannot create a cgroup (version 1): {error.strerror}"
+        else:
+            roots.extend((name, root) for name in controllers)
+    return ControlGroups(tuple(roots), reason=reason if set(CONTROLLERS) - dict(roots).keys() else "")
 
 
-def _hierarchies() -> Iterator[tuple[tuple[str, ...], Path, str]]:
+def _unified(mount: Path, own: str, seed: str) -> ControlGroups:
+    try:
+        subtree = find_subtree(mount, own, seed)
+        reason, cure = explain_missing(mount, subtree)
+        _remove_empty("v2", subtree.root)
+    except NotDelegated as error:
+        return ControlGroups((), reason=str(error), cure=error.cure)
+    except OSError as error:
+        return ControlGroups((), reason=f"cannot create a cgroup: {error.strerror}")
+    return ControlGroups((("v2", subtree.root),), subtree, reason, cure)
+
+
+def _hierarchies(proc: Path) -> Iterator[tuple[tuple[str, ...], Path, str]]:
     """Each mounted hierarchy: its controllers, its mount point, this process's group in it."""
     own = {}
-    for line in Path("/proc/self/cgroup").read_text().splitlines():
+    for line in (proc / "cgroup").read_text().splitlines():
         _, controllers, path = line.split(":", 2)
         own[tuple(sorted(controllers.split(",")))] = path
-    for line in Path("/proc/self/mountinfo").read_text().splitlines():
+    for line in (proc / "mountinfo").read_text().splitlines():
         before, _, after = line.partition(" - ")
         kind, _, options = after.split(" ", 2)
         place = Path(before.split(" ")[4])
-        if kind == "cgroup2" and place == Path("/sys/fs/cgroup"):
+        if kind == "cgroup2" and place == UNIFIED_MOUNT:
             yield ("v2",), place, own.get(("",), "/")
         elif kind == "cgroup":
             names = tuple(sorted(set(options.split(",")) & {*CONTROLLERS, ACCOUNTING}))
@@ -123,21 +148,6 @@ def _hierarchies() -> Iterator[tuple[tuple[str, ...], Path, str]]:
             mounted = next((key for key in own if names and set(names) <= set(key)), None)
             if mounted is not None:
                 yield names, place, own[mounted]
-
-
-def _delegate(group: Path) -> None:
-    """Version 2: hand the controllers on to the groups below, after this daemon has become a leaf."""
-    available = (group / "cgroup.controllers").read_text().split()
-    if not set(CONTROLLERS) <= set(available):
-        raise OSError("not all cgroup controllers are delegated")
-    members = numbers_in(str(group / "cgroup.procs"))
-    if set(members) - {os.getpid()} and group.parent != Path("/sys/fs"):
-        raise OSError("other processes share this daemon's cgroup")
-    if os.getpid() in members:
-        leaf = group / "freecloud-daemon"
-        leaf.mkdir(exist_ok=True)
-        (leaf / "cgroup.procs").write_text(str(os.getpid()))
-    (group / "cgroup.subtree_control").write_text("+memory +pids +cpu")
 
 
 def _remove_empty(controller: str, root: Path) -> None:

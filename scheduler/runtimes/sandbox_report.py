@@ -12,6 +12,7 @@ from pathlib import Path
 from mesh.dataclass import dataclass
 from mesh.loop.linux_calls import process_descriptor
 from scheduler.runtimes import confine
+from scheduler.runtimes.cgroups import NO_CONTROL_GROUPS, ControlGroups
 from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.sandbox import Rung, closed_ancestor
 from scheduler.runtimes.sandbox_probe import (
@@ -26,6 +27,7 @@ from scheduler.runtimes.sandbox_probe import (
 )
 
 NETWORK = "network"
+CGROUPS = "cgroups"
 RESTART = "then restart the node"
 UNSANDBOXED = "or restart the node with --unsandboxed (FREECLOUD_UNSANDBOXED=true) if you trust every app in the mesh"
 
@@ -66,7 +68,7 @@ class Machine:
 class Problem:
     """Why one sandbox level, or the network filter, is unavailable."""
 
-    part: str  # a sandbox level, or NETWORK
+    part: str  # a sandbox level, NETWORK or CGROUPS
     reason: str
     cure: str  # "" if none is known
 
@@ -94,14 +96,19 @@ class SandboxReport:
             summary = "no sandbox is in use, so apps have full access to this machine (--unsandboxed)"
         else:
             summary = f"no sandbox is available, so this node runs no apps; fix one of the causes below, {UNSANDBOXED}"
-        return [summary, *map(str, self.problems)]
+        return [summary, *self._lines()]
 
     def log_lines(self) -> list[str]:
         """Return the lines for the events and daemon.log, which also say why a weaker level is in use."""
-        return [str(problem) for problem in self.problems] if self.is_sandboxed else self.warnings()
+        return self._lines() if self.is_sandboxed else self.warnings()
+
+    def _lines(self) -> list[str]:
+        return [str(problem) for problem in self.problems if problem.part != CGROUPS]  # only `doctor` reports that
 
 
-def explain(probed: Probed, machine: Machine, *, only: Rung | None = None) -> SandboxReport:
+def explain(
+    probed: Probed, machine: Machine, *, only: Rung | None = None, groups: ControlGroups = NO_CONTROL_GROUPS
+) -> SandboxReport:
     """Turn the result of a probe into reasons and cures.
 
     Args:
@@ -121,6 +128,10 @@ def explain(probed: Probed, machine: Machine, *, only: Rung | None = None) -> Sa
     if sandbox is not None and is_sandboxed and not sandbox.brokered:
         found.append((NETWORK, *_network(probed.network_error, machine)))
     problems = tuple(Problem(part, reason, cure and f"{cure}, {RESTART}") for part, reason, cure in found)
+    if sandbox is not None and groups.reason:
+        problems += (
+            Problem(CGROUPS, f"no cgroup limits on {', '.join(groups.missing())}: {groups.reason}", groups.cure),
+        )
     return SandboxReport(takes_apps=sandbox is not None, is_sandboxed=is_sandboxed, problems=problems)
 
 

@@ -12,9 +12,10 @@ from typing import Any, cast
 
 import pytest
 
-from cli.commands.doctor import _daemon
+from cli.commands.doctor import _daemon, _sandbox
 from daemon.client import Client
 from daemon.version import VERSION
+from scheduler.runtimes.cgroups import ControlGroups
 from scheduler.runtimes.sandbox import Rung
 from scheduler.runtimes.sandbox_probe import (
     NEEDS_CAPABILITIES,
@@ -155,3 +156,13 @@ async def test_the_error_of_an_installed_bubblewrap_is_reported(home: Path, monk
     problem, setting = explain(probed, inspect_machine(home), only=Rung.BUBBLEWRAP).problems
     assert problem.reason == "the installed bubblewrap is too old (bwrap: Unknown option --unshare-cgroup-try)"
     assert "setting is bubblewrap" in setting.reason
+
+
+def test_doctor_notes_missing_cgroups_without_a_warning() -> None:
+    groups = ControlGroups((), reason="it was started from a shell", cure="install the service")
+    sandbox = replace(bare_sandbox(), rung=Rung.BUBBLEWRAP, brokered=True)
+    report = explain(Probed(sandbox, ()), LAPTOP, groups=groups)
+    assert (report.warnings(), report.log_lines()) == ([], [])
+    node = {"sandbox": "bubblewrap", "sandbox_problems": [asdict(problem) for problem in report.problems]}
+    text = "note: apps have no cgroup limits on memory, pids, cpu: it was started from a shell; install the service"
+    assert list(_sandbox(node))[1:] == [{"ok": True, "text": text, "hint": ""}]

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from cli.service.processes import Daemon
     from cli.service.unit import Settings
     from daemon.config.home import Home
+    from daemon.documents.status import Status
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -94,16 +95,28 @@ def run_install(options: argparse.Namespace) -> int:
     variables = unit.render_variables(private)
     service.manager.keep_running()
     status = service.install(text, variables, home, outside)
+    if outside is not None and "key-descriptor" in outside.flags() and not settings.has_join_secret(merged):
+        output.warn("the service has no join secret; run this again with FREECLOUD_JOIN_SECRET set to keep it")
+    _report(service, home, status, as_json=options.json)
+    if not options.json:
+        _note_unlimited_apps(home, outside)
+    return 0
+
+
+def _report(service: Service, home: Home, status: Status, *, as_json: bool) -> None:
+    from cli.commands.doctor import SANDBOX_WARNINGS
+
     addresses = status["node"]["addresses"]
-    if options.json:
+    if as_json:
         installed: ServiceInstalled = {**_described(service, home), "addresses": addresses}
         output.result(installed)
-        return 0
+        return
+    for warning in status["warnings"]:
+        if warning.startswith(SANDBOX_WARNINGS):
+            output.warn(warning)
     output.fields({name: str(address) for name, address in addresses.items() if address})
     log = service.manager.command("journalctl", "-u", service.name)
     output.note(f"installed {service.path}; the node is running and starts at boot. See its log with `{log}`.")
-    _note_unlimited_apps(home, outside)
-    return 0
 
 
 def run_uninstall(options: argparse.Namespace) -> int:
@@ -182,4 +195,4 @@ def _note_unlimited_apps(home: Home, outside: Daemon | None) -> None:
     from cli.service.processes import shims_of
 
     if outside is not None and shims_of(home):
-        output.note("running apps were not interrupted; they get cgroup limits at the next `freecloud apps restart`")
+        output.note("running apps were not interrupted; `freecloud apps restart` moves them to the service's cgroups")

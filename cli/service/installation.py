@@ -68,7 +68,7 @@ class Service:
         was_running = self.main_pid() != 0
         try:
             self._write(text.encode(), variables.encode())
-            self.manager.run("enable", self.name)
+            self.manager.run("enable", "--no-reload", self.name)
             if outside is not None:
                 outside.stop(home)
             return self._start(home)
@@ -100,7 +100,7 @@ class Service:
         self.manager.run("daemon-reload")
 
     def _remove(self) -> None:
-        self.manager.run("disable", "--now", self.name)
+        self.manager.run("disable", "--no-reload", "--now", self.name)
         self._forget_failures()
         self.path.unlink()
         self.environment_file.unlink(missing_ok=True)

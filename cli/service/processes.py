@@ -36,7 +36,7 @@ class Daemon:
         pid = daemon_pid(home)
         if pid is None:
             return None
-        command = [word for word in _words(pid, "cmdline") if not word.startswith(("--ready-desc", "--join-desc"))]
+        command = _words(pid, "cmdline")
         if "daemon" not in command:
             why = f"its pid {pid} is not a daemon here, so it probably runs in a container"
             raise FailedError(f"cannot take over the daemon in {home.root}", why=why, hint="stop it first")
@@ -54,10 +54,10 @@ class Daemon:
             raise FailedError(f"the running daemon (pid {self.pid}) did not stop within {DAEMON_STOP_S:.0f} s")
 
     def start_again(self, home: Home) -> None:
-        """Start it in the background with the same command line."""
+        """Start it in the background with the same settings. The pipes that its starter passed are gone."""
         with open(home.daemon_log, "ab", opener=lambda path, flags: os.open(path, flags, 0o600)) as log:
             subprocess.Popen(
-                self.command,
+                [word for word in self.command if not word.partition("=")[0].endswith("-descriptor")],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

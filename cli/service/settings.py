@@ -16,6 +16,7 @@ from cli.service.hooks import has_address
 from cli.service.processes import Daemon
 from cli.service.unit import Settings
 from daemon.child_env import child_env
+from daemon.config import join_secret
 from daemon.config.config import SETTINGS, Config, load_config, split_address
 from daemon.config.home import Home, load_ports
 from daemon.config.remembered import given_values
@@ -26,7 +27,7 @@ ADDRESSES = {"listen": "mesh"} | {name: name for name in ("advertise", "http", "
 
 PATHS = ("tls_cert", "tls_key", "acme_ca_bundle")
 PASSPHRASE_FILE = "FREECLOUD_PASSPHRASE_FILE"
-VARIABLES = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "SSL_CERT_FILE", "FREECLOUD_SANDBOX")
+VARIABLES = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "SSL_CERT_FILE", "FREECLOUD_SANDBOX", join_secret.FILE_VARIABLE)
 PRIVATE_VARIABLES = re.compile(r"(https?|all|no)_proxy|(pip|npm_config)_\w+", re.IGNORECASE | re.ASCII)
 """The daemon uses these for links and builds. They may contain passwords, and every user can read a unit."""
 
@@ -41,7 +42,7 @@ def from_command(options: argparse.Namespace, home: Home, environment: Mapping[s
         credential = "LoadCredentialEncrypted", _absolute(options.encrypted_passphrase_file)
     elif named := options.passphrase_file or environment.get(PASSPHRASE_FILE):
         credential = "LoadCredential", _absolute(named)
-    return Settings(flags | {"home": str(home.root)}, _variables(environment), credential)
+    return Settings(flags | {"home": str(home.root)}, _variables(environment, Path()), credential)
 
 
 def from_daemon(daemon: Daemon, home: Home) -> Settings:
@@ -50,22 +51,29 @@ def from_daemon(daemon: Daemon, home: Home) -> Settings:
     The mesh remembers the name, zone and labels, and the state directory remembers most other settings. An address that
     was named is named again, at its present value, so that it never falls back to another port.
     """
-    named = given_values([*ADDRESSES, "unsandboxed"], daemon.flags(), daemon.environment, paths=())
+    named = given_values([*ADDRESSES, "peers", "unsandboxed"], daemon.flags(), daemon.environment, paths=())
     ports = load_ports(home)
     flags = {name: ports.get(ADDRESSES.get(name, ""), value) for name, value in named.items()}
     path = daemon.environment.get(PASSPHRASE_FILE)
     credential = ("LoadCredential", _absolute(daemon.directory / path)) if path else None
-    return Settings(flags, _variables(daemon.environment), credential)
+    return Settings(flags, _variables(daemon.environment, daemon.directory), credential)
 
 
 def merge(old: Settings, new: Settings) -> Settings:
     flags, environment = {**old.flags, **new.flags}, {**old.environment, **new.environment}
     if "advertise" not in new.flags and new.flags.get("listen") not in (None, old.flags.get("listen")):
         flags.pop("advertise", None)  # it led to the old address
+    if has_join_secret(new):  # the daemon refuses both variables at once
+        for name in {join_secret.VARIABLE, join_secret.FILE_VARIABLE} - new.environment.keys():
+            environment.pop(name, None)
     if "PATH" in old.environment and "PATH" in new.environment:  # sudo and ssh have a shorter one than a login shell
         both = f"{old.environment['PATH']}:{new.environment['PATH']}"
         environment["PATH"] = ":".join(dict.fromkeys(both.split(":")))
     return Settings(flags, environment, new.credential or old.credential)
+
+
+def has_join_secret(settings: Settings) -> bool:
+    return bool(settings.environment.keys() & {join_secret.VARIABLE, join_secret.FILE_VARIABLE})
 
 
 def split_private(settings: Settings) -> tuple[Settings, dict[str, str]]:
@@ -89,6 +97,7 @@ def checked(settings: Settings) -> Config:
             raise UsageError(f"cannot use the passphrase in {path}", why=why, hint="name one with --passphrase-file")
         if key == "LoadCredential":
             environment[PASSPHRASE_FILE] = path
+    join_secret.read_join_key(environment)
     return load_config(settings.flags, environment)
 
 
@@ -113,12 +122,16 @@ def check_hosts(config: Config, given: Settings) -> None:
             raise UsageError(f"cannot listen on {host}", why="it is not an address of this machine")
 
 
-def _variables(environment: Mapping[str, str]) -> dict[str, str]:
+def _variables(environment: Mapping[str, str], directory: Path) -> dict[str, str]:
     kept = {
         name: value
         for name, value in child_env(environment).items()
         if value and (name in VARIABLES or PRIVATE_VARIABLES.fullmatch(name))
     }
+    if secret := environment.get(join_secret.VARIABLE):
+        kept[join_secret.VARIABLE] = secret
+    for name in kept.keys() & {"SSL_CERT_FILE", join_secret.FILE_VARIABLE}:
+        kept[name] = _absolute(directory / kept[name])
     if entries := [entry for entry in kept.pop("PATH", "").split(":") if entry.startswith("/")]:
         kept["PATH"] = ":".join(dict.fromkeys(entries))
     return kept

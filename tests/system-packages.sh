@@ -4,8 +4,6 @@
 set -u
 wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools openssh-client postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn varnish"
 [ "${1-}" != soak ] || wanted="$wanted podman netavark aardvark-dns buildah runc debootstrap ruby-activerecord ruby-railties ruby-pg openssh-server"
-wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn varnish"
-[ "${1-}" != soak ] || wanted="$wanted podman netavark aardvark-dns buildah runc debootstrap ruby-activerecord ruby-railties ruby-pg"
 # A virtual machine with systemd, for tests/acceptance/test_systemd.py.
 [ "${1-}" != soak ] || wanted="$wanted user-mode-linux systemd libpam-systemd e2fsprogs procps"
 # These programs are not in Debian. Their tests skip unless micromamba is there to install conda-forge's builds.

@@ -12,7 +12,7 @@ import pytest
 from tests.e2e.vm import USER, Machine, machine
 from tests.tools.schema_check import misfits_printed
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.soak, pytest.mark.deadline(1800)]
 
 WEB = """\
 import os, signal, socket, sys, uuid
@@ -98,6 +98,7 @@ class Node:
 def vm(tmp_path: Path) -> Iterator[Machine]:
     with machine(tmp_path) as booted:
         yield booted
+        (tmp_path / "journal").write_text(booted.run("journalctl --no-pager").out)
 
 
 def test_a_system_service_takes_over_a_daemon_and_keeps_its_apps(vm: Machine) -> None:

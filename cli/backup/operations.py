@@ -23,15 +23,18 @@ if TYPE_CHECKING:
 
 SUFFIX = ".fcbackup"
 WARNINGS_MAX = 1000
+ELECTION_S = 15.0
 LEVEL = 21
 """The feature level of the first daemons that have the backup routes."""
 
 
 def mesh_id(client: Client) -> str:
     """Return the id of the node's mesh, or raise if it cannot make or take a backup now."""
-    status = client.get("/v1/status")
-    if not status["quorum"]["has_quorum"]:
-        raise NoQuorumError("the mesh has no quorum", hint="see `freecloud status`")
+    deadline = time.monotonic() + ELECTION_S
+    while not (status := client.get("/v1/status"))["quorum"]["has_quorum"]:
+        if time.monotonic() > deadline:
+            raise NoQuorumError("the mesh has no quorum", hint="see `freecloud status`")
+        time.sleep(0.2)
     if (level := status["mesh"]["feature_level"]) < LEVEL:
         why = f"they need feature level {LEVEL}, and the mesh is at {level}"
         hint = "upgrade every node; until then, use `freecloud db backup` and `freecloud storage sync --down`"

@@ -72,6 +72,11 @@ def _save_app(archive: SectionWriter, context: Context, app: dict[str, Any]) -> 
             archive.add("bundle", {"app": name, "bundle": bundle}, chain([first], pieces))
     order = {app["previous_stable"]: 1, app["current"]: 0}
     for release in sorted(releases, key=lambda each: (order.get(each["number"], 2), -each["number"])):
+        if release["released_ms"] >= context.started_ms:
+            context.warn(
+                f"the release command of {name}, release {release['number']}, finished during the backup, so the saved "
+                "databases may lack its changes; make another backup"
+            )
         archive.add("release", {"app": app, "release": release})
 
 

@@ -100,8 +100,11 @@ def restore(location: Location, passphrase: Callable[[], str], context: Context)
         if reader.manifest["id"] != report["id"]:
             raise ConflictError(f"{location.name} was replaced while it was being verified")
         target.begin(context)
+        finished = target.finished_sections(context)
         for name, entries in groupby(reader.entries(), lambda entry: entry.section):
-            sections.load(name).restore(entries, context)
+            if name not in finished:  # apps that have started since may have written to it
+                sections.load(name).restore(entries, context)
+                target.mark_finished(context, name)
     target.finish(context)
     return report
 

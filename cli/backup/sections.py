@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import importlib
+import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol, cast
 
@@ -38,6 +39,7 @@ class Context:
     warn: Callable[[str], None]
     archive_id: str = ""
     resuming: bool = False  # an earlier restore of this archive was interrupted
+    started_ms: int = field(default_factory=lambda: time.time_ns() // 1_000_000)
     no_expiry: bool = False  # leave out the buckets' expiry rules when restoring
 
 

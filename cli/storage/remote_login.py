@@ -9,6 +9,7 @@ import argparse
 import os
 import sys
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -78,7 +79,7 @@ def rotate(options: argparse.Namespace) -> int:
         what, hint = f"vault entry {entry} is for another bucket", "remove the remote and add it again"
         raise RefusedError(what, hint=hint, code="remote.mismatch")
     token = _tested_login(options, remote, "the stored credential is unchanged").encode()
-    is_same = old is not None and login_in(old).encode() == token
+    is_same = old is not None and replace(login_in(old), prefix=remote["prefix"]).encode() == token
     issued_ms = old.issued_ms if old is not None and is_same else _now_ms()
     is_off = options.no_rotate or (old is not None and old.rotation == OFF)
     stored = vault.write(Credential(entry, token, issued_ms, rotation=OFF if is_off else AUTO), vault.revision(entry))

@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from cli import output
@@ -21,7 +22,7 @@ from daemon.client import Client, segment
 from daemon.providers.vault import vault_status
 from daemon.remotes.login import RemoteLogin, login_in
 from mesh.errors import FreecloudError, MissingError, RefusedError
-from scheduler.providers.remote_entries import entry_of
+from scheduler.providers.remote_entries import entry_of, restored_prefix
 
 if TYPE_CHECKING:
     from daemon.documents.files import FilesChecked
@@ -77,7 +78,8 @@ def _login(options: argparse.Namespace, client: Client, has_entry: bool) -> Remo
         hint = f"store one with `freecloud storage remote rotate {options.name}`, or pass --keep-data"
         why = "the vault has no credential for it"
         raise MissingError(f"cannot delete the chunks of remote {options.name}", why=why, hint=hint)
-    return login_in(entry.credential)
+    login = login_in(entry.credential)  # after a restore, its prefix is that of the original mesh
+    return replace(login, prefix=restored_prefix(login.prefix, client.get("/v1/status")["mesh"]["id"]))
 
 
 def _restore_last_copies(client: Client, name: str) -> None:

@@ -34,7 +34,7 @@ from daemon.services import Services
 from daemon.sql import attaching
 from mesh.errors import ConflictError, FreecloudError, UpgradeNeeded, UsageError
 from query.attached.address import parse_url
-from scheduler.providers.remote_entries import remote_of
+from scheduler.providers.remote_entries import remote_of, restored_prefix
 from scheduler.providers.vault.keys import read_header
 
 Fields = dict[str, Any]
@@ -171,7 +171,7 @@ async def _remote(services: Services, fields: Fields) -> list[str]:
     """Add a remote under this mesh's own prefix, so that its cleanup never deletes the old mesh's chunks."""
     mesh = services.ledger.state.mesh
     assert mesh is not None, "the read barrier has passed"
-    remote = RemoteRecord(prefix=f"freecloud/{mesh.mesh_id}/", **fields)
+    remote = RemoteRecord(**fields | {"prefix": restored_prefix(fields["prefix"], mesh.mesh_id)})
     await change_records(services, lambda known: {remote.name: remote, **known}, deadline=change_deadline(services))
     return [
         f"remote {remote.name} has no keeper; run `freecloud vault allow {remote.entry}` with the old vault passphrase",
@@ -235,6 +235,9 @@ STEPS: dict[str, tuple[Callable[[Services, Fields], Awaitable[list[str]]], dict[
     "release": (releases.restore_release, _all(app="object", release="object")),
     "domain": (_domain, _all(name="string", app="string", by_command="boolean")),
     "site": (_site, _all(**_SITE)),
-    "remote": (_remote, _all(name="string", kind="string", settings="object", cap_bytes="integer", added_ms="integer")),
+    "remote": (
+        _remote,
+        _all(name="string", kind="string", settings="object", prefix="string", cap_bytes="integer", added_ms="integer"),
+    ),
     "old_nodes": (_old_nodes, _all(**_NODES, had_https="boolean", had_schedule="boolean", api_tokens="integer")),
 }

@@ -147,8 +147,8 @@ def _sites(state: LedgerState) -> Iterator[Record]:
 
 def _remotes(services: Services) -> Iterator[Record]:
     for remote in read_records(services).values():
-        sizes = {"cap_bytes": remote.cap_bytes, "added_ms": remote.added_ms}
-        yield "remote", {"name": remote.name, "kind": remote.kind, "settings": remote.settings, **sizes}
+        place = {"prefix": remote.prefix, "cap_bytes": remote.cap_bytes, "added_ms": remote.added_ms}
+        yield "remote", {"name": remote.name, "kind": remote.kind, "settings": remote.settings, **place}
 
 
 def _old_nodes(state: LedgerState) -> dict[str, Any]:

@@ -11,6 +11,7 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from itertools import islice
 from typing import Any, BinaryIO
 
@@ -58,7 +59,7 @@ def _decrypt(job: dict[str, Any]) -> RemoteLogin:
     if not login.is_for(job["kind"], job["settings"], job["prefix"]):
         what, hint = f"vault entry {job['name']} is for another bucket", "remove the remote and add it again"
         raise RefusedError(what, hint=hint, code="remote.mismatch")
-    return login
+    return replace(login, prefix=job["prefix"])
 
 
 class _Server:

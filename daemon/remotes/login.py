@@ -14,6 +14,7 @@ from dataclasses import asdict, field
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError
 from scheduler.providers.credential import Credential
+from scheduler.providers.remote_entries import restored_prefix
 from storage.backends.base import Backend, BackendError, open_backend
 from storage.backends.settings import check_credential
 from storage.maintenance.remote_inventory import CHUNKS_MAX
@@ -32,7 +33,10 @@ class RemoteLogin:
         return json.dumps(asdict(self), sort_keys=True)
 
     def is_for(self, kind: str, settings: dict[str, str], prefix: str) -> bool:
-        return (self.kind, self.settings, self.prefix) == (kind, settings, prefix)
+        """Check that a remote has this address. In a restored mesh, its prefix is a folder below the signed one."""
+        found = re.search(r"/restored/([a-z0-9]+)/$", prefix)
+        restored = restored_prefix(self.prefix, found[1]) if found else self.prefix
+        return (self.kind, self.settings) == (kind, settings) and prefix in (self.prefix, restored)
 
     def open(self) -> Backend:
         return open_backend(self.kind, self.settings, self.credential)

@@ -17,6 +17,15 @@ def remote_of(entry: str) -> str:
     return entry.removeprefix(PREFIX) if entry.startswith(PREFIX) else ""
 
 
+def restored_prefix(prefix: str, mesh_id: str) -> str:
+    """Return the prefix that a mesh uses at a remote that was added under `prefix`, perhaps by another mesh.
+
+    A mesh that was restored from a backup gets a folder of its own, so neither mesh deletes the other's chunks.
+    """
+    first = prefix.partition("restored/")[0]
+    return first if first.endswith(f"/{mesh_id}/") else f"{first}restored/{mesh_id}/"
+
+
 def due_ms(rotation: str, issued_ms: int, *, is_exposed: bool) -> int | None:
     """Return the time from which the user is asked for a new credential, or None for never."""
     if is_exposed:

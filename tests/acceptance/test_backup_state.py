@@ -96,6 +96,7 @@ def fill_settings(world: World) -> None:
     world.token = old.client.post("/v1/tokens", {"name": "ci", "scopes": ["deploy"], "life_ms": 10**9})["token"]
     world.key = create_key(old, "site")
     s3_client(old, world.key).put_object(Bucket="site", Key="index.html", Body=b"hello")
+    s3_client(old, world.key).put_object(Bucket="site", Key="large", Body=bytes(range(256)) * 2048)
     run(old, "storage", "public", "site", "--website")
     old.client.call("PUT", "/v1/cdn/site", body={"urls": ["http://127.0.0.1:9"]})
     old.client.post("/v1/telemetry", {"kind": "webhook", "url": world.hook.url})
@@ -227,7 +228,7 @@ def test_a_token_works_with_the_pin_in_the_warning(world: World, new: Daemon) ->
 
 def test_storage_settings_destinations_and_sites_are_back(world: World, new: Daemon) -> None:
     assert s3_client(new, world.key).get_object(Bucket="site", Key="index.html")["Body"].read() == b"hello"
-    assert [each["bucket"] for each in new.client.get("/v1/public")["buckets"]] == ["site"]
+    assert [each["name"] for each in new.client.get("/v1/public")["buckets"]] == ["site"]
     assert new.client.get("/v1/cdn/site")["urls"] == ["http://127.0.0.1:9"]
     assert [each["site_id"] for each in new.client.get("/v1/sites")["sites"]] == ["prj_1"]
     before = len(world.hook.requests)
@@ -244,17 +245,25 @@ def test_the_vault_opens_and_the_copy_rotates_no_token_by_itself(world: World, n
     assert "freecloud vault allow vercel" in world.warnings
     run(new, "vault", "unlock")
     run(new, "vault", "allow", "vercel")
-    run(new, "vault", "allow", "remote-far")
-    (remote,) = wait_until(
-        "the remote works", lambda: [each for each in new.client.get("/v1/remotes")["remotes"] if each["state"] == "ok"]
-    )
-    assert remote["prefix"] == f"freecloud/{new.status()['mesh']['id']}/"
     time.sleep(5)  # a due rotation would begin three seconds after the unlock
     assert token() == world.vercel.token and world.vercel.token in world.vercel.tokens
     assert any("restored from a backup" in each for each in new.status()["warnings"])
     new.run("vault", "rotate", "vercel")
     assert token() != world.vercel.token
     assert not any("restored from a backup" in each for each in new.status()["warnings"])
+
+
+def test_the_copy_uses_its_own_folder_at_a_remote_and_deletes_only_that(world: World, new: Daemon) -> None:
+    def chunks(prefix: str) -> list[str]:
+        return [key for key in list(world.remote.objects) if key.startswith(f"{prefix}chunks/")]
+
+    old, own = (node.client.get("/v1/remotes")["remotes"][0]["prefix"] for node in (world.old, new))
+    assert own == f"{old}restored/{new.status()['mesh']['id']}/"
+    before = wait_until("the original has copied its chunk", lambda: chunks(old))
+    run(new, "vault", "allow", "remote-far")
+    wait_until("the copy has copied its chunk", lambda: chunks(own))
+    run(new, "storage", "remote", "remove", "far", "--delete-data")
+    assert (chunks(old), chunks(own)) == (before, [])
 
 
 def test_a_mesh_with_data_is_refused_by_name(world: World, new: Daemon) -> None:
@@ -286,9 +295,11 @@ def test_an_interrupted_restore_is_repeated_and_another_archive_is_refused(
         for kind, fields, cause in (("secret", secret, "do not copy"), ("secret", {}, "missing"), ("x", {}, "unknown")):
             with pytest.raises(FreecloudError, match=cause):
                 node.client.post("/v1/backup/state", {"kind": kind, "fields": json.dumps(fields)})
+        node.client.post("/v1/db/query", {"sql": "CREATE TABLE since (n int)"})
         node.kill_daemon()
         assert replace(node).up().status == 0
         assert "start a node with `--https`" in run(node, "backup", "restore", world.archive).err
+        assert node.client.post("/v1/db/query", {"sql": "SELECT count(*) FROM since"})["rows"] == [[0]]
         web = node.client.get("/v1/apps/web")
         assert (web["healthy"], sorted(each["release"] for each in web["releases"])) == (2, list(range(4, 14)))
         assert not any("restore has not finished" in each for each in node.status()["warnings"])

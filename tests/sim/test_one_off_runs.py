@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
+from consensus.ledger import apply_apps
 from consensus.ledger.ledger_entries import Entry, PutRelease, RemoveApp
-from consensus.ledger.ledger_runs import AppRuns, RestartApp, Runs, RunState, for_runs
-from consensus.ledger.records import Release, ReleaseState
+from consensus.ledger.ledger_runs import AppRuns, RestartApp, RestoreRelease, Runs, RunState, for_runs
+from consensus.ledger.records import App, Release, ReleaseState
 from scheduler.manifest.manifest import CronJob, Manifest, Resources, encode_manifest
 from scheduler.planning import reconcile
 from tests.sim.checkers.violation import Violation
@@ -110,6 +111,30 @@ def test_commands_run_at_most_once_and_before_the_replicas(seed: int) -> None:
     story.run()
     assert story.settles() or story.cluster.majority_is_lost(frozenset(story.world.hosts))
     assert len(story.commands.all) >= 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(sized(1, full=20)))
+def test_a_restored_app_runs_without_its_release_command(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The client repeats the entry under faults, as a repeated restore does."""
+    monkeypatch.setattr(apply_apps, "RESTORE_LEVEL", 0)  # simulated nodes announce a lower level
+    story = Story(4 * seed)
+    monkeypatch.setattr(story.commands, "check_released", lambda app, bundle: None)  # it ran in the old mesh
+    manifest = Manifest(APP, "serve", resources=Resources(cpu=0.01), health=HEALTH, release_command="0.5 ok")
+    release = Release(APP, 7, "7" * 64, 1, encode_manifest(manifest), "", 0, ())
+    entry = for_runs(RestoreRelease(App(APP, 7, 0, 2, ReleaseState.STABLE, "", 0, 1), release, is_released=True))
+    agenda, director = story.world.agenda, Director(story.world)
+    story.cluster.bootstrap(BOOTSTRAP_S)
+    director.begin()
+    for attempt in range(12):
+        if attempt == 6:
+            director.stop()
+            story.world.calm(frozenset(story.world.hosts))
+        story._propose(entry)
+        agenda.run_until(agenda.now + 5.0)
+    state = story.cluster.final_state()
+    assert [number for app, number in state.releases if app == APP] == [7] and not story.commands.all
+    assert [each.release for each in state.assignments.values() if each.app == APP] == [7, 7]
 
 
 def _forget_slots(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,6 +16,7 @@ from daemon.api.schemas import components
 from daemon.documents import (
     alerts,
     apps,
+    backup,
     backup_schedule,
     cdn,
     certificate,
@@ -72,6 +73,7 @@ SUBJECTS = (
     system,
     recovery,
     backup_schedule,
+    backup,
     cli.documents,
     problem,
 )

@@ -21,7 +21,9 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.ledger_vault import VaultSnapshot
 from consensus.ledger.records import ApiToken, App, Release, SecretRecord
 from daemon.backup.secret_kinds import TREATMENTS, treatment_of
+from daemon.remotes.login import RemoteLogin
 from daemon.remotes.records import RemoteRecord
+from scheduler.providers.remote_entries import restored_prefix
 from tests.unit.test_house import PACKAGES
 
 ROOT = Path(__file__).parents[3]
@@ -44,7 +46,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     DomainsSnapshot: ("domains", {"nodes": NODES, "orders attempts_ms": HISTORY}),
     Domain: ("name app by_command", {"index": DERIVED}),
     SiteRecord: ("app provider name workspace site_id url project", {"published_ms": HISTORY}),
-    RemoteRecord: ("name kind settings cap_bytes added_ms", {"prefix": DERIVED}),
+    RemoteRecord: ("name kind settings prefix cap_bytes added_ms", {}),
 }
 """For each record: the fields that are saved, and those that are left out, by reason."""
 
@@ -99,3 +101,16 @@ def test_each_kind_of_hidden_secret_has_a_treatment() -> None:
     assert {path for path in writers if not path.startswith("daemon/backup/schedule/")} == set(WRITERS)
     assert all(map(treatment_of, WRITERS.values()))
     assert treatment_of("new-kind:x") is None
+
+
+def test_a_remotes_credential_is_valid_only_for_its_own_prefix_and_the_folders_of_restored_meshes() -> None:
+    first = "freecloud/aaa/"
+    second = restored_prefix(first, "bbb")
+    third = restored_prefix(second, "ccc")
+    assert (restored_prefix(first, "aaa"), second, third) == (first, f"{first}restored/bbb/", f"{first}restored/ccc/")
+    for signed in (first, second):
+        login = RemoteLogin("s3", {}, signed, {})
+        assert all(login.is_for("s3", {}, prefix) for prefix in (signed, third))
+        others = ("freecloud/bbb/", "", f"{first}restored/../", f"{first}restored/../../x/")
+        assert not any(login.is_for("s3", {}, prefix) for prefix in others)
+    assert not RemoteLogin("s3", {}, second, {}).is_for("s3", {}, first)

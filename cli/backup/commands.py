@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -46,6 +47,7 @@ def create(options: argparse.Namespace) -> int:
     with _context(options) as context:
         name = operations.file_name(operations.mesh_id(context.client), time.time())
         location = locations.destination(options, name)
+        signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwinding removes the unfinished archive
         try:
             report = operations.create(location, ArchiveKey.new(passphrase.new(options)), context)
         except BrokenPipeError as error:  # `main` would take it for a pager that has quit, and exit with 0

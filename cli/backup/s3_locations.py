@@ -100,7 +100,8 @@ def resolve(options: argparse.Namespace, *, writing: bool, is_prefix: bool = Fal
         "region": _setting(options, "region", "AWS_REGION", "AWS_DEFAULT_REGION"),
         "allow_http": "true" if options.allow_http else "",
     }
-    settings, bundle = check_settings("s3", given), os.environ.get("AWS_CA_BUNDLE")
+    settings = check_settings("s3", given)
+    bundle = os.environ.get("AWS_CA_BUNDLE") if settings["endpoint"].startswith("https:") else None
     access = Access(settings, _credential(options), read_text(Path(bundle), CA_BYTES_MAX) if bundle else "")
     if writing:
         _refuse_own_mesh(Client(home_of(options) / "run" / "daemon.sock"), access)

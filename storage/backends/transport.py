@@ -39,6 +39,7 @@ MESSAGE_CHARS_MAX = 200
 SECRET_CHARS_MIN = 4
 SECRETS_MAX = 16
 PAGES_MAX = 100_000
+SLICE_BYTES = 256 * 1024
 
 logging.getLogger("httpx").disabled = True  # it logs each URL
 
@@ -239,7 +240,10 @@ class _Connection:
         try:
             self._client.cookies.clear()
             options, received = {"trace": self._watch}, bytearray()
-            with self._client.stream(method, url, content=body, headers=headers, extensions=options) as response:
+            content: bytes | Iterator[bytes] | None = body
+            if body is not None and len(body) > OBJECT_BYTES_MAX:
+                content, headers = _slices(body), {**headers, "content-length": str(len(body))}
+            with self._client.stream(method, url, content=content, headers=headers, extensions=options) as response:
                 for part in response.iter_raw():
                     received += part
                     if len(received) > OBJECT_BYTES_MAX:
@@ -271,6 +275,12 @@ class _Connection:
             if self._socket is not None:
                 with suppress(OSError):  # the service has closed it
                     self._socket.shutdown(socket.SHUT_RDWR)
+
+
+def _slices(body: bytes) -> Iterator[bytes]:
+    """Hand a large body to httpx in pieces. It would copy a whole one, and keep it until a garbage collection."""
+    for start in range(0, len(body), SLICE_BYTES):
+        yield body[start : start + SLICE_BYTES]
 
 
 @cache

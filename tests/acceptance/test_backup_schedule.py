@@ -166,12 +166,14 @@ def round_trip(node: Daemon, service: Any) -> None:
     assert wait_until("the backup is made", lambda: schedule_of(node)["last_success"], 120)["warnings"] == []
     node.client.delete(PATH)
     assert not list(bucket.unfinished("our home/"))
+    assert node.run("secrets", "set", "CARRIED", stdin="value").status == 0
     made = backup(node, "create", URL, "--json", service=service).json
     listed = backup(node, "list", URL, "--json", service=service).json["archives"]
     assert [each["scheduled"] for each in listed] == [True, False]
     assert listed[1]["name"].endswith(catalog.SUFFIX)
     with new_mesh(1) as fresh:
         assert backup(fresh.nodes[0], "restore", URL, "--json", service=service).json["id"] == made["id"]
+        assert "CARRIED" in fresh.nodes[0].run("secrets", "list").out
 
 
 @pytest.mark.soak

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import os
+import ssl
+import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,8 +15,9 @@ from cli.backup import catalog, locations, s3_locations, schedule_child
 from cli.backup.s3_locations import Access, Prefix
 from cli.main import parser_of
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
-from storage.backends import s3_streams
+from storage.backends import s3_streams, transport
 from storage.backends.base import CredentialRefused, RemoteUnreachable
+from tests.e2e.certificates import Authority
 from tests.e2e.s3_double import s3_error
 from tests.e2e.s3_multipart_double import S3MultipartDouble
 from tests.e2e.storage_double import Response
@@ -124,6 +128,19 @@ def test_an_interrupted_or_too_large_upload_leaves_nothing(service, prefix):
     assert (service.objects, service.uploads) == ({}, {})
 
 
+def test_a_part_is_freed_without_a_garbage_collection(service, prefix, monkeypatch):
+    monkeypatch.setattr(transport, "OBJECT_BYTES_MAX", 1000)
+    part = os.urandom(2000)
+    references = sys.getrefcount(part)
+    service.intercept = lambda request: Response(200) if request.body == part else None
+    gc.disable()
+    try:
+        prefix.at("a").bucket.request("cannot write", "PUT", "a", body=part)
+        assert sys.getrefcount(part) == references
+    finally:
+        gc.enable()
+
+
 def test_an_object_is_not_overwritten_or_read_across_versions(service, prefix):
     put(prefix)
     with pytest.raises(ConflictError, match="already exists"):
@@ -193,6 +210,25 @@ def test_the_flags_take_precedence_over_the_aws_variables(monkeypatch, tmp_path)
     place, name = s3_locations.resolve(options_of("s3://b", *flags), writing=False)
     assert (place.name, name, place.access.settings["endpoint"]) == ("s3://b/", "", "http://127.0.0.1:2")
     assert place.access.credential == {"access_key_id": "ID2", "secret_access_key": "other"}
+
+
+def test_aws_ca_bundle_names_the_issuer_to_trust(monkeypatch, tmp_path):
+    authority, context, double = Authority(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), S3MultipartDouble()
+    issued = authority.issue("remote", "127.0.0.1")
+    context.load_cert_chain(issued.certificate, issued.key)
+    double.use_tls(context)
+    for name, value in double.credential.items():
+        monkeypatch.setenv(f"AWS_{name.upper()}", value)
+    options = options_of(f"s3://{double.settings['bucket']}", "--endpoint", double.url)
+    with double:
+        with pytest.raises(RemoteUnreachable, match="must trust the issuer"):
+            locations.directory(options).files()
+        monkeypatch.setenv("AWS_CA_BUNDLE", str(issued.key))
+        with pytest.raises(UsageError, match="invalid CA bundle"):
+            locations.directory(options)
+        monkeypatch.setenv("AWS_CA_BUNDLE", str(authority.root))
+        schedule_child.check(locations.directory(options))
+        assert (double.objects, double.uploads) == ({}, {})
 
 
 @pytest.mark.parametrize(

@@ -70,8 +70,7 @@ class AutoJoin:
             by_tcp = partial(serve_asgi, limits=for_api(config.limits), tls=tls)
             await nursery.start(by_tcp, self._respond, [_borrow(listeners.http)])
             await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._respond, [_borrow(listeners.unix)])
-            serve = partial(nursery.start_soon, self._serve_peer)
-            nursery.start_soon(accept_chosen, _borrow(listeners.mesh), self._budget.enter, serve)
+            nursery.start_soon(self._serve_peers, nursery)
             joined = await self._keep_asking(join)
             nursery.cancel_scope.cancel()
         return joined
@@ -118,6 +117,12 @@ class AutoJoin:
             for peer in others_of(self._config.peers, self._address):
                 nursery.start_soon(ask, peer)
         return next(iter(tokens), None), answers
+
+    async def _serve_peers(self, nursery: trio.Nursery) -> None:
+        listener = _borrow(self._listeners.mesh)
+        await accept_chosen(
+            listener, self._budget.enter, lambda sock, place: nursery.start_soon(self._serve_peer, sock, place)
+        )
 
     async def _serve_peer(self, sock: trio.socket.SocketType, place: Place) -> None:
         stream = TcpStream(sock)

@@ -137,7 +137,7 @@ def offline_packages(folder: Path, requirements: Path) -> tuple[str, ...]:
     return ("--volume", f"{wheels}:/wheels:ro", "--volume", f"{folder}/pip.conf:/etc/pip.conf:ro")
 
 
-def _docker_seccomp(folder: Path) -> Path:
+def docker_seccomp(folder: Path) -> Path:
     """Write podman's default profile without what Docker's forbids. FREECLOUD_TEST_SECCOMP names another profile."""
     if named := os.environ.get("FREECLOUD_TEST_SECCOMP"):
         return Path(named)
@@ -154,7 +154,7 @@ def _docker_seccomp(folder: Path) -> Path:
     return folder / "seccomp.json"
 
 
-def _own_limits() -> Iterator[str]:
+def own_limits() -> Iterator[str]:
     """Ask for no more than this process's hard limits. podman's defaults can be higher, and runc then fails."""
     for name, which in (("nofile", resource.RLIMIT_NOFILE), ("nproc", resource.RLIMIT_NPROC)):
         hard = resource.getrlimit(which)[1]
@@ -242,8 +242,8 @@ class Engine:
             *("run", "--detach", "--pull=never", "--name", container.name, "--http-proxy=false"),
             *(*network, "--log-driver", "k8s-file"),
             *("--cap-drop", "all", *(("--cap-add", capabilities) if capabilities else ())),
-            *("--security-opt", f"seccomp={_docker_seccomp(self.folder)}"),
-            *_own_limits(),
+            *("--security-opt", f"seccomp={docker_seccomp(self.folder)}"),
+            *own_limits(),
             *(f"--env={name}" for name in variables or ()),
         ]
         self.started.append(container)

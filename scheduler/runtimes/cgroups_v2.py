@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 import subprocess
 import threading
 from contextlib import suppress
@@ -29,7 +30,8 @@ BOOTED = Path("/run/systemd/system")
 DAEMON_LEAF = "freecloud-daemon"
 SYSTEMD_S = 20.0
 MOVE_ATTEMPTS = 100
-IDLE_LOOP = 'while grep -qs "populated 1" "$1"; do sleep 30; done'
+IDLE_LOOP = "while grep -qs populated.1 {events}\ndo sleep 30\ndone"
+"""Has no `$` or `;`, which systemd 252 escapes wrongly in a transient unit and then warns about at each reload."""
 
 AS_SERVICE = "run the node as a service with `freecloud service install`"
 DELEGATE = "add Delegate=yes and DelegateSubgroup=daemon (systemd 254) to the unit, or use a user unit"
@@ -65,7 +67,7 @@ class AppsUnit:
             properties.append(f"Before={self.service.name}")  # so it stops after the daemon
             options = [f"--unit={self.group.name}", f"--slice={self._slice}", "--description=freecloud apps"]
             options += ["--quiet", "--collect", *(f"--property={each}" for each in properties)]
-            loop = ["/bin/sh", "-c", IDLE_LOOP, "sh", str(self.service / "cgroup.events")]
+            loop = ["/bin/sh", "-c", IDLE_LOOP.format(events=shlex.quote(str(self.service / "cgroup.events")))]
             run_systemd("systemd-run", *options, *loop, user=self._user)
         for _ in range(MOVE_ATTEMPTS):  # the loop may fork meanwhile
             if not (members := numbers_in(str(self.group / "cgroup.procs"))):

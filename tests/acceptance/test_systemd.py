@@ -15,14 +15,14 @@ from tests.tools.schema_check import misfits_printed
 pytestmark = [pytest.mark.soak, pytest.mark.deadline(1800)]
 
 WEB = """\
-import os, signal, socket, sys, uuid
+import os, signal, socket, sys, time, uuid
 signal.signal(signal.SIGTERM, lambda *_: (print("stopped gracefully", flush=True), sys.exit()))
 server, run = socket.create_server(("127.0.0.1", int(os.environ["PORT"]))), uuid.uuid4().hex.encode()
 while True:
     with server.accept()[0] as client:
         if b"/greedy" in client.recv(4096) and not os.fork():
             taken = b"x" * 200_000_000
-            os._exit(0)
+            time.sleep(600)
         client.sendall(b"HTTP/1.1 200 OK\\r\\nContent-Length: 32\\r\\nConnection: close\\r\\n\\r\\n" + run)
 """
 MANIFEST = """\
@@ -171,9 +171,10 @@ def test_a_user_service_has_limits_and_returns_after_a_boot_without_the_memory_c
     assert node.answer()
     assert vm.sh(f"grep -r 'stopped gracefully' {node.home}/logs")
     assert node.limits() == {"pids.max": "512", "cpu.weight": "50"}
-    assert "no cgroup limits on memory: the kernel has no memory controller; add" in node.sh("freecloud doctor")
+    note = node.sh("freecloud doctor | grep cgroup")
+    assert "no cgroup limits on memory: the kernel has no memory controller; add cgroup_enable=memory" in note
     node.answer("greedy")
-    vm.wait(f"test $(grep -rh 'memory' {node.home}/logs | wc -l) -gt 1")  # the shim enforces the limit
+    vm.wait(f"grep -rq 'ended: .*memory' {node.home}/logs")  # the shim enforces the limit
     assert node.show("NRestarts") == "0"
 
 
@@ -188,4 +189,5 @@ def test_a_unit_written_by_hand(vm: Machine, delegate: str) -> None:
     assert vm.sh(f"cat {node.app_group()}/../memory.max") == str(900 << 20)
     node.check_oom_kill_spares_the_daemon()
     node.check_app_survives("kill --kill-whom=main -s KILL")
+    assert "Ignoring unknown" not in vm.sh("systemctl daemon-reload; journalctl --no-pager")
     assert "belongs to mine.service" in node.fails("freecloud service install", 4)

@@ -24,6 +24,7 @@ SYSTEM_HOME = Path("/var/lib/freecloud")
 
 SYSTEM_UNITS = Path("/etc/systemd/system")
 UNIT_HEADER = "# Written by `freecloud service install`"
+NO_SYSTEMD = "systemd is not running"
 NO_SERVICE_HERE = 5
 """The exit status of `service install` without systemd, or without a service manager for this user."""
 
@@ -124,7 +125,10 @@ class Node:
             return False, notices
         done = self._install_service({})
         if done.returncode == NO_SERVICE_HERE:
-            return False, [*notices, f"the node will not start by itself after a reboot: {cause(done)}"]
+            why = cause(done)
+            if why.startswith(NO_SYSTEMD):  # its hint is to do what was just done
+                why = f"{NO_SYSTEMD} there"
+            return False, [*notices, f"the node will not start by itself after a reboot: {why}"]
         if done.returncode:
             hint = "fix that and run this command again, or add --no-service"
             raise Failure("the node has joined, but its service was not installed", why=cause(done), hint=hint)

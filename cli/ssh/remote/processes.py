@@ -42,6 +42,7 @@ def run(
 
 
 def cause(done: subprocess.CompletedProcess[str]) -> str:
-    """Return the last line of a failed command's output."""
-    last = (done.stderr.strip() or done.stdout.strip()).rpartition("\n")[2].strip()
+    """Return the last line of a failed command's output, apart from pip's closing pointer to its manual."""
+    lines = (done.stderr.strip() or done.stdout.strip()).splitlines()
+    last = next((line.strip() for line in reversed(lines) if "ResolutionImpossible" not in line), "")
     return last.removeprefix("freecloud: ").removeprefix("ERROR: ") or f"it exited with status {done.returncode}"

@@ -21,7 +21,7 @@ from tests.e2e.steady import MIXED, copy_with
 from tests.e2e.steady_client import Shot, SteadyClient
 from tests.e2e.teller import connect
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.soak, pytest.mark.deadline(900)]
 
 RELEASED_LEVEL = 12
 OLD, NEW = f"0.1.0 (level {RELEASED_LEVEL})", f"{VERSION} (level {FEATURE_LEVEL})"

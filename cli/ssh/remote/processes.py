@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-COMMAND_S = 600.0
+COMMAND_S = 1200.0
 
 
 class Failure(Exception):
